@@ -57,13 +57,13 @@ static void absorb_span(struct state *s, struct span in, uint64_t *word, uint64_
     }
 }
 
-uint64_t siphash(struct siphash_key key, struct span a, struct span b)
+uint64_t siphash(struct siphash_key key, struct span first_part, struct span second_part)
 {
     struct state s = { { key.low ^ 0x736f6d6570736575u, key.high ^ 0x646f72616e646f6du,
                          key.low ^ 0x6c7967656e657261u, key.high ^ 0x7465646279746573u } };
     uint64_t word = 0, n = 0;
-    absorb_span(&s, a, &word, &n);
-    absorb_span(&s, b, &word, &n);
+    absorb_span(&s, first_part, &word, &n);
+    absorb_span(&s, second_part, &word, &n);
     absorb_word(&s, word | n << 56);
     s.v[2] ^= 0xff;
     for (int i = 0; i < 4; i++)

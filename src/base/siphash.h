@@ -8,4 +8,4 @@ struct siphash_key {
     uint64_t low, high; /* the 16 bytes of the key, little-endian */
 };
 
-uint64_t siphash(struct siphash_key key, struct span a, struct span b);
+uint64_t siphash(struct siphash_key key, struct span first_part, struct span second_part);

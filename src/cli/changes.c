@@ -58,7 +58,7 @@ static void print_item(const json_t *item)
     printf("%s %s%s", sign, kind[0] && strcmp(kind, "config") != 0 ? kind : "",
            kind[0] && strcmp(kind, "config") != 0 ? " " : "");
     printf("%s%s%s\n", environment, environment[0] ? "/" : "",
-           terminal_escape(jsonr_get_string(item, "key")));
+           terminal_escape_single_line(jsonr_get_string(item, "key")));
     if (json_object_get(item, "text")) {
         fputs(jsonr_get_string(item, "text"), stdout);
     } else if (ops) {
@@ -76,7 +76,7 @@ static void print_reached_guard(FILE *to, const json_t *guard, bool waived)
 {
     const char *name = json_string_value(json_object_get(guard, "name"));
     if (name)
-        fprintf(to, "  guard \"%s\"", terminal_escape(name));
+        fprintf(to, "  guard \"%s\"", terminal_escape_single_line(name));
     else
         fputs("  a guard of keys that you cannot read", to);
     if (waived) {
@@ -98,7 +98,7 @@ static void print_source(FILE *to, const json_t *side, char sign)
     buf_open(&b, &cli_heap);
     jsonr_write_lossless(json_object_get(side, "value"), &b);
     fprintf(to, "    %c %.*s (from %s)\n", sign, SPAN_ARG(buf_all(&b)),
-            terminal_escape(jsonr_get_string(side, "environment")));
+            terminal_escape_single_line(jsonr_get_string(side, "environment")));
     buf_close(&b);
 }
 
@@ -117,7 +117,7 @@ static void print_inherited(FILE *to, const json_t *reached)
             break;
         }
         fprintf(to, "  guarded %s %s\n", jsonr_get_string(x, "kind"),
-                terminal_escape(jsonr_get_string(x, "key")));
+                terminal_escape_single_line(jsonr_get_string(x, "key")));
         print_source(to, json_object_get(x, "from"), '-');
         print_source(to, json_object_get(x, "to"), '+');
     }
@@ -135,7 +135,7 @@ void cli_print_change_impact(FILE *to, const json_t *answer)
         const json_t *guards = json_object_get(one, "guards");
         const json_t *dependents = json_object_get(one, "dependents");
         fprintf(to, "reaches environment %s\n",
-                terminal_escape(jsonr_get_string(one, "environment")));
+                terminal_escape_single_line(jsonr_get_string(one, "environment")));
         json_array_foreach(guards, k, x)
         {
             print_reached_guard(to, x, false);
@@ -147,7 +147,7 @@ void cli_print_change_impact(FILE *to, const json_t *answer)
         json_array_foreach(dependents, k, x)
         {
             fprintf(to, "  dependent %s %s\n", jsonr_get_string(x, "kind"),
-                    terminal_escape(jsonr_get_string(x, "key")));
+                    terminal_escape_single_line(jsonr_get_string(x, "key")));
         }
         print_inherited(to, one);
     }
@@ -252,7 +252,7 @@ void cli_warn_if_flag_overridden_in_region(const struct options *o, const char *
                   "warning: flag %s was written, but a local override keeps it off in this region. "
                   "To switch it on, run confman flag disable in the home region, which ends the "
                   "override, and then write the flag again",
-                  terminal_escape(name));
+                  terminal_escape_single_line(name));
     json_decref(flag);
     buf_close(&path);
 }
@@ -308,7 +308,8 @@ void cli_warn_of_flag_overrides_in_result(const struct options *o, const json_t 
 {
     const json_t *items = json_object_get(result, "items");
     if (jsonr_get_bool(result, "local_override"))
-        cli_error(EXIT_DONE, "warning: %s", terminal_escape(jsonr_get_string(result, "warning")));
+        cli_error(EXIT_DONE, "warning: %s",
+                  terminal_escape_single_line(jsonr_get_string(result, "warning")));
     else if (!jsonr_get_bool(result, "dry_run"))
         cli_warn_of_flag_overrides_in_changes(o, items, NULL,
                                               jsonr_get_integer(result, "changed") >

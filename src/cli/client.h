@@ -123,7 +123,7 @@ void cli_update_session_token(const struct options *o, const struct http_header 
  * With the token, the home region would wait until it has received all of this region's writes. If
  * it has paused replication, for example on a full disk, it would refuse even an emergency
  * write. */
-void cli_clear_implicit_session_token(const struct options *o);
+void cli_clear_session_token_unless_user_set(const struct options *o);
 /* Deletes a range. Uses several requests if the range has more keys replicated between regions than
  * one transaction can delete. */
 int delete_range(const struct options *o, const struct pb_delete_range_request *m,

@@ -58,9 +58,10 @@ static int convert(const char *path, struct span text, struct buf *json)
         cli_print_file_parse_warnings(path, &file);
         jdoc_write(file.root, json);
     } else {
-        status = cli_error(
-            EXIT_USAGE, "%s is not %s: %s%s", shown_name(path), names[options.format],
-            file.why ? terminal_escape(file.why) : "it has too many values", next_step(file.why));
+        status =
+            cli_error(EXIT_USAGE, "%s is not %s: %s%s", shown_name(path), names[options.format],
+                      file.why ? terminal_escape_single_line(file.why) : "it has too many values",
+                      next_step(file.why));
     }
     arena_close(&arena);
     return status;

@@ -200,13 +200,13 @@ static int report(const char *unchecked, json_t *changes)
         print_as_json(would, unchecked, changes);
     } else {
         fprintf(to, "%s %s\n", state.confirming ? "This will" : "dry run: would",
-                terminal_escape(would));
+                terminal_escape_single_line(would));
         if (state.detail[0])
-            fprintf(to, "%s\n", terminal_escape(state.detail));
+            fprintf(to, "%s\n", terminal_escape_single_line(state.detail));
         if (changes && !state.confirming)
             print_changes(changes);
         if (unchecked && !state.confirming)
-            printf("not checked: %s\n", terminal_escape(unchecked));
+            printf("not checked: %s\n", terminal_escape_single_line(unchecked));
     }
     buf_close(&b);
     state.reported = true;
@@ -294,7 +294,7 @@ int cli_prompt_confirmation(const struct options *o)
     fprintf(stderr, "%s Continue %s %s? [y/N] ",
             o->verb->risk ? o->verb->risk : "This cannot be undone.",
             o->context ? "in context" : "at",
-            terminal_escape(o->context ? o->context->name : o->endpoint));
+            terminal_escape_single_line(o->context ? o->context->name : o->endpoint));
     return read_confirmation();
 }
 
@@ -317,7 +317,7 @@ int cli_confirm_file_overwrite(const struct options *o, const char *path, const 
     if (is_kind(span_of(start, n)))
         return EXIT_DONE;
     fprintf(stderr, "%s exists, and does not look like %s. Replace it? [y/N] ",
-            terminal_escape(path), kind);
+            terminal_escape_single_line(path), kind);
     return read_confirmation();
 }
 

@@ -23,7 +23,7 @@ bool cli_errors_are_muted(void)
 
 static struct buf *recording;
 
-void cli_capture_errors(struct buf *copy)
+void cli_copy_error_messages_to(struct buf *copy)
 {
     recording = copy;
 }
@@ -55,7 +55,7 @@ void cli_set_error_prefix(const char *prefix)
     subject = prefix;
 }
 
-bool cli_has_error_prefix(void)
+bool cli_error_prefix_is_set(void)
 {
     return subject != NULL;
 }

@@ -14,10 +14,10 @@ bool cli_mute_errors(bool mute); /* suppresses error messages; returns the previ
 bool cli_errors_are_muted(void);
 struct buf;
 /* also appends error messages to `copy`; NULL stops it */
-void cli_capture_errors(struct buf *copy);
+void cli_copy_error_messages_to(struct buf *copy);
 /* prefixes error messages with this text; NULL clears it */
 void cli_set_error_prefix(const char *prefix);
-bool cli_has_error_prefix(void);
+bool cli_error_prefix_is_set(void);
 /* Prints a hint on what to do about the error message `message`, if one is known. */
 void cli_print_error_hint(const char *message);
 void cli_print_join_error_hint(const char *message);

@@ -41,11 +41,11 @@ struct options {
     const char *unused_context;
     /* The endpoint that the user chose; the stored login is looked up by this address. Leave it
      * unchanged in a copy of the options that contacts another member of the same cluster. To
-     * contact another cluster, use connection_resolve_source_cluster_options. */
+     * contact another cluster, use connection_resolve_second_cluster_options. */
     const char *named_endpoint;
     /* The context's endpoints followed by its other members, or NULL. See connection_endpoints. */
     const char *failover;
-    /* The options are for a second cluster; see connection_resolve_source_cluster_options. */
+    /* The options are for a second cluster; see connection_resolve_second_cluster_options. */
     bool is_source;
 
     bool quiet;   /* if true, the server's error responses are not printed */

@@ -72,7 +72,7 @@ void write_name(struct span s)
 {
     char *text = s.len ? strndup((const char *)s.data, s.len) : NULL;
     if (text && strlen(text) == s.len)
-        fputs(terminal_escape(text), stdout);
+        fputs(terminal_escape_single_line(text), stdout);
     else
         write_bytes(s);
     free(text);

@@ -114,7 +114,7 @@ void cli_describe_failed_command(const struct options *o, struct buf *out)
     for (int i = 0; i < o->n_args; i++) {
         /* Show a list of regions in full, because a part of it would be a different command. */
         if (strcmp(word, "[REGION...]") != 0)
-            word = verb_get_usage_text_from_word(o->verb, i);
+            word = verb_usage_after_first_words(o->verb, i);
         if (is_identifier(word))
             buf_format(out, " %.*s%s", public_length(o, o->args[i]), o->args[i],
                        is_cut_name(o, o->args[i]) ? ":..." : "");
@@ -279,7 +279,7 @@ int cli_print_server_error(const struct options *o, int status, const char *code
     struct buf b;
     enum err e = find_error(code, text);
     buf_open(&b, &cli_heap);
-    if (o->verb && !cli_has_error_prefix()) {
+    if (o->verb && !cli_error_prefix_is_set()) {
         cli_describe_failed_command(o, &b);
         write_culprit(o, e, &b);
         /* Omit the summary if it is only the command's name. */

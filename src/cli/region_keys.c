@@ -62,7 +62,7 @@ void cli_update_session_token(const struct options *o, const struct http_header 
         cli_error(EXIT_DONE, "the session token cannot be written to %s", o->session);
 }
 
-void cli_clear_implicit_session_token(const struct options *o)
+void cli_clear_session_token_unless_user_set(const struct options *o)
 {
     if (!o->session)
         session[0] = 0;

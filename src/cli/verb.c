@@ -43,10 +43,10 @@ int verb_name_length(const struct cli_verb *v)
     return (int)n;
 }
 
-const char *verb_get_usage_text_from_word(const struct cli_verb *v, int word_index)
+const char *verb_usage_after_first_words(const struct cli_verb *v, int words_to_skip)
 {
     const char *word = v->usage;
-    for (int i = 0; i < word_index; i++)
+    for (int i = 0; i < words_to_skip; i++)
         word = next_word(word);
     return word;
 }

@@ -27,13 +27,13 @@ static struct service_mesh_policy *read_policy(struct confman_service *s, const 
     struct span traffic = string_field(told, "traffic", arena),
                 callers = string_field(told, "callers", arena);
     p->has_traffic =
-        traffic.len && mesh_parse_traffic_config(&(struct mesh_reader){ .arena = arena }, traffic,
-                                                 p->name, &p->traffic);
+        traffic.len && mesh_parse_traffic_config(&(struct mesh_config_parser){ .arena = arena },
+                                                 traffic, p->name, &p->traffic);
     if (!p->has_traffic)
         mesh_default_traffic_config(p->name, arena, &p->traffic);
     p->has_callers = callers.len && p->domain.len &&
-                     mesh_parse_allowed_callers(&(struct mesh_reader){ .arena = arena }, callers,
-                                                p->name.ns, false, &p->callers);
+                     mesh_parse_allowed_callers(&(struct mesh_config_parser){ .arena = arena },
+                                                callers, p->name.ns, false, &p->callers);
     return p;
 }
 

@@ -247,7 +247,7 @@ static bool open_listener(struct agent *a, const char *name, const char *otherwi
 
 /* ---- running ---- */
 
-void agent_report_readiness(struct agent *a)
+void agent_start_serving_and_report_ready(struct agent *a)
 {
     bool first = !a->serving;
     if (a->ready || (!first && !a->joined))
@@ -307,7 +307,7 @@ static void on_stop_signal(void *context, int signal)
     a->stopping = true;
     process_notify("STOPPING=1");
     agent_close_all_clients(a);
-    agent_sync_schedule_send(a);
+    agent_sync_wake_up(a);
 }
 
 static void tick(void *context)
@@ -343,7 +343,7 @@ static void close_agent(struct agent *a)
 {
     agent_close_all_clients(a);
     agent_sync_close(a);
-    agent_free_pending_writes(a);
+    agent_free_queued_client_writes(a);
     while (a->entries.n)
         agent_registration_free(a->entries.items[a->entries.n - 1]);
     VEC_CLOSE(&a->entries, &cli_heap);

@@ -91,7 +91,7 @@ static void set_status(struct agent_registration *e, enum catalog_status status,
     e->status_unsent = true;
     buf_reset(&e->output);
     buf_span(&e->output, output);
-    agent_sync_schedule_send(e->agent);
+    agent_sync_wake_up(e->agent);
 }
 
 /* Counts consecutive successes and failures of a check. The check's status changes only once the
@@ -257,7 +257,7 @@ static void evaluate(struct check_run *r)
 
 static void interrupt(struct check_run *r, const char *why)
 {
-    if (r->exchange && probe_exchange_accept_partial_response(r->exchange))
+    if (r->exchange && probe_exchange_try_use_partial_response(r->exchange))
         evaluate(r);
     else
         fail(r, why);

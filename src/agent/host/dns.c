@@ -105,7 +105,7 @@ static void respond(struct dns_query *q, struct span reply)
 static void respond_with_code(struct dns_query *q, enum dns_code code)
 {
     uint8_t bytes[DNS_UDP_BYTES];
-    struct dns_answer answer;
+    struct dns_response answer;
     dns_begin_response(&answer, &q->question, bytes, sizeof(bytes));
     respond(q, span_of(bytes, dns_finish_response(&answer, code)));
 }
@@ -132,13 +132,13 @@ static bool find_cached(struct dns_query *q, struct span *reply)
 static struct span adapt_reply(struct dns_query *q, struct span reply)
 {
     size_t limit = q->client ? DNS_TCP_BYTES : UDP_OUT_BYTES;
-    struct dns_answer answer;
+    struct dns_response answer;
     if (!q->client && limit > q->question.offered)
         limit = q->question.offered;
     if (limit > reply.len + DNS_UDP_BYTES)
         limit = reply.len + DNS_UDP_BYTES;
     dns_begin_response(&answer, &q->question, arena_alloc(&q->arena, limit), limit);
-    enum dns_code code = dns_copy_reply(&answer, reply);
+    enum dns_code code = dns_copy_recursor_reply(&answer, reply);
     /* Never mark a TCP response as truncated, because resolvers would discard it. */
     answer.cut = !q->client && (answer.cut || (reply.data[2] & DNS_FLAG_TRUNCATED));
     answer.authoritative = reply.data[2] & DNS_FLAG_AUTHORITATIVE;

@@ -49,7 +49,7 @@ static struct agent_registration *new_entry(struct agent *a)
     buf_open(&e->reporter, &cli_heap);
     buf_open(&e->kept_tags, &cli_heap);
     VEC_PUSH(&a->entries, &cli_heap, e);
-    agent_sync_schedule_send(a);
+    agent_sync_wake_up(a);
     return e;
 }
 
@@ -86,7 +86,7 @@ static struct agent_registration *renew_check(struct agent_registration *e, bool
     e->critical_ms = loop_now_ms(e->agent->loop);
     if (!e->run && e->status != CATALOG_PASSING)
         agent_check_start(e); /* Run the check now, because the service may have just restarted. */
-    agent_sync_schedule_send(e->agent);
+    agent_sync_wake_up(e->agent);
     return e;
 }
 
@@ -147,7 +147,7 @@ void agent_registration_remove(struct agent_registration *e)
     for (size_t i = a->entries.n; e->is.kind == CONSUL_IS_SERVICE && i-- > 0;)
         if (agent_registration_belongs_to_service(a->entries.items[i], e->is.id))
             agent_registration_free(a->entries.items[i]);
-    agent_sync_schedule_send(a);
+    agent_sync_wake_up(a);
 }
 
 void agent_queue_deregistration_from_catalog(struct agent *a, enum consul_definition_kind kind,

@@ -173,21 +173,20 @@ void agent_dns_close(struct agent *a);
 /* Answers a request for this host's services or checks from the agent's own registrations.
  *
  * The agent cannot check permissions, so the request was first sent to a member, without its
- * filter. `server_response` is the member's JSON response and `readable_header` its
+ * filter. `server_response` is the member's JSON response and `acl_check_header` its
  * CONSUL_READABLE_HEADER; together they show what the caller may read. The response may be empty if
  * everything was registered with the caller's `token`.
  *
  * If `use_server_maintenance` is set, the maintenance state is taken from the member's response
  * instead of from the agent's copy. */
 void agent_respond_from_local_state(struct agent *a, const struct consul_call *c, struct span token,
-                                    struct span server_response, struct span readable_header,
+                                    struct span server_response, struct span acl_check_header,
                                     bool use_server_maintenance, struct arena *arena,
                                     struct http_answer *out);
 /* Returns the header line that asks a member which entries the token may read. */
-struct span agent_build_readable_entries_query_header(const struct agent *a,
-                                                      const struct consul_call *c,
-                                                      struct span token, struct arena *arena);
-bool agent_token_owns_all_registrations(const struct agent *a, struct span token);
+struct span agent_build_acl_read_check_header(const struct agent *a, const struct consul_call *c,
+                                              struct span token, struct arena *arena);
+bool agent_all_registrations_use_token(const struct agent *a, struct span token);
 
 /* ---- entry.c: the node's services, checks and maintenance marks ---- */
 
@@ -274,19 +273,20 @@ bool agent_read_file(const char *path, struct arena *arena, struct span *out);
 struct jdoc;
 /* Returns the maintenance entry (the "mark") of a service, or of the node if the ID is empty.
  * Returns NULL if there is none. */
-struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
-                                                       struct span service_id);
+struct agent_registration *maintenance_mode_find_for_service_or_node(const struct agent *a,
+                                                                     struct span service_id);
 /* True if the agent knows that the cluster has this node, or one of its services, in
  * maintenance. */
 bool maintenance_mode_is_set_in_catalog(const struct agent *a);
 /* Compares the agent's maintenance entries with a response to health/node. Call
- * maintenance_mode_end_or_resend_missing afterwards. */
-void maintenance_mode_sync_from_node_health(struct agent *a, const struct http1_response *response,
-                                            const struct jdoc *checks);
+ * maintenance_mode_reconcile_local_only afterwards. */
+void maintenance_mode_reconcile_with_catalog(struct agent *a,
+                                             const struct http1_response *node_health_response,
+                                             const struct jdoc *checks);
 /* True if the response shows that the cluster was restored from a backup since the agent last
  * compared its entries with the catalog. */
-bool maintenance_mode_was_cluster_restored(const struct agent *a,
-                                           const struct http1_response *response);
+bool maintenance_mode_detect_backup_restore(const struct agent *a,
+                                            const struct http1_response *response);
 /* Handles the services that are in maintenance at the agent but not in the cluster. If the cluster
  * still has the service, its maintenance has ended. If the cluster has lost the service, the agent
  * sends the maintenance again.
@@ -294,7 +294,7 @@ bool maintenance_mode_was_cluster_restored(const struct agent *a,
  * `catalog_services` is the cluster's list of this node's services; pass NULL if none is missing. A
  * service is skipped if the agent has yet to read it from the cluster with the service's own ACL
  * token. */
-void maintenance_mode_end_or_resend_missing(struct agent *a, const struct jdoc *catalog_services);
+void maintenance_mode_reconcile_local_only(struct agent *a, const struct jdoc *catalog_services);
 /* Compares a service's maintenance with a response to agent/checks that was requested with the
  * service's own token. */
 void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
@@ -309,7 +309,7 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
 void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id);
 /* Records that the agent is about to register the service again, to correct its name in the
  * catalog. */
-void maintenance_mode_on_service_rename(struct agent *a, struct span service_id);
+void maintenance_mode_before_service_rename(struct agent *a, struct span service_id);
 
 /* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
 
@@ -443,7 +443,7 @@ struct agent_sync {
 
 void agent_sync_start(struct agent *a);
 void agent_sync_close(struct agent *a);
-void agent_sync_schedule_send(struct agent *a); /* Call when there may be something to send. */
+void agent_sync_wake_up(struct agent *a); /* Call when there may be something to send. */
 /* Sends the pending change of an entry. No other request may be in progress. */
 void agent_sync_send_registration(struct agent_registration *e);
 void agent_schedule_anti_entropy(struct agent *a, int64_t ms);
@@ -452,10 +452,10 @@ void agent_schedule_anti_entropy(struct agent *a, int64_t ms);
 void agent_pause_writes_and_resync_catalog(struct agent *a);
 /* Sends a request to a member on behalf of this node. `path` is relative to /v1/. The arguments may
  * point into a->sync.arena. */
-void agent_sync_send_request(struct agent *a, const char *method, struct span path,
-                             struct span token, struct span body,
-                             void (*done)(struct upstream_request *x,
-                                          const struct http1_response *r));
+void agent_sync_send_request_to_server(struct agent *a, const char *method, struct span path,
+                                       struct span token, struct span body,
+                                       void (*done)(struct upstream_request *x,
+                                                    const struct http1_response *r));
 /* Returns `prefix` followed by the escaped ID. */
 struct span agent_sync_build_url_path(struct agent *a, const char *prefix, struct span id);
 struct span agent_sync_build_maintenance_url_path(struct agent *a, struct span service_id,
@@ -466,11 +466,12 @@ struct span agent_encode_check_update(struct agent *a, enum catalog_status statu
 /* ---- write.c: clients' writes to /v1/agent/, which count once a member has allowed them ---- */
 
 bool agent_is_service_or_check_write(const struct consul_call *call);
-void agent_submit_write(struct agent_client *c, const struct http_request *http, struct span token);
-void agent_start_next_write(struct agent *a);
+void agent_queue_client_write(struct agent_client *c, const struct http_request *http,
+                              struct span token);
+void agent_process_next_client_write(struct agent *a);
 /* True if the response says that the member does not know the service or check. */
 bool agent_is_not_found_response(const struct http1_response *r);
-void agent_free_pending_writes(struct agent *a);
+void agent_free_queued_client_writes(struct agent *a);
 
 /* ---- agent.c ---- */
 
@@ -524,6 +525,6 @@ struct agent {
 void agent_set_timer(struct agent *a, struct loop_timer *t, int64_t in_ms,
                      void (*callback)(void *context), void *context);
 /* Call after each attempt to register the node. The first call starts serving clients. */
-void agent_report_readiness(struct agent *a);
+void agent_start_serving_and_report_ready(struct agent *a);
 bool agent_reload(struct agent *a, struct span *why, struct arena *arena);
 void agent_write_metrics(const struct agent *a, struct buf *out);

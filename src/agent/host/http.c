@@ -285,7 +285,7 @@ static bool respond_without_member(struct api_request *q)
 {
     if (respond_from_cache(q))
         return true;
-    if (!q->local || !agent_token_owns_all_registrations(q->client->agent, q->token))
+    if (!q->local || !agent_all_registrations_use_token(q->client->agent, q->token))
         return false;
     respond_locally(q, SPAN_NONE, SPAN_NONE, false);
     return true;
@@ -317,8 +317,8 @@ static void on_response(struct upstream_request *x, const struct http1_response 
 static void send_to_member(struct api_request *q)
 {
     const struct http_request *http = &q->http;
-    struct span readable = q->local ? agent_build_readable_entries_query_header(
-                                          q->client->agent, &q->call, q->token, &q->arena)
+    struct span readable = q->local ? agent_build_acl_read_check_header(q->client->agent, &q->call,
+                                                                        q->token, &q->arena)
                                     : SPAN_NONE;
     agent_upstream_send_request(
         q->client->agent, &q->exchange, http->method,
@@ -492,7 +492,7 @@ static void handle(struct api_request *q)
                            arena_format_span(&q->arena, "The agent has not registered its node: %s",
                                              c->agent->sync.why));
     } else if (writes) {
-        agent_submit_write(c, &q->http, q->token);
+        agent_queue_client_write(c, &q->http, q->token);
     } else {
         pass_on(q, understood);
         return;

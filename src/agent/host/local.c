@@ -24,7 +24,7 @@ static bool is_owned(const struct agent_registration *e, struct span token)
     return span_equal(token, agent_registration_effective_acl_token(e));
 }
 
-bool agent_token_owns_all_registrations(const struct agent *a, struct span token)
+bool agent_all_registrations_use_token(const struct agent *a, struct span token)
 {
     for (size_t i = 0; i < a->entries.n; i++)
         if (!a->entries.items[i]->gone && !is_owned(a->entries.items[i], token))
@@ -58,9 +58,8 @@ static int rank_of(const struct agent_registration *e, const struct consul_call 
     return e->unsent || e->complained ? 1 : e->seen ? 3 : 2;
 }
 
-struct span agent_build_readable_entries_query_header(const struct agent *a,
-                                                      const struct consul_call *c,
-                                                      struct span token, struct arena *arena)
+struct span agent_build_acl_read_check_header(const struct agent *a, const struct consul_call *c,
+                                              struct span token, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -205,13 +204,13 @@ static void reveal_checks(struct local_read *l)
 }
 
 void agent_respond_from_local_state(struct agent *a, const struct consul_call *c, struct span token,
-                                    struct span server_response, struct span readable_header,
+                                    struct span server_response, struct span acl_check_header,
                                     bool use_server_maintenance, struct arena *arena,
                                     struct http_answer *out)
 {
     struct local_read l = { .agent = a, .arena = arena, .current = use_server_maintenance };
     struct buf body, pretty;
-    add_entries(&l, token, readable_header);
+    add_entries(&l, token, acl_check_header);
     take_answer(&l, c->op, server_response);
     reveal_checks(&l);
     struct consul_host host = { a->node, span_text(a->address), a->datacenter, l.items.items,

@@ -19,8 +19,8 @@
 
 enum { LATE_WRITE_MS = 60000 };
 
-struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
-                                                       struct span service_id)
+struct agent_registration *maintenance_mode_find_for_service_or_node(const struct agent *a,
+                                                                     struct span service_id)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *e = a->entries.items[i];
@@ -76,14 +76,15 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
 
 void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id)
 {
-    const struct agent_registration *mark = maintenance_mode_find_entry(a, service_id);
+    const struct agent_registration *mark =
+        maintenance_mode_find_for_service_or_node(a, service_id);
     if (!mark)
         return;
     struct late_write *w = add_late_write(a, &mark->is, true);
     w->reversed = w->only_if_renamed = true;
 }
 
-void maintenance_mode_on_service_rename(struct agent *a, struct span service_id)
+void maintenance_mode_before_service_rename(struct agent *a, struct span service_id)
 {
     for (size_t i = 0; i < AGENT_LATE_WRITES_MAX; i++)
         if (a->sync.late_writes[i].service_hash == hash_bytes(service_id, 0))
@@ -193,7 +194,7 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
     struct span reason = jdoc_get_text(check, "Notes");
     const struct agent_registration *service =
         agent_registration_get(a, CONSUL_IS_SERVICE, service_id);
-    struct agent_registration *mark = maintenance_mode_find_entry(a, service_id);
+    struct agent_registration *mark = maintenance_mode_find_for_service_or_node(a, service_id);
     struct consul_definition d;
     if (!mark && ((service_id.len && !service) || a->entries.n >= CONSUL_DEFINITIONS_MAX))
         return;
@@ -231,8 +232,8 @@ static struct agent_history parse_history(struct span text)
     return h;
 }
 
-bool maintenance_mode_was_cluster_restored(const struct agent *a,
-                                           const struct http1_response *response)
+bool maintenance_mode_detect_backup_restore(const struct agent *a,
+                                            const struct http1_response *response)
 {
     struct agent_history was = a->sync.history;
     struct agent_history now =
@@ -268,7 +269,7 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
     if (!a->sync.history.cluster_id)
         load_history(a);
-    bool restored = maintenance_mode_was_cluster_restored(a, r);
+    bool restored = maintenance_mode_detect_backup_restore(a, r);
     if (restored || now.revision || !a->sync.history.cluster_id)
         a->sync.history = now;
     return restored;
@@ -317,10 +318,11 @@ static void free_ended_marks(struct agent *a)
     }
 }
 
-void maintenance_mode_sync_from_node_health(struct agent *a, const struct http1_response *response,
-                                            const struct jdoc *checks)
+void maintenance_mode_reconcile_with_catalog(struct agent *a,
+                                             const struct http1_response *node_health_response,
+                                             const struct jdoc *checks)
 {
-    bool known = false, restored = advance_history(a, response);
+    bool known = false, restored = advance_history(a, node_health_response);
     a->sync.restored = restored || (a->sync.restored && (a->sync.paused || has_pending_marks(a)));
     a->sync.marks_version++;
     for (uint32_t i = 0; i < checks->n; i++)
@@ -339,7 +341,7 @@ void maintenance_mode_sync_from_node_health(struct agent *a, const struct http1_
     save_history(a);
 }
 
-void maintenance_mode_end_or_resend_missing(struct agent *a, const struct jdoc *catalog_services)
+void maintenance_mode_reconcile_local_only(struct agent *a, const struct jdoc *catalog_services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];
@@ -360,7 +362,7 @@ void maintenance_mode_end_or_resend_missing(struct agent *a, const struct jdoc *
 void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
                                         const struct jdoc *checks)
 {
-    struct agent_registration *mark = maintenance_mode_find_entry(a, service_id);
+    struct agent_registration *mark = maintenance_mode_find_for_service_or_node(a, service_id);
     const struct jdoc *listed =
         jdoc_member(checks, ARENA_JOIN(&a->sync.arena, SPAN("_service_maintenance:"), service_id));
     if (listed && is_mark(listed))

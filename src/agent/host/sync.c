@@ -41,17 +41,17 @@ enum {
 static void proceed(void *context);
 static void beat(void *context);
 
-void agent_sync_schedule_send(struct agent *a)
+void agent_sync_wake_up(struct agent *a)
 {
     agent_set_timer(a, &a->sync.wake, 0, proceed, a);
 }
 
 /* ---- requests ---- */
 
-void agent_sync_send_request(struct agent *a, const char *method, struct span path,
-                             struct span token, struct span body,
-                             void (*done)(struct upstream_request *x,
-                                          const struct http1_response *r))
+void agent_sync_send_request_to_server(struct agent *a, const char *method, struct span path,
+                                       struct span token, struct span body,
+                                       void (*done)(struct upstream_request *x,
+                                                    const struct http1_response *r))
 {
     struct agent_sync *s = &a->sync;
     s->exchange = (struct upstream_request){ .done = done,
@@ -191,7 +191,7 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
         agent_fail_over_from_server(&a->servers, x->server);
     }
     a->sync.node_unsent = a->sync.node_unsent || agent_is_not_found_response(r);
-    if (r->status != 200 || maintenance_mode_was_cluster_restored(a, r))
+    if (r->status != 200 || maintenance_mode_detect_backup_restore(a, r))
         agent_schedule_anti_entropy(a, 0);
 }
 
@@ -225,7 +225,7 @@ static void begin_comparison(void *context)
     }
     a->sync.renamed = false;
     a->sync.step = a->address[0] ? STEP_SELF : STEP_ADDRESS;
-    agent_sync_schedule_send(a);
+    agent_sync_wake_up(a);
 }
 
 void agent_schedule_anti_entropy(struct agent *a, int64_t ms)
@@ -389,7 +389,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        maintenance_mode_end_or_resend_missing(a, list);
+        maintenance_mode_reconcile_local_only(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -435,7 +435,7 @@ static const char *take_step_response(struct agent *a, const struct http1_respon
     if (s->step <= STEP_SELF)
         return s->step == STEP_SELF ? read_self(a, doc) : read_address(a, doc);
     if (s->step == STEP_MAINTENANCE)
-        maintenance_mode_sync_from_node_health(a, r, doc);
+        maintenance_mode_reconcile_with_catalog(a, r, doc);
     else
         compare_list(a, doc, s->step == STEP_SERVICES);
     return NULL;
@@ -472,7 +472,7 @@ static void on_step(struct upstream_request *x, const struct http1_response *r)
                                            : a->compare_ms + (int64_t)(loop_random() % 256) *
                                                                  a->compare_ms / 1024);
     }
-    agent_sync_schedule_send(a);
+    agent_sync_wake_up(a);
 }
 
 static void send_step(struct agent *a)
@@ -493,7 +493,7 @@ static void send_step(struct agent *a)
                                  (long long)a->ttl_ms);
     struct span path =
         agent_sync_build_url_path(a, paths[step], step == STEP_MAINTENANCE ? a->node : SPAN_NONE);
-    agent_sync_send_request(a, body.len ? "PUT" : "GET", path, a->token, body, on_step);
+    agent_sync_send_request_to_server(a, body.len ? "PUT" : "GET", path, a->token, body, on_step);
 }
 
 /* ---- sending entries ---- */
@@ -543,7 +543,7 @@ static void on_entry_sent(struct upstream_request *x, const struct http1_respons
     struct agent_registration *e =
         agent_registration_get_even_if_removed(a, a->sync.kind, a->sync.id);
     bool done = r && (r->status == 200 || (r->status == 404 && a->sync.removes));
-    agent_sync_schedule_send(a);
+    agent_sync_wake_up(a);
     if (postpones_removal(e, r) || retries_removal(e, r))
         return;
     if (!done) {
@@ -572,7 +572,7 @@ static void on_service_listed(struct upstream_request *x, const struct http1_res
     struct agent *a = x->context;
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *listed = read_body(a, r, false);
-    agent_sync_schedule_send(a);
+    agent_sync_wake_up(a);
     if (!e)
         return;
     if (listed) {
@@ -606,7 +606,7 @@ static void on_checks_listed(struct upstream_request *x, const struct http1_resp
     struct agent *a = x->context;
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *list = read_body(a, r, false);
-    agent_sync_schedule_send(a);
+    agent_sync_wake_up(a);
     if (!e || !list)
         return; /* The checks are read again at the next comparison with the catalog. */
     maintenance_mode_reconcile_service(a, e->is.id, list);
@@ -626,10 +626,10 @@ static void send_list(struct agent_registration *e)
     struct agent *a = e->agent;
     bool checks = e->list_due == LIST_CHECKS;
     e->list_due = LIST_NOTHING;
-    agent_sync_send_request(a, "GET",
-                            checks ? SPAN("agent/checks")
-                                   : agent_sync_build_url_path(a, "agent/service/", e->is.id),
-                            e->is.token, SPAN_NONE, checks ? on_checks_listed : on_service_listed);
+    agent_sync_send_request_to_server(
+        a, "GET",
+        checks ? SPAN("agent/checks") : agent_sync_build_url_path(a, "agent/service/", e->is.id),
+        e->is.token, SPAN_NONE, checks ? on_checks_listed : on_service_listed);
 }
 
 /* Builds the body of a catalog/deregister request for the entry. That endpoint reports a missing
@@ -704,8 +704,8 @@ void agent_sync_send_registration(struct agent_registration *e)
     }
     e->unsent = false;
     e->sent_ms = loop_now_ms(a->loop);
-    agent_sync_send_request(a, "PUT", path, agent_registration_effective_acl_token(e), body,
-                            on_entry_sent);
+    agent_sync_send_request_to_server(a, "PUT", path, agent_registration_effective_acl_token(e),
+                                      body, on_entry_sent);
 }
 
 /* The order in which entries are sent to the cluster. Whatever can make a service unhealthy goes as
@@ -774,7 +774,7 @@ static void on_node_removed(struct upstream_request *x, const struct http1_respo
     }
     a->sync.keeps_node = true;
     a->sync.left = false;
-    agent_sync_schedule_send(a);
+    agent_sync_wake_up(a);
 }
 
 static void on_last_checks(struct upstream_request *x, const struct http1_response *r)
@@ -791,9 +791,9 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
         bool hidden = e->is.kind == CONSUL_IS_SERVICE && !e->seen && e->is.token.len;
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
-    maintenance_mode_sync_from_node_health(a, r, checks);
-    maintenance_mode_end_or_resend_missing(a, NULL);
-    agent_sync_schedule_send(a);
+    maintenance_mode_reconcile_with_catalog(a, r, checks);
+    maintenance_mode_reconcile_local_only(a, NULL);
+    agent_sync_wake_up(a);
 }
 
 /* Returns the next service for which the agent must send a request during shutdown, or NULL.
@@ -812,7 +812,7 @@ static struct agent_registration *next_to_leave(const struct agent *a, bool node
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *e = a->entries.items[i];
         if (e->is.kind == CONSUL_IS_SERVICE && (node_stays || e->is.token.len) &&
-            !(e->gone && e->refused) && !maintenance_mode_find_entry(a, e->is.id))
+            !(e->gone && e->refused) && !maintenance_mode_find_for_service_or_node(a, e->is.id))
             return e;
     }
     return NULL;
@@ -831,8 +831,9 @@ static void leave(struct agent *a)
         loop_stop(a->loop);
     } else if (!a->sync.leaving) {
         a->sync.leaving = true;
-        agent_sync_send_request(a, "GET", agent_sync_build_url_path(a, NODE_CHECKS_PATH, a->node),
-                                a->token, SPAN_NONE, on_last_checks);
+        agent_sync_send_request_to_server(a, "GET",
+                                          agent_sync_build_url_path(a, NODE_CHECKS_PATH, a->node),
+                                          a->token, SPAN_NONE, on_last_checks);
     } else if (e) {
         if (!e->list_due)
             agent_registration_remove(e);
@@ -840,9 +841,9 @@ static void leave(struct agent *a)
     } else {
         a->sync.left = true;
         a->sync.keeps_node = stays;
-        agent_sync_send_request(a, "PUT", stays ? SPAN(ALIVE_PATH) : SPAN("catalog/deregister"),
-                                a->token, stays ? SPAN(LEFT_BODY) : node_body(a, false),
-                                stays ? on_left : on_node_removed);
+        agent_sync_send_request_to_server(
+            a, "PUT", stays ? SPAN(ALIVE_PATH) : SPAN("catalog/deregister"), a->token,
+            stays ? SPAN(LEFT_BODY) : node_body(a, false), stays ? on_left : on_node_removed);
     }
 }
 
@@ -874,13 +875,13 @@ static void proceed(void *context)
     struct agent_registration *e = sends ? next_entry(a) : NULL;
     bool delays_readiness = e && (e->is.kind == CONSUL_IS_SERVICE || rank_of(e) == RANK_NODE);
     if (take_clients_turn(s, e) && a->writes)
-        agent_start_next_write(a);
+        agent_process_next_client_write(a);
     else if (e)
         agent_sync_send_registration(e);
     else if (s->step != STEP_NONE)
         send_step(a);
     if (s->step == STEP_NONE && !delays_readiness)
-        agent_report_readiness(a);
+        agent_start_serving_and_report_ready(a);
 }
 
 void agent_sync_start(struct agent *a)

@@ -50,10 +50,10 @@ static void drop_first(struct agent *a)
     a->writes = w->next;
     a->n_writes--;
     free_write(w);
-    agent_sync_schedule_send(a);
+    agent_sync_wake_up(a);
 }
 
-void agent_free_pending_writes(struct agent *a)
+void agent_free_queued_client_writes(struct agent *a)
 {
     while (a->writes)
         drop_first(a);
@@ -285,7 +285,7 @@ static void send_write(struct client_write *w)
                                              : "agent/service/deregister/",
                                          c->name);
     }
-    agent_sync_send_request(a, "PUT", path, w->token, body, on_response);
+    agent_sync_send_request_to_server(a, "PUT", path, w->token, body, on_response);
     /* Pass a 429 on to the client instead of retrying. */
     a->sync.exchange.paced = false;
 }
@@ -337,7 +337,7 @@ static bool send_removal_first(struct client_write *w)
     return true;
 }
 
-void agent_start_next_write(struct agent *a)
+void agent_process_next_client_write(struct agent *a)
 {
     struct client_write *w = a->writes;
     struct span why;
@@ -398,7 +398,8 @@ static void forget_client(void *pending)
     ((struct client_write *)pending)->client = NULL;
 }
 
-void agent_submit_write(struct agent_client *c, const struct http_request *http, struct span token)
+void agent_queue_client_write(struct agent_client *c, const struct http_request *http,
+                              struct span token)
 {
     struct agent *a = c->agent;
     struct client_write **end = &a->writes;
@@ -426,5 +427,5 @@ void agent_submit_write(struct agent_client *c, const struct http_request *http,
     a->n_writes++;
     c->pending = w;
     c->cancel = forget_client;
-    agent_sync_schedule_send(a);
+    agent_sync_wake_up(a);
 }

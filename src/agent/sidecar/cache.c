@@ -9,7 +9,7 @@
 #define CACHE_FILE "xds.cache"
 enum { SAVE_MS = 1000 };
 
-void xds_relay_load_cache(struct relay *r)
+void xds_relay_load_cache(struct xds_relay *r)
 {
     struct span file = sidecar_read_file(r->sidecar->keeper.dir, CACHE_FILE, &r->turn), one;
     uint64_t sum;
@@ -23,7 +23,7 @@ void xds_relay_load_cache(struct relay *r)
     }
 }
 
-void xds_relay_save_cache(struct relay *r)
+void xds_relay_save_cache(struct xds_relay *r)
 {
     struct buf body, file;
     r->save_ms = 0;
@@ -43,7 +43,7 @@ void xds_relay_save_cache(struct relay *r)
 
 /* Builds an xDS response with the named resources. Each is taken from the new response `news` if it
  * is there, and otherwise from the cache. */
-static struct span merge_with_cache(struct relay *r, const struct xds_response *news,
+static struct span merge_with_cache(struct xds_relay *r, const struct xds_response *news,
                                     const struct xds_list *names)
 {
     struct xds_response old,
@@ -67,7 +67,7 @@ static struct span merge_with_cache(struct relay *r, const struct xds_response *
     return xds_encode_response(&out, &r->turn);
 }
 
-void xds_relay_merge_into_cache(struct relay *r, const struct xds_response *news,
+void xds_relay_merge_into_cache(struct xds_relay *r, const struct xds_response *news,
                                 const struct xds_list *names)
 {
     struct span all = merge_with_cache(r, news, names);
@@ -77,7 +77,7 @@ void xds_relay_merge_into_cache(struct relay *r, const struct xds_response *news
         r->save_ms = loop_now_ms(r->loop) + SAVE_MS;
 }
 
-struct span xds_relay_get_cached_response(struct relay *r, const struct xds_request *request)
+struct span xds_relay_get_cached_response(struct xds_relay *r, const struct xds_request *request)
 {
     struct span all = buf_all(&r->cache[request->type]);
     if (!all.len || xds_type_requires_full_state(request->type))

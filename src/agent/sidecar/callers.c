@@ -12,7 +12,7 @@ enum { REPORT_NEW_MS = 1000, REPORT_COUNTS_MS = 10000, READ_BYTES = 65536 };
 static const char allowed[] = "allowed", refused[] = "refused", would_refuse[] = "would_refuse";
 
 /* Records one call. When the table is full, the least recently seen entry is evicted. */
-static void count_call(struct relay *r, const char *result, const char *what)
+static void count_call(struct xds_relay *r, const char *result, const char *what)
 {
     struct caller_count *c = r->callers, *oldest = c, *end = c + r->n_callers;
     int64_t now = loop_now_ms(r->loop), due = now + REPORT_COUNTS_MS;
@@ -34,7 +34,7 @@ static void count_call(struct relay *r, const char *result, const char *what)
         r->report_ms = due;
 }
 
-static void parse_log_line(struct relay *r, struct span line)
+static void parse_log_line(struct xds_relay *r, struct span line)
 {
     char what[sizeof(r->callers->what)];
     struct span uri = span_cut(&line, ' '), trial = span_cut(&line, ' ');
@@ -56,9 +56,9 @@ static void parse_log_line(struct relay *r, struct span line)
     count_call(r, result, what);
 }
 
-void xds_relay_read_access_log(void *relay, int fd, int events)
+void xds_relay_read_envoy_access_log(void *relay, int fd, int events)
 {
-    struct relay *r = relay;
+    struct xds_relay *r = relay;
     ssize_t n = read(fd, buf_room(&r->log, READ_BYTES), READ_BYTES);
     (void)events;
     r->log.len += n > 0 ? (size_t)n : 0;
@@ -68,7 +68,7 @@ void xds_relay_read_access_log(void *relay, int fd, int events)
     buf_consume(&r->log, r->log.len - rest.len);
 }
 
-struct span xds_relay_encode_caller_stats(struct relay *r)
+struct span xds_relay_encode_inbound_request_counts(struct xds_relay *r)
 {
     struct xds_request report = { .type = XDS_CALLERS };
     r->report_ms = 0;

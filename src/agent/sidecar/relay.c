@@ -36,7 +36,7 @@ enum {
 /* A client's connection to the relay's socket. */
 struct guest {
     struct guest *next;
-    struct relay *relay;
+    struct xds_relay *relay;
     int fd;
     struct h2 *h2;
     struct buf out;
@@ -63,7 +63,7 @@ struct subscription {
  * member. */
 struct link {
     struct link *next;
-    struct relay *relay;
+    struct xds_relay *relay;
     struct side client, member;
     struct h2 *h2; /* connection to the member */
     struct buf node;
@@ -121,14 +121,14 @@ static void side_close(struct side *s)
 
 /* ---- messages ---- */
 
-static struct span secrets_nonce(struct relay *r)
+static struct span secrets_nonce(struct xds_relay *r)
 {
     return arena_format_span(&r->turn, "%lld", (long long)r->credentials.generation);
 }
 
 static void handle_ack(struct link *l, const struct xds_request *q)
 {
-    struct relay *r = l->relay;
+    struct xds_relay *r = l->relay;
     struct buf *sent = &l->subscriptions[q->type].response;
     struct xds_response response;
     if (q->rejects) {
@@ -181,7 +181,7 @@ static void from_member(struct link *l, struct span message)
     send_message(&l->client, message);
 }
 
-static struct span secrets_response(struct relay *r, const struct xds_request *q)
+static struct span secrets_response(struct xds_relay *r, const struct xds_request *q)
 {
     const struct tls_credentials *c = &r->credentials;
     struct xds_response response = { .type = XDS_SECRET,
@@ -197,7 +197,7 @@ static struct span secrets_response(struct relay *r, const struct xds_request *q
 
 static void respond_locally(struct link *l)
 {
-    struct relay *r = l->relay;
+    struct xds_relay *r = l->relay;
     bool alone = !l->live && (l->failures >= r->sidecar->keeper.n_members ||
                               loop_now_ms(r->loop) - l->began_ms > CACHE_FALLBACK_MS);
     for (int type = alone ? 0 : XDS_SECRET; type <= XDS_SECRET; type++) {
@@ -274,7 +274,7 @@ static const struct h2_events events = {
  * preferred, because a partitioned member receives no changes. */
 static void subscribe(struct link *l)
 {
-    struct relay *r = l->relay;
+    struct xds_relay *r = l->relay;
     bool choosy = l->failures < r->sidecar->keeper.n_members;
     const struct http_header headers[] = {
         { SPAN(":method"), SPAN("POST") },
@@ -333,7 +333,8 @@ static bool dial_member(struct link *l)
     bool refused;
     snprintf(l->why, sizeof(l->why), "it does not answer");
     if (tcp_parse(member, &named, NULL) != ERR_OK ||
-        (cert_renewer_uses_tls(k, member) && tls_context_open(&tls, &l->tls, l->why) != ERR_OK))
+        (cert_renewer_connects_with_tls(k, member) &&
+         tls_context_open(&tls, &l->tls, l->why) != ERR_OK))
         return false;
     if (!named.host[0])
         snprintf(named.host, sizeof(named.host), "127.0.0.1");
@@ -404,7 +405,7 @@ static void maintain_member(struct link *l)
 
 static void link_open(void *context, struct h2_stream *s, const struct http_request *head)
 {
-    struct relay *r = ((struct guest *)context)->relay;
+    struct xds_relay *r = ((struct guest *)context)->relay;
     if (!span_is(head->path, ADS_PATH)) {
         grpc_finish(s, false, GRPC_UNIMPLEMENTED, "the relay serves only " ADS_PATH);
         return;
@@ -453,7 +454,7 @@ static void guest_open(void *context, int listener, int ready)
     static const struct h2_events served = {
         .on_request = link_open, .on_data = on_data, .on_end = on_end, .on_close = on_close
     };
-    struct relay *r = context;
+    struct xds_relay *r = context;
     int fd = tcp_accept(listener);
     (void)ready;
     if (fd < 0)
@@ -467,7 +468,7 @@ static void guest_open(void *context, int listener, int ready)
     loop_watch(r->loop, fd, LOOP_READ, on_guest_ready, g);
 }
 
-static void flush_guests(struct relay *r)
+static void flush_guests(struct xds_relay *r)
 {
     for (struct guest **at = &r->guests, *g; (g = *at) != NULL;) {
         h2_output(g->h2, &g->out, SIZE_MAX);
@@ -492,7 +493,7 @@ static void flush_guests(struct relay *r)
 
 static bool on_iteration(void *context)
 {
-    struct relay *r = context;
+    struct xds_relay *r = context;
     for (struct link **at = &r->links, *l; (l = *at) != NULL;) {
         if (l->client.broken) {
             *at = l->next;
@@ -510,7 +511,7 @@ static bool on_iteration(void *context)
 
 static void tick(void *context)
 {
-    struct relay *r = context;
+    struct xds_relay *r = context;
     int64_t now = loop_now_ms(r->loop);
     if (r->credentials.generation < r->sidecar->shared->generation || !r->credentials.chain.len) {
         arena_reset(&r->memory);
@@ -521,7 +522,7 @@ static void tick(void *context)
     if (r->save_ms && now >= r->save_ms)
         xds_relay_save_cache(r);
     if (r->report_ms && now >= r->report_ms && r->links && r->links->live)
-        send_message(&r->links->member, xds_relay_encode_caller_stats(r));
+        send_message(&r->links->member, xds_relay_encode_inbound_request_counts(r));
     loop_timer_set(r->loop, &r->tick, now + TICK_MS);
 }
 
@@ -534,9 +535,9 @@ static void on_signal(void *context, int number)
 static int relay_run(void *sidecar)
 {
     struct sidecar *s = sidecar;
-    struct relay r = { .sidecar = s,
-                       .loop = loop_open(&cli_heap),
-                       .tick = { .callback = tick, .context = &r } };
+    struct xds_relay r = { .sidecar = s,
+                           .loop = loop_open(&cli_heap),
+                           .tick = { .callback = tick, .context = &r } };
     arena_open(&r.turn, &cli_heap);
     arena_open(&r.memory, &s->keeper.wiping);
     buf_open(&r.token, &cli_heap);
@@ -550,9 +551,9 @@ static int relay_run(void *sidecar)
     loop_on_signal(r.loop, on_signal, r.loop);
     loop_watch(r.loop, s->xds_fd, LOOP_READ, guest_open, &r);
     if (s->app)
-        loop_watch(r.loop, s->callers_fd, LOOP_READ, xds_relay_read_access_log, &r);
+        loop_watch(r.loop, s->callers_fd, LOOP_READ, xds_relay_read_envoy_access_log, &r);
     if (option_text_if_declared(s->options, "status"))
-        loop_watch(r.loop, s->status_fd, LOOP_READ, xds_relay_accept_status_conn, &r);
+        loop_watch(r.loop, s->status_fd, LOOP_READ, xds_relay_accept_ready_or_metrics_conn, &r);
     tick(&r);
     loop_run(r.loop, on_iteration, &r, 0);
     xds_relay_save_cache(&r);

@@ -32,11 +32,11 @@ bool cert_renewer_has_valid_cert(const struct cert_renewer *k)
     return k->held.until_s > loop_wall_now_ms() / 1000;
 }
 
-bool cert_renewer_uses_tls(const struct cert_renewer *k, const char *member)
+bool cert_renewer_connects_with_tls(const struct cert_renewer *k, const char *member_address)
 {
     struct tcp_address a;
     bool https = false;
-    return tcp_parse(member, &a, &https) == ERR_OK &&
+    return tcp_parse(member_address, &a, &https) == ERR_OK &&
            (https || k->options->cacert || k->options->insecure_skip_verify);
 }
 
@@ -60,7 +60,7 @@ static int request_member(struct cert_renewer *k, bool as_service, const char *p
     k->asking = *k->options;
     k->asking.endpoint = k->members[k->member];
     k->asking.quiet = true;
-    if (as_service && cert_renewer_uses_tls(k, k->asking.endpoint)) {
+    if (as_service && cert_renewer_connects_with_tls(k, k->asking.endpoint)) {
         k->asking.cert = k->chain_file;
         k->asking.key = k->key_file;
         k->asking.token = "";

@@ -90,7 +90,7 @@ int cert_renewer_renew_cert(struct cert_renewer *renewer);
 int cert_renewer_send_request(struct cert_renewer *renewer, const char *path, json_t *body,
                               json_t **answer);
 void cert_renewer_disconnect(struct cert_renewer *renewer);
-bool cert_renewer_uses_tls(const struct cert_renewer *renewer, const char *member);
+bool cert_renewer_connects_with_tls(const struct cert_renewer *renewer, const char *member_address);
 
 /* ---- the sidecar ---- */
 
@@ -147,7 +147,7 @@ struct caller_count {
     int64_t count, seen_ms;
 };
 
-struct relay {
+struct xds_relay {
     struct sidecar *sidecar;
     struct loop *loop;
     /* The arena `turn` is reset at each event loop iteration; `memory` holds the credentials. */
@@ -176,13 +176,13 @@ struct relay {
 int xds_relay_open_listeners(struct sidecar *s, const char *dir);
 /* Forks the relay process if *pid is 0, and stores its process ID there. */
 void xds_relay_ensure_running(struct sidecar *s, int *pid);
-void xds_relay_load_cache(struct relay *r);
-void xds_relay_save_cache(struct relay *r);
+void xds_relay_load_cache(struct xds_relay *r);
+void xds_relay_save_cache(struct xds_relay *r);
 /* Merges an xDS response that Envoy has acknowledged into the cache. `names` lists the resources
  * that Envoy subscribes to. */
-void xds_relay_merge_into_cache(struct relay *r, const struct xds_response *response,
+void xds_relay_merge_into_cache(struct xds_relay *r, const struct xds_response *response,
                                 const struct xds_list *names);
-struct span xds_relay_get_cached_response(struct relay *r, const struct xds_request *request);
-void xds_relay_read_access_log(void *relay, int fd, int events);
-struct span xds_relay_encode_caller_stats(struct relay *r);
-void xds_relay_accept_status_conn(void *relay, int fd, int events);
+struct span xds_relay_get_cached_response(struct xds_relay *r, const struct xds_request *request);
+void xds_relay_read_envoy_access_log(void *relay, int fd, int events);
+struct span xds_relay_encode_inbound_request_counts(struct xds_relay *r);
+void xds_relay_accept_ready_or_metrics_conn(void *relay, int fd, int events);

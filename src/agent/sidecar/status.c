@@ -8,7 +8,7 @@
 enum { CONNS_MAX = 64, CONN_TIMEOUT_MS = 10000, HEAD_MAX = 8192 };
 
 struct status_conn {
-    struct relay *relay;
+    struct xds_relay *relay;
     int fd;
     struct buf bytes; /* holds the request, and later the response */
     bool answered;
@@ -23,7 +23,7 @@ static void metric(struct buf *out, const char *name, const char *help, int64_t 
         name, help, name, strstr(name, "_total") ? "counter" : "gauge", name, (long long)value);
 }
 
-static const char *write_page(struct relay *r, struct span request, struct buf *out)
+static const char *write_page(struct xds_relay *r, struct span request, struct buf *out)
 {
     const struct sidecar_shared *shared = r->sidecar->shared;
     int64_t now_s = loop_wall_ms(r->loop) / 1000;
@@ -94,9 +94,9 @@ static void on_ready(void *context, int fd, int events)
     }
 }
 
-void xds_relay_accept_status_conn(void *relay, int fd, int events)
+void xds_relay_accept_ready_or_metrics_conn(void *relay, int fd, int events)
 {
-    struct relay *r = relay;
+    struct xds_relay *r = relay;
     int accepted = tcp_accept(fd);
     (void)events;
     if (accepted < 0)

@@ -12,7 +12,7 @@ enum {
 };
 
 struct position_search {
-    struct target *target;
+    struct sink_target *target;
     struct span barrier;
     bool reached, foreign;
 };
@@ -34,13 +34,13 @@ static void on_position_record(void *context, const struct kafka_record *record)
 /* Reads the whole position topic if its last records contained no feed position. That can happen
  * when the sink is idle: it writes no new position, but each comparison with the cluster appends a
  * barrier record. */
-static bool search_whole_topic(struct target *t, struct position_search *s)
+static bool search_whole_topic(struct sink_target *t, struct position_search *s)
 {
     return t->position[0] ||
            kafka_read_topic(t->connection, KAFKA_POSITION, 0, on_position_record, s);
 }
 
-static bool may_use_topic(struct target *t, const struct position_search *s)
+static bool may_use_topic(struct sink_target *t, const struct position_search *s)
 {
     return !s->foreign || t->settings->overwrite ||
            sink_set_error(&t->fault, true,
@@ -50,7 +50,7 @@ static bool may_use_topic(struct target *t, const struct position_search *s)
 /* Checks that the topic does not belong to another sink or cluster. This must happen before we
  * initialize Kafka transactions, which would lock out the owner's producer. Without a transaction,
  * the feed position that is read here may be stale. */
-static bool check_owner(struct target *t)
+static bool check_owner(struct sink_target *t)
 {
     struct position_search s = { .target = t };
     return kafka_read_topic(t->connection, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s) &&
@@ -61,7 +61,7 @@ static bool check_owner(struct target *t)
 /* Reads the feed position that is stored in Kafka. Reading to the end of the partition is not
  * enough, because a broker may report an end that lies before the last commit. This function
  * therefore commits a marker record (the barrier), and reads until it sees that record. */
-static bool read_position(struct target *t)
+static bool read_position(struct sink_target *t)
 {
     const char *barrier = arena_format(&t->scratch, "%llx", (unsigned long long)loop_random());
     struct position_search s = { .target = t, .barrier = span_text(barrier) };
@@ -83,7 +83,7 @@ static bool read_position(struct target *t)
 /* Checks the data topic's offsets. If the end offset has gone down, the topic was recreated. If the
  * first offset is above 0, retention has removed records. They would look like lost data, so the
  * topic is no longer compared with the cluster. Neither is a very large topic. */
-static bool check_kafka(struct target *t)
+static bool check_kafka(struct sink_target *t)
 {
     int64_t first, end;
     if (!kafka_get_offset_range(t->connection, &first, &end))
@@ -94,7 +94,7 @@ static bool check_kafka(struct target *t)
     return true;
 }
 
-static bool open_kafka(struct target *t)
+static bool open_kafka(struct sink_target *t)
 {
     const struct sink_settings *s = t->settings;
     const struct kafka_options o = {
@@ -114,7 +114,7 @@ static bool open_kafka(struct target *t)
            check_kafka(t);
 }
 
-static bool write_kafka(struct target *t)
+static bool write_kafka(struct sink_target *t)
 {
     struct kafka *k = t->connection;
     struct buf key, value;
@@ -128,7 +128,7 @@ static bool write_kafka(struct target *t)
         const struct feed_change *c = &t->batch.changes[i];
         buf_reset(&key);
         buf_reset(&value);
-        sink_format_item_id(c, &key);
+        sink_format_config_or_flag_id(c, &key);
         if (c->deleted) {
             buf_format(&value, "%lld", (long long)c->revision);
             good = kafka_produce(k, KAFKA_DATA, buf_all(&key), SPAN_NONE, buf_all(&value));
@@ -147,15 +147,15 @@ static bool write_kafka(struct target *t)
  * can have records in several partitions. The record with the latest timestamp then wins. */
 static void on_data_record(void *context, const struct kafka_record *record)
 {
-    struct target *t = context;
+    struct sink_target *t = context;
     struct feed_change c;
-    if (!sink_parse_item_id(record->key, &c))
+    if (!sink_parse_config_or_flag_id(record->key, &c))
         return;
     struct sink_entry *e = sink_entries_find(&t->content, &c);
     if (e && e->partition != record->partition && e->written_ms > record->written_ms)
         return;
     c.deleted = !record->value.len;
-    e = sink_add_entry_from_message(t, &c, record->value);
+    e = sink_add_entry_read_back_from_target(t, &c, record->value);
     e->partition = record->partition;
     e->written_ms = record->written_ms;
 }
@@ -165,17 +165,17 @@ static void on_data_record(void *context, const struct kafka_record *record)
  * The list must include the sink's previous write, which may not be visible in all partitions yet.
  * A new Kafka transaction cannot begin until it is, so this function first calls read_position,
  * which runs one. A read-only target skips that step. */
-static bool list_kafka(struct target *t)
+static bool list_kafka(struct sink_target *t)
 {
     char expected[POSITION_MAX];
     memcpy(expected, t->position, POSITION_MAX);
     if (!t->read_only && !read_position(t))
         return false;
-    return (strcmp(expected, t->position) == 0 || sink_set_feed_position_mismatch_error(t)) &&
+    return (strcmp(expected, t->position) == 0 || sink_fail_with_feed_position_mismatch(t)) &&
            kafka_read_topic(t->connection, KAFKA_DATA, 0, on_data_record, t);
 }
 
-static bool close_kafka(struct target *t)
+static bool close_kafka(struct sink_target *t)
 {
     kafka_close(t->connection);
     return true;
@@ -184,7 +184,7 @@ static bool close_kafka(struct target *t)
 const struct target_ops kafka_target = { .open = open_kafka,
                                          .write = write_kafka,
                                          .list = list_kafka,
-                                         .digest = sink_hash_change,
+                                         .digest = sink_hash_feed_change,
                                          .check = check_kafka,
                                          .close = close_kafka,
                                          .large_batches = true };

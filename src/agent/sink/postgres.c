@@ -43,7 +43,7 @@ static const char find_misfits[] =
     "UNION ALL SELECT 'the encoding of the database is ' || e || ', but must be UTF8' "
     "FROM current_setting('server_encoding') AS e WHERE e NOT IN ('UTF8', 'SQL_ASCII')";
 
-static bool run_sql(struct target *t, const char *sql)
+static bool run_sql(struct sink_target *t, const char *sql)
 {
     return postgres_run_query(t->connection, &(struct postgres_query){ .sql = sql });
 }
@@ -51,7 +51,7 @@ static bool run_sql(struct target *t, const char *sql)
 /* Begins a transaction. The planner settings make deletions use the index, even if the statistics
  * say that a table is empty. The timeouts release the locks of a hung sink process, so that another
  * process can take over. */
-static bool begin_txn(struct target *t)
+static bool begin_txn(struct sink_target *t)
 {
     long long ms = (long long)t->settings->timeout_s * 1000;
     return run_sql(t,
@@ -63,7 +63,7 @@ static bool begin_txn(struct target *t)
                                 ms, ms));
 }
 
-static bool apply(struct target *t, const struct feed_change *changes, size_t n)
+static bool apply(struct sink_target *t, const struct feed_change *changes, size_t n)
 {
     struct sink_statement all[SINK_STATEMENTS];
     size_t count = sink_postgres_build_statements(changes, n, t->definitions, &t->scratch, all);
@@ -79,14 +79,14 @@ static bool apply(struct target *t, const struct feed_change *changes, size_t n)
 
 static void on_misfit_row(void *context, const struct span *columns, size_t n)
 {
-    struct target *t = context;
+    struct sink_target *t = context;
     (void)n;
     sink_set_error(&t->fault, true, "%s", arena_text(&t->scratch, columns[0]));
 }
 
 static void on_tables_row(void *context, const struct span *columns, size_t n)
 {
-    struct target *t = context;
+    struct sink_target *t = context;
     uint64_t tables = sink_postgres_row_digest(columns, n);
     t->has_configs = columns[0].len > 0;
     t->has_flags = columns[1].len > 0;
@@ -98,7 +98,7 @@ static void on_tables_row(void *context, const struct span *columns, size_t n)
 
 /* Finds out which tables exist, and whether they were recreated or truncated. A recreated table has
  * a new OID, and a truncated one has a new file (pg_relation_filenode). */
-static bool inspect_tables(struct target *t)
+static bool inspect_tables(struct sink_target *t)
 {
     struct postgres_query q = {
         .sql = "SELECT c::oid, f::oid, (SELECT atttypid::regtype FROM pg_attribute "
@@ -112,7 +112,7 @@ static bool inspect_tables(struct target *t)
 }
 
 /* Checks the tables by writing a config and a flag, and rolling both back. */
-static bool try_tables(struct target *t)
+static bool try_tables(struct sink_target *t)
 {
     const struct sink_settings *s = t->settings;
     struct postgres_query misfits = { .sql = find_misfits, .row = on_misfit_row, .context = t };
@@ -137,14 +137,14 @@ static void on_position_row(void *context, const struct span *columns, size_t n)
     sink_set_feed_position(context, columns[0]);
 }
 
-static bool read_position(struct target *t, const char *sql, char position[POSITION_MAX])
+static bool read_position(struct sink_target *t, const char *sql, char position[POSITION_MAX])
 {
     struct span name = span_text(t->name);
     struct postgres_query q = { sql, &name, 1, on_position_row, position, 0 };
     return postgres_run_query(t->connection, &q);
 }
 
-static bool open_postgres(struct target *t)
+static bool open_postgres(struct sink_target *t)
 {
     const struct postgres_options o = { t->settings->to, t->password, t->settings->timeout_s,
                                         true };
@@ -165,7 +165,7 @@ static bool open_postgres(struct target *t)
            run_sql(t, "COMMIT");
 }
 
-static bool write_postgres(struct target *t)
+static bool write_postgres(struct sink_target *t)
 {
     const struct span move[] = { span_text(t->name), span_text(t->position),
                                  span_text(t->batch.position) };
@@ -174,7 +174,7 @@ static bool write_postgres(struct target *t)
                                 .parameters = move,
                                 .n = 3 };
     return begin_txn(t) && postgres_run_query(t->connection, &q) &&
-           (q.rows == 1 || sink_set_feed_position_mismatch_error(t)) &&
+           (q.rows == 1 || sink_fail_with_feed_position_mismatch(t)) &&
            apply(t, t->batch.changes, t->batch.n) && run_sql(t, "COMMIT");
 }
 
@@ -200,7 +200,7 @@ static void on_content_row(void *context, const struct span *columns, size_t n)
         sink_postgres_row_digest(columns + LISTED_VALUE, n - LISTED_VALUE);
 }
 
-static bool list_rows(struct target *t, const char *sql)
+static bool list_rows(struct sink_target *t, const char *sql)
 {
     struct postgres_query q = { .sql = sql, .row = on_content_row, .context = &t->content };
     return postgres_run_query(t->connection, &q);
@@ -214,7 +214,7 @@ static bool list_rows(struct target *t, const char *sql)
     "replace(replace(u, chr(92), repeat(chr(92), 2)), '\"', chr(92) || '\"') || '\"' "             \
     "FROM unnest(target_users::text[]) AS u), ',') || '}' END"
 
-static bool list_postgres(struct target *t)
+static bool list_postgres(struct sink_target *t)
 {
     if (!inspect_tables(t))
         return false;
@@ -228,25 +228,25 @@ static bool list_postgres(struct target *t)
            (!t->has_flags || !t->settings->flags || list_rows(t, flags));
 }
 
-static uint64_t digest_postgres(struct target *t, const struct feed_change *c)
+static uint64_t digest_postgres(struct sink_target *t, const struct feed_change *c)
 {
     return sink_postgres_expected_row_digest(c, t->verbatim, &t->scratch);
 }
 
 /* Checks that the stored feed position is unchanged. The regclass casts make the query fail if a
  * table was dropped. */
-static bool check_postgres(struct target *t)
+static bool check_postgres(struct sink_target *t)
 {
     char now[POSITION_MAX] = "";
     return read_position(t,
                          "SELECT position, 'configurations'::regclass, 'feature_flags'::regclass "
                          "FROM confman_sink WHERE name = $1::text",
                          now) &&
-           (strcmp(now, t->position) == 0 || sink_set_feed_position_mismatch_error(t)) &&
+           (strcmp(now, t->position) == 0 || sink_fail_with_feed_position_mismatch(t)) &&
            inspect_tables(t);
 }
 
-static bool close_postgres(struct target *t)
+static bool close_postgres(struct sink_target *t)
 {
     postgres_close(t->connection);
     return true;

@@ -18,13 +18,13 @@ struct redis *redis_open_url(const struct sink_url *url, const char *password, c
     return redis_open(&o, alloc, error);
 }
 
-static struct span position_key(struct target *t)
+static struct span position_key(struct sink_target *t)
 {
     return span_text(
         arena_format(&t->scratch, "%sconfman:sink:%s", t->settings->key_prefix, t->name));
 }
 
-static bool watch_position(struct target *t, char position[POSITION_MAX])
+static bool watch_position(struct sink_target *t, char position[POSITION_MAX])
 {
     struct buf *out = redis_get_send_buffer(t->connection);
     struct resp_item item;
@@ -37,14 +37,14 @@ static bool watch_position(struct target *t, char position[POSITION_MAX])
     return true;
 }
 
-static bool expect_position(struct target *t)
+static bool expect_position(struct sink_target *t)
 {
     char now[POSITION_MAX];
     return watch_position(t, now) &&
-           (strcmp(now, t->position) == 0 || sink_set_feed_position_mismatch_error(t));
+           (strcmp(now, t->position) == 0 || sink_fail_with_feed_position_mismatch(t));
 }
 
-static bool open_redis(struct target *t)
+static bool open_redis(struct sink_target *t)
 {
     const struct sink_settings *s = t->settings;
     const char *tag = strchr(s->key_prefix, '{');
@@ -61,7 +61,7 @@ static bool open_redis(struct target *t)
 
 /* Asks the sentinels whether the connected server is still the master, because a former master that
  * is cut off from them still accepts writes. */
-static bool is_master(struct target *t)
+static bool is_master(struct sink_target *t)
 {
     enum { RECHECK_MS = 1000 };
     if (loop_lasting_ms() - t->asked_ms < RECHECK_MS)
@@ -71,12 +71,12 @@ static bool is_master(struct target *t)
     return still;
 }
 
-static bool check_redis(struct target *t)
+static bool check_redis(struct sink_target *t)
 {
     return is_master(t) && expect_position(t);
 }
 
-static bool transact(struct target *t, bool news)
+static bool transact(struct sink_target *t, bool news)
 {
     struct buf *out = redis_get_send_buffer(t->connection);
     struct resp_item results;
@@ -90,22 +90,22 @@ static bool transact(struct target *t, bool news)
     RESP_COMMAND(out, SPAN("EXEC"));
     return redis_discard_reply_items(t->connection, 1 + n) &&
            redis_read_reply_item(t->connection, &results) &&
-           (results.type == RESP_ARRAY || sink_set_feed_position_mismatch_error(t)) &&
+           (results.type == RESP_ARRAY || sink_fail_with_feed_position_mismatch(t)) &&
            redis_discard_reply_items(t->connection, n);
 }
 
-static bool write_redis(struct target *t)
+static bool write_redis(struct sink_target *t)
 {
     return transact(t, true);
 }
 
-static bool refresh_redis(struct target *t)
+static bool refresh_redis(struct sink_target *t)
 {
     return transact(t, false);
 }
 
 struct listing {
-    struct target *target;
+    struct sink_target *target;
     /* The version numbers read from the Redis keys "KIND:version:NAME:ENVIRONMENT". */
     struct sink_entries versions;
 };
@@ -126,21 +126,21 @@ static void add_version_key(struct listing *l, struct span key, struct span valu
 static void on_key(void *context, struct span key, struct span value)
 {
     struct listing *l = context;
-    struct target *t = l->target;
+    struct sink_target *t = l->target;
     struct span prefix = span_text(t->settings->key_prefix);
     struct feed_change c;
     if (!span_starts(key, prefix))
         return;
     key = span_from(key, prefix.len);
     if (sink_redis_parse_key(key, &t->scratch, &c))
-        (void)sink_add_entry_from_message(t, &c, value);
+        (void)sink_add_entry_read_back_from_target(t, &c, value);
     else if (span_starts(key, SPAN("flag:")) || span_starts(key, SPAN("config:")))
         add_version_key(l, key, value);
 }
 
 static bool list_below(struct listing *l, const char *kind)
 {
-    struct target *t = l->target;
+    struct sink_target *t = l->target;
     const char *prefix = arena_format(&t->scratch, "%s%s:", t->settings->key_prefix, kind);
     return redis_scan(t->connection, span_text(prefix), on_key, l);
 }
@@ -148,7 +148,7 @@ static bool list_below(struct listing *l, const char *kind)
 /* Reads the configs and flags in Redis into t->content. Each has a second Redis key with its
  * version. If that key is missing or wrong, the entry gets the impossible digest 0, so that it
  * counts as different from the cluster's value. */
-static bool list_redis(struct target *t)
+static bool list_redis(struct sink_target *t)
 {
     struct listing l = { .target = t };
     sink_entries_open(&l.versions, &t->heap);
@@ -165,7 +165,7 @@ static bool list_redis(struct target *t)
     return good;
 }
 
-static bool close_redis(struct target *t)
+static bool close_redis(struct sink_target *t)
 {
     redis_close(t->connection);
     return true;
@@ -174,7 +174,7 @@ static bool close_redis(struct target *t)
 const struct target_ops redis_target = { .open = open_redis,
                                          .write = write_redis,
                                          .list = list_redis,
-                                         .digest = sink_hash_change,
+                                         .digest = sink_hash_feed_change,
                                          .check = check_redis,
                                          .refresh = refresh_redis,
                                          .close = close_redis };

@@ -76,7 +76,7 @@ struct runner {
     struct loop *loop;
     struct worker *worker;
     const struct target_ops *ops;
-    struct target target;
+    struct sink_target target;
     struct sink_session session;
     enum stage stage;
     struct arena arena; /* holds the page of changes that is being written */
@@ -286,7 +286,7 @@ static int write_with_pauses(struct runner *r)
 static int write_batch(struct runner *r, enum sink_phase phase, const struct feed_change *changes,
                        size_t n)
 {
-    struct target *t = &r->target;
+    struct sink_target *t = &r->target;
     struct buf position;
     bool at_cursor = phase == PHASE_CHANGES || phase == PHASE_SNAPSHOT_END;
     sink_format_feed_position_prefix(&r->target, &position);
@@ -333,7 +333,7 @@ static void advance_within_page(struct runner *r, const struct feed_change *chan
  * advances with each batch, and equals page.cursor after the last one. */
 static int write_page(struct runner *r, enum sink_phase phase, struct feed_page page)
 {
-    struct target *t = &r->target;
+    struct sink_target *t = &r->target;
     for (;;) {
         const struct feed_cursor cursor = r->cursor;
         int64_t written = r->written;
@@ -404,7 +404,7 @@ static bool is_from_earlier_cluster(struct runner *r)
 
 static int open_target(struct runner *r)
 {
-    struct target *t = &r->target;
+    struct sink_target *t = &r->target;
     const struct sink_settings *s = t->settings;
     if ((uint32_t)r->session.cluster == COPY_MARK)
         return fail_permanently(r, "this cluster is a test copy, which runs no sinks");
@@ -485,7 +485,7 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
         for (size_t i = 0; i < page.n; i++) {
             const struct feed_change *c = &page.changes[i];
             struct sink_entry *e = sink_entries_find(content, c);
-            if (e && (any_version || sink_entry_matches_feed_change(&r->target, e, c)))
+            if (e && (any_version || sink_entry_was_written_from_change(&r->target, e, c)))
                 e->verified = true;
             *gaps = *gaps || !e || !e->present;
         }
@@ -533,7 +533,7 @@ static int mark_deleted(struct runner *r, const struct feed_cursor *position)
  * data, either the current data or that at the last known position. */
 static int check_ownership(struct runner *r)
 {
-    struct target *t = &r->target;
+    struct sink_target *t = &r->target;
     const char *last = t->position[0] ? t->position : r->session.report.position;
     enum origin origin = position_read(r, last);
     bool has_position = origin == THIS_SINK && t->position[0];
@@ -586,7 +586,7 @@ static int start_copying(struct runner *r)
  * make the receiver delete all of that data, so the sink does not send one. */
 static int begin_snapshot(struct runner *r)
 {
-    struct target *t = &r->target;
+    struct sink_target *t = &r->target;
     bool wanted = !t->forgets || t->position[0] || t->settings->overwrite || r->resync;
     int status = list_target(r);
     if (status == EXIT_DONE)
@@ -737,7 +737,7 @@ static int repair(struct runner *r)
     if (status != EXIT_DONE)
         return status;
     for (struct sink_entry *e = r->target.content.first; e; e = e->next)
-        extra += sink_entry_exists_and_matches_filter(&r->target, e);
+        extra += sink_entry_exists_and_is_in_scope(&r->target, e);
     r->unreported |= extra != r->session.report.extra || r->session.report.repairing;
     r->session.report.extra = extra;
     r->session.report.snapshots += repaired;

@@ -23,7 +23,7 @@ struct sink_batch {
     char position[POSITION_MAX];
 };
 
-struct target {
+struct sink_target {
     const struct sink_settings *settings;
     const char *name;
     char password[PASSWORD_MAX]; /* password, or a webhook's signing secret */
@@ -73,7 +73,7 @@ struct target {
 
 /* An operation on a sink's target. It blocks, and runs on a worker thread. After it fails, the only
  * operation called is `close`. */
-typedef bool target_op(struct target *t);
+typedef bool target_op(struct sink_target *t);
 struct target_ops {
     /* Connects, checks that the target can hold the data, and reads the stored feed position. */
     target_op *open;
@@ -84,9 +84,9 @@ struct target_ops {
     target_op *list;
     /* Returns the digest that the `list` operation will report for this change once it is written.
      * Required if `list` is set. */
-    uint64_t (*digest)(struct target *t, const struct feed_change *c);
+    uint64_t (*digest)(struct sink_target *t, const struct feed_change *c);
     /* Returns how many of the batch's changes fit into one write: at least one, if it has any. */
-    size_t (*fit)(struct target *t);
+    size_t (*fit)(struct sink_target *t);
     /* Called about once a second, to verify that the target still stores the expected feed
      * position. It must be cheap. */
     target_op *check;
@@ -103,42 +103,43 @@ struct target_ops {
 extern const struct target_ops postgres_target, redis_target, kafka_target, webhook_target;
 
 const struct target_ops *sink_target_get_ops(const struct sink_settings *settings);
-void sink_target_init(struct target *t, const struct sink_settings *settings, const char *name);
-void sink_target_free(struct target *t);
+void sink_target_init(struct sink_target *t, const struct sink_settings *settings,
+                      const char *name);
+void sink_target_free(struct sink_target *t);
 /* Reads the password or signing secret from its file, if the settings name one. */
-bool sink_target_read_password(struct target *t);
+bool sink_target_read_password(struct sink_target *t);
 /* True if e, an entry read from the target, has the change's version and value. e may be NULL. */
-bool sink_entry_is_up_to_date(struct target *t, const struct sink_entry *e,
+bool sink_entry_is_up_to_date(struct sink_target *t, const struct sink_entry *e,
                               const struct feed_change *c);
 /* True if a sink wrote the target's entry `e` from the change `c`. The versions must be equal, and
  * so must the timestamp or the value. Requiring both would be too strict: a user may have edited
  * the value, or an SQL trigger may have changed the timestamp. */
-bool sink_entry_matches_feed_change(struct target *t, const struct sink_entry *e,
-                                    const struct feed_change *c);
+bool sink_entry_was_written_from_change(struct sink_target *t, const struct sink_entry *e,
+                                        const struct feed_change *c);
 /* True if the entry exists at the target and matches this sink's settings for what to copy. */
-bool sink_entry_exists_and_matches_filter(const struct target *t, const struct sink_entry *e);
+bool sink_entry_exists_and_is_in_scope(const struct sink_target *t, const struct sink_entry *e);
 /* Returns the first entry, starting at e, that is present and selected by the sink's settings, or
  * NULL. */
-struct sink_entry *sink_next_in_scope(const struct target *t, struct sink_entry *e);
+struct sink_entry *sink_next_in_scope(const struct sink_target *t, struct sink_entry *e);
 /* Returns the target's first entry that the sink's settings select and that is not marked as
  * verified, or NULL. */
-const struct sink_entry *sink_first_unverified_entry(const struct target *t);
+const struct sink_entry *sink_first_unverified_entry(const struct sink_target *t);
 /* Adds an entry to t->content for a message that was read back from Redis or Kafka. `c` identifies
  * the config or flag that the message is about. */
-struct sink_entry *sink_add_entry_from_message(struct target *t, struct feed_change *c,
-                                               struct span message);
-uint64_t sink_hash_change(struct target *t, const struct feed_change *c);
+struct sink_entry *sink_add_entry_read_back_from_target(struct sink_target *t,
+                                                        struct feed_change *c, struct span message);
+uint64_t sink_hash_feed_change(struct sink_target *t, const struct feed_change *c);
 void sink_set_feed_position(char position[POSITION_MAX], struct span text);
 /* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a
  * checksum of the settings that select the data (prefix, environments, flags), because changing
  * them requires a snapshot. */
-void sink_format_feed_position_prefix(const struct target *t, struct buf *out);
+void sink_format_feed_position_prefix(const struct sink_target *t, struct buf *out);
 /* Records the error that the feed position stored at the target is not the expected one. Returns
  * false. */
-bool sink_set_feed_position_mismatch_error(struct target *t);
+bool sink_fail_with_feed_position_mismatch(struct sink_target *t);
 /* Returns false and records an error if another cluster wrote the given feed position and the
  * "overwrite" setting is off. */
-bool sink_target_check_same_cluster(struct target *t, const char *position);
+bool sink_target_check_same_cluster(struct sink_target *t, const char *position);
 /* Connects to the Redis server at a URL. `confman import` uses this function too. */
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
                              int64_t timeout_s, struct alloc *alloc, struct sink_error *error);

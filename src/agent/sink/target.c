@@ -14,23 +14,23 @@ const struct target_ops *sink_target_get_ops(const struct sink_settings *setting
     return targets[settings->type];
 }
 
-void sink_target_init(struct target *t, const struct sink_settings *settings, const char *name)
+void sink_target_init(struct sink_target *t, const struct sink_settings *settings, const char *name)
 {
-    *t = (struct target){ .settings = settings, .name = name };
+    *t = (struct sink_target){ .settings = settings, .name = name };
     alloc_heap(&t->heap);
     arena_open(&t->arena, &t->heap);
     arena_open(&t->scratch, &t->heap);
     sink_entries_open(&t->content, &t->heap);
 }
 
-void sink_target_free(struct target *t)
+void sink_target_free(struct sink_target *t)
 {
     sink_entries_close(&t->content);
     arena_close(&t->scratch);
     arena_close(&t->arena);
 }
 
-bool sink_target_read_password(struct target *t)
+bool sink_target_read_password(struct sink_target *t)
 {
     const struct sink_settings *s = t->settings;
     const char *file = s->secret_file ? s->secret_file : s->password_file;
@@ -44,7 +44,7 @@ void sink_set_feed_position(char position[POSITION_MAX], struct span text)
     snprintf(position, POSITION_MAX, "%.*s", SPAN_ARG(text));
 }
 
-void sink_format_feed_position_prefix(const struct target *t, struct buf *out)
+void sink_format_feed_position_prefix(const struct sink_target *t, struct buf *out)
 {
     const struct sink_settings *s = t->settings;
     uint32_t scope = crc32c(s->flags, s->prefix, strlen(s->prefix));
@@ -54,14 +54,14 @@ void sink_format_feed_position_prefix(const struct target *t, struct buf *out)
     buf_format(out, "%s%08" PRIx32 ":", t->cluster, scope);
 }
 
-bool sink_set_feed_position_mismatch_error(struct target *t)
+bool sink_fail_with_feed_position_mismatch(struct sink_target *t)
 {
     return sink_set_error(
         &t->fault, false,
         "the target's position has changed: it lost writes, or another runner wrote");
 }
 
-bool sink_target_check_same_cluster(struct target *t, const char *position)
+bool sink_target_check_same_cluster(struct sink_target *t, const char *position)
 {
     return !position[0] || span_starts(span_text(position), span_text(t->cluster)) ||
            t->settings->overwrite ||
@@ -69,7 +69,7 @@ bool sink_target_check_same_cluster(struct target *t, const char *position)
                           "the target is filled by another cluster; overwrite takes it over");
 }
 
-bool sink_entry_is_up_to_date(struct target *t, const struct sink_entry *e,
+bool sink_entry_is_up_to_date(struct sink_target *t, const struct sink_entry *e,
                               const struct feed_change *c)
 {
     if (!e || !e->present || e->version != c->version)
@@ -79,27 +79,27 @@ bool sink_entry_is_up_to_date(struct target *t, const struct sink_entry *e,
     return e->digest == digest;
 }
 
-bool sink_entry_matches_feed_change(struct target *t, const struct sink_entry *e,
-                                    const struct feed_change *c)
+bool sink_entry_was_written_from_change(struct sink_target *t, const struct sink_entry *e,
+                                        const struct feed_change *c)
 {
     return (e && e->present && e->version == c->version && e->updated_ms == c->updated_ms) ||
            sink_entry_is_up_to_date(t, e, c);
 }
 
-bool sink_entry_exists_and_matches_filter(const struct target *t, const struct sink_entry *e)
+bool sink_entry_exists_and_is_in_scope(const struct sink_target *t, const struct sink_entry *e)
 {
     const struct feed_change c = { .flag = e->flag, .environment = e->environment, .key = e->key };
     return e->present && sink_should_export_change(t->settings, &c);
 }
 
-struct sink_entry *sink_next_in_scope(const struct target *t, struct sink_entry *e)
+struct sink_entry *sink_next_in_scope(const struct sink_target *t, struct sink_entry *e)
 {
-    while (e && !sink_entry_exists_and_matches_filter(t, e))
+    while (e && !sink_entry_exists_and_is_in_scope(t, e))
         e = e->next;
     return e;
 }
 
-const struct sink_entry *sink_first_unverified_entry(const struct target *t)
+const struct sink_entry *sink_first_unverified_entry(const struct sink_target *t)
 {
     struct sink_entry *e = sink_next_in_scope(t, t->content.first);
     while (e && e->verified)
@@ -107,8 +107,8 @@ const struct sink_entry *sink_first_unverified_entry(const struct target *t)
     return e;
 }
 
-struct sink_entry *sink_add_entry_from_message(struct target *t, struct feed_change *c,
-                                               struct span message)
+struct sink_entry *sink_add_entry_read_back_from_target(struct sink_target *t,
+                                                        struct feed_change *c, struct span message)
 {
     sink_parse_message_version(message, c);
     struct sink_entry *e = sink_entries_upsert_from_change(&t->content, c);
@@ -116,7 +116,7 @@ struct sink_entry *sink_add_entry_from_message(struct target *t, struct feed_cha
     return e;
 }
 
-uint64_t sink_hash_change(struct target *t, const struct feed_change *c)
+uint64_t sink_hash_feed_change(struct sink_target *t, const struct feed_change *c)
 {
     struct buf message;
     buf_open(&message, &t->heap);

@@ -13,7 +13,7 @@
 enum { WAIT_STEP_MS = 100, PRINTED_MAX = 1000 };
 
 struct verifier {
-    struct target target;
+    struct sink_target target;
     struct sink_session session;
     struct arena arena; /* holds one page */
     struct feed_cursor cursor;
@@ -73,7 +73,7 @@ static int wait_for_runner(struct verifier *v)
 
 static int list_target(struct verifier *v)
 {
-    struct target *t = &v->target;
+    struct sink_target *t = &v->target;
     const struct target_ops *ops = sink_target_get_ops(t->settings);
     bool good = sink_target_read_password(t) && ops->open(t) && ops->list(t);
     if (t->connection)
@@ -158,7 +158,7 @@ static int compare_all(struct verifier *v)
         const struct feed_change c = { .flag = e->flag,
                                        .environment = e->environment,
                                        .key = e->key };
-        if (!e->verified && sink_entry_exists_and_matches_filter(&v->target, e) &&
+        if (!e->verified && sink_entry_exists_and_is_in_scope(&v->target, e) &&
             !sink_entries_find(&v->changed, &c))
             print_difference(v, "extra", &c, "");
     }

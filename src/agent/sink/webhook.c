@@ -11,7 +11,7 @@ enum { SECRET_MIN = 24, ID_BYTES = 18, ANSWER_MAX = 1 << 20, RETRY_AFTER_MAX_S =
 
 /* Adds the id, timestamp and signature headers. The id is a hash of the body, so a retry has the
  * same id. */
-static bool sign(struct target *t, struct span body, struct fetch *f)
+static bool sign(struct sink_target *t, struct span body, struct fetch *f)
 {
     uint8_t digest[SHA256_DIGEST_LENGTH];
     struct span secret = span_text(t->password);
@@ -42,7 +42,7 @@ static bool sign(struct target *t, struct span body, struct fetch *f)
                                   "\"openssl rand -base64 32\" prints them");
 }
 
-static size_t message_bytes(struct target *t, const struct feed_change *c)
+static size_t message_bytes(struct sink_target *t, const struct feed_change *c)
 {
     struct buf message;
     buf_open(&message, &t->heap);
@@ -55,7 +55,7 @@ static size_t message_bytes(struct target *t, const struct feed_change *c)
 /* Returns how many changes of the batch go into the next request: as many whole transactions as fit
  * into t->batch_bytes. A transaction that exceeds this limit is sent alone. It is split only if the
  * receiver has already rejected a request of that size. */
-static size_t fit_webhook(struct target *t)
+static size_t fit_webhook(struct sink_target *t)
 {
     const struct sink_batch *b = &t->batch;
     size_t bytes = 0, whole = 0, fitting = 1;
@@ -73,7 +73,7 @@ static size_t fit_webhook(struct target *t)
 }
 
 /* Handles the status 413: halves the batch size, unless the batch cannot be split. */
-static bool shrink_batches(struct target *t)
+static bool shrink_batches(struct sink_target *t)
 {
     const struct sink_batch *b = &t->batch;
     size_t bytes = 0;
@@ -93,10 +93,10 @@ static bool shrink_batches(struct target *t)
     return sink_set_error(&t->fault, true, "the receiver answered HTTP 413");
 }
 
-static bool set_status_error(struct target *t, const struct fetch *f)
+static bool set_status_error(struct sink_target *t, const struct fetch *f)
 {
     if (f->status == 409)
-        return sink_set_feed_position_mismatch_error(t);
+        return sink_fail_with_feed_position_mismatch(t);
     if (f->status == 413)
         return shrink_batches(t);
     bool refused = f->status < 500 && f->status != 408 && f->status != 429;
@@ -110,7 +110,7 @@ static bool set_status_error(struct target *t, const struct fetch *f)
                           f->status, (long long)pause_s);
 }
 
-static bool post(struct target *t, const char *body, struct span *answer)
+static bool post(struct sink_target *t, const char *body, struct span *answer)
 {
     struct buf received;
     struct fetch f = { .url = t->settings->to,
@@ -136,7 +136,7 @@ static bool post(struct target *t, const char *body, struct span *answer)
 
 /* Asks the webhook receiver for its change feed position, which it returns if it stores one. The
  * nonce gives each query a new webhook id. */
-static bool ask_position(struct target *t, char out[POSITION_MAX], bool *forgets)
+static bool ask_position(struct sink_target *t, char out[POSITION_MAX], bool *forgets)
 {
     struct span answer;
     struct jdoc *doc;
@@ -157,7 +157,7 @@ static bool ask_position(struct target *t, char out[POSITION_MAX], bool *forgets
     return true;
 }
 
-static bool open_webhook(struct target *t)
+static bool open_webhook(struct sink_target *t)
 {
     t->batch_bytes = (size_t)t->settings->batch_bytes;
     t->refused_bytes = SIZE_MAX;
@@ -166,7 +166,7 @@ static bool open_webhook(struct target *t)
 
 /* Checks that the webhook receiver still stores the expected feed position. A receiver's data
  * cannot be read back, so this is the only way to detect that it has lost data. */
-static bool check_webhook(struct target *t)
+static bool check_webhook(struct sink_target *t)
 {
     int64_t check_s = t->settings->check_s < 0 ? COMPARE_DEFAULT_S : t->settings->check_s;
     char now[POSITION_MAX] = "";
@@ -174,10 +174,10 @@ static bool check_webhook(struct target *t)
     if (t->forgets || !check_s || loop_lasting_ms() - t->asked_ms < check_s * 1000)
         return true;
     return ask_position(t, now, &forgets) &&
-           (strcmp(now, t->position) == 0 || sink_set_feed_position_mismatch_error(t));
+           (strcmp(now, t->position) == 0 || sink_fail_with_feed_position_mismatch(t));
 }
 
-static bool write_webhook(struct target *t)
+static bool write_webhook(struct sink_target *t)
 {
     static const char *const types[] = { "changes", "snapshot.begin", "snapshot", "snapshot.end" };
     const struct sink_batch *batch = &t->batch;

@@ -62,7 +62,7 @@ static void answer_agent_services(struct consul_response_writer *t)
     struct consul_parsed_instance s;
     const struct catalog_agent *a = caller_agent(t);
     jsonw_object(&t->w);
-    for (uint32_t i = 0; a && i < a->instances.n && consul_response_within_budget(t); i++) {
+    for (uint32_t i = 0; a && i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
         consul_parse_instance_record(t, a->instances.items[i], &s);
@@ -82,7 +82,7 @@ static void answer_agent_checks(struct consul_response_writer *t)
     jsonw_object(&t->w);
     if (a && may_read_node_itself(t, a))
         consul_write_node_checks(t, a, false);
-    for (uint32_t i = 0; a && i < a->instances.n && consul_response_within_budget(t); i++) {
+    for (uint32_t i = 0; a && i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
         consul_parse_instance_record(t, a->instances.items[i], &s);
@@ -100,8 +100,8 @@ static const struct catalog_instance *find_caller_instance(const struct consul_r
     return i && is_visible(t, i) ? i : NULL;
 }
 
-void consul_respond_one_service(struct consul_response_writer *t,
-                                const struct consul_parsed_instance *s)
+void consul_respond_agent_service_by_id(struct consul_response_writer *t,
+                                        const struct consul_parsed_instance *s)
 {
     if (!s) {
         consul_format_response(t->arena, 404, t->out, "unknown service ID: %.*s",
@@ -124,7 +124,7 @@ static void answer_agent_service(struct consul_response_writer *t)
     const struct catalog_instance *i = find_caller_instance(t);
     if (i)
         consul_parse_instance_record(t, i, &s);
-    consul_respond_one_service(t, i ? &s : NULL);
+    consul_respond_agent_service_by_id(t, i ? &s : NULL);
 }
 
 static void write_instance_health(struct consul_response_writer *t,
@@ -204,7 +204,7 @@ static void answer_health_name(struct consul_response_writer *t)
     size_t n = 0;
     t->untyped = true;
     jsonw_array(&t->w);
-    for (uint32_t i = 0; a && s && i < a->instances.n && consul_response_within_budget(t); i++) {
+    for (uint32_t i = 0; a && s && i < a->instances.n && consul_response_is_within_limits(t); i++) {
         const struct catalog_instance *one = a->instances.items[i];
         if (one->service != s || !may_read_instance(t, one))
             continue;
@@ -251,7 +251,7 @@ static bool matches_query(struct consul_response_writer *t, const struct catalog
 static bool next_instance(struct consul_response_writer *t, struct instance_iterator *e,
                           struct consul_parsed_instance *out)
 {
-    while (e->service && e->next < e->service->instances.n && consul_response_within_budget(t)) {
+    while (e->service && e->next < e->service->instances.n && consul_response_is_within_limits(t)) {
         const struct catalog_instance *i = e->service->instances.items[e->next++];
         if (!matches_query(t, i))
             continue;
@@ -296,7 +296,7 @@ static void write_query_instances(struct consul_response_writer *t,
     struct consul_parsed_instance s;
     for (uint32_t i = 0; i < left; i++)
         order[i] = i;
-    while (left && wanted && consul_response_within_budget(t)) {
+    while (left && wanted && consul_response_is_within_limits(t)) {
         uint32_t *pick = &order[prng_below(&prng, left)];
         const struct catalog_instance *i = service->instances.items[*pick];
         *pick = order[--left];
@@ -378,7 +378,7 @@ static void write_catalog_service(struct consul_response_writer *t,
     if (fields & FIELDS_NODE)
         consul_write_node_fields(t, s->agent, "NodeMeta");
     else
-        consul_skip_node_fields(t, s->agent);
+        consul_charge_filter_budget_for_node(t, s->agent);
     if (fields & FIELDS_IDENTITY) {
         jsonw_put_text(&t->w, "ServiceKind", r->kind);
         jsonw_put_text(&t->w, "ServiceID", s->id);
@@ -516,7 +516,7 @@ static void answer_services(struct consul_response_writer *t)
     unsigned fields = consul_fields_of_filter(t->call->filter);
     jsonw_object(&t->w);
     catalog_iterate_services(t->view->catalog, t->call->name_space, &walk);
-    while (consul_response_within_budget(t) && (s = catalog_next_service(&walk)) != NULL)
+    while (consul_response_is_within_limits(t) && (s = catalog_next_service(&walk)) != NULL)
         if (consul_may_read_service(t, s->key))
             consul_write_service_tags(t, s, fields);
     jsonw_object_end(&t->w);
@@ -556,7 +556,7 @@ static const struct catalog_agent *next_node(struct consul_response_writer *t,
 {
     const struct catalog_agent *a;
     do
-        a = consul_response_within_budget(t) ? catalog_next_agent(walk) : NULL;
+        a = consul_response_is_within_limits(t) ? catalog_next_agent(walk) : NULL;
     while (a && !(consul_node_is_visible(t, a) && consul_node_meta_matches(t, a)));
     return a;
 }
@@ -596,7 +596,7 @@ static void answer_catalog_node(struct consul_response_writer *t)
     consul_write_node(t, a);
     jsonw_name(&t->w, "Services");
     (named ? jsonw_object : jsonw_array)(&t->w);
-    for (uint32_t i = 0; i < a->instances.n && consul_response_within_budget(t); i++) {
+    for (uint32_t i = 0; i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (a->instances.items[i]->hidden ||
             !consul_may_read_service(t, a->instances.items[i]->service->key))
             continue;
@@ -616,7 +616,7 @@ void consul_write_all_checks_of_node(struct consul_response_writer *t,
 {
     struct consul_parsed_instance s;
     consul_write_node_checks(t, a, true);
-    for (uint32_t i = 0; i < a->instances.n && consul_response_within_budget(t); i++) {
+    for (uint32_t i = 0; i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (a->instances.items[i]->hidden ||
             !consul_may_read_service(t, a->instances.items[i]->service->key))
             continue;
@@ -747,7 +747,7 @@ static void answer_self(struct consul_response_writer *t)
     if (readable || (a && may_read_any_instance(t, a)))
         catalog_read_agent_record(a, t->arena, &node);
     if (!server) {
-        const struct catalog_check *heartbeat = consul_find_heartbeat_check(&node);
+        const struct catalog_check *heartbeat = consul_find_agent_liveness_check(&node);
         struct catalog_address ip;
         host.place.name = consul_node_name(v->catalog, agent, t->arena);
         host.place.address = node.address;
@@ -843,8 +843,9 @@ bool consul_client_has_seen_newer_index(uint64_t index, uint64_t client_index)
     return index < client_index || index % INDEX_STEP < client_index % INDEX_STEP;
 }
 
-void consul_run_response_writer(struct consul_response_writer *t,
-                                void (*write)(struct consul_response_writer *t), struct buf *body)
+void consul_write_response_with_callback(struct consul_response_writer *t,
+                                         void (*write)(struct consul_response_writer *t),
+                                         struct buf *body)
 {
     struct arena *arena = t->arena;
     struct http_answer *out = t->out;
@@ -885,5 +886,5 @@ void consul_build_read_response(const struct consul_call *c, const struct consul
 {
     struct consul_response_writer t = { .call = c, .view = view, .arena = arena, .out = out };
     CHECK(c->kind == CONSUL_LOCAL || c->kind == CONSUL_STATE || c->query);
-    consul_run_response_writer(&t, answers[c->op], body);
+    consul_write_response_with_callback(&t, answers[c->op], body);
 }

@@ -47,7 +47,7 @@ static bool read_tagged_addresses(struct consul_request_parser *r, const struct 
     struct given_service *s = into;
     struct catalog_tagged *list = NULL;
     if (v->type != JDOC_OBJECT)
-        return consul_reject_wrong_type(r, v, "TaggedAddresses", "object");
+        return consul_reject_wrong_json_type(r, v, "TaggedAddresses", "object");
     if (v->n)
         list = ARENA_ARRAY(r->arena, struct catalog_tagged, v->n);
     for (uint32_t i = 0; i < v->n; i++) {
@@ -116,7 +116,7 @@ static const struct member service_members[] = {
     { "Kind", SHAPE_TEXT, SERVICE_AT(kind), NULL },
     { "Check", SHAPE_CUSTOM, 0, save_check },
     { "Checks", SHAPE_ARRAY, SERVICE_AT(checks), NULL },
-    { "Token", SHAPE_CUSTOM, 0, consul_validate_acl_token_field },
+    { "Token", SHAPE_CUSTOM, 0, consul_check_body_token_matches_request },
     { "Connect", SHAPE_CUSTOM, 0, reject_connect },
     { "Proxy", SHAPE_EMPTY, 0, NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },

@@ -15,7 +15,7 @@ static bool read_headers(struct consul_request_parser *r, const struct jdoc *v, 
     struct texts *out = &((struct parsed_check *)into)->headers;
     size_t n = 0;
     if (v->type != JDOC_OBJECT)
-        return consul_reject_wrong_type(r, v, "Header", "map[string][]string");
+        return consul_reject_wrong_json_type(r, v, "Header", "map[string][]string");
     for (uint32_t i = 0; i < v->n; i++)
         n += v->items[i].n;
     struct span *lines = ARENA_ARRAY(r->arena, struct span, n + 1);
@@ -24,7 +24,7 @@ static bool read_headers(struct consul_request_parser *r, const struct jdoc *v, 
         for (uint32_t k = 0; k < v->items[i].n; k++) {
             const struct jdoc *value = &v->items[i].items[k];
             if (v->items[i].type != JDOC_ARRAY || value->type != JDOC_STRING)
-                return consul_reject_wrong_type(r, value, "Header", "string");
+                return consul_reject_wrong_json_type(r, value, "Header", "string");
             lines[n++] = ARENA_JOIN(r->arena, v->items[i].name, SPAN(": "), value->text);
         }
     *out = (struct texts){ lines, n, true };
@@ -35,7 +35,7 @@ static bool read_headers(struct consul_request_parser *r, const struct jdoc *v, 
 static bool read_h2ping_tls(struct consul_request_parser *r, const struct jdoc *v, void *into)
 {
     if (v->type != JDOC_BOOL)
-        return consul_reject_wrong_type(r, v, "H2PingUseTLS", "bool");
+        return consul_reject_wrong_json_type(r, v, "H2PingUseTLS", "bool");
     ((struct parsed_check *)into)->h2ping_tls = v->truth ? OPTIONAL_TRUE : OPTIONAL_FALSE;
     return true;
 }
@@ -81,7 +81,7 @@ static const struct member members[] = {
     { "Shell", SHAPE_IGNORED, 0, NULL },
     { "ProxyHTTP", SHAPE_EMPTY, 0, NULL },
     { "ProxyGRPC", SHAPE_EMPTY, 0, NULL },
-    { "Token", SHAPE_CUSTOM, 0, consul_validate_acl_token_field },
+    { "Token", SHAPE_CUSTOM, 0, consul_check_body_token_matches_request },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
     { NULL, SHAPE_EMPTY, 0, NULL },

@@ -4,8 +4,8 @@
 
 enum { NS_PER_MS = 1000000 };
 
-bool consul_reject_wrong_type(struct consul_request_parser *r, const struct jdoc *v,
-                              const char *name, const char *type)
+bool consul_reject_wrong_json_type(struct consul_request_parser *r, const struct jdoc *v,
+                                   const char *name, const char *expected_type)
 {
     static const char *const types[] = {
         [JDOC_NULL] = "null",     [JDOC_BOOL] = "bool",   [JDOC_NUMBER] = "number",
@@ -13,7 +13,7 @@ bool consul_reject_wrong_type(struct consul_request_parser *r, const struct jdoc
     };
     return consul_reject(
         r, 400, "Request decode failed: json: cannot unmarshal %s into field %s of type %s",
-        types[v->type], name, type);
+        types[v->type], name, expected_type);
 }
 
 /* ---- values ---- */
@@ -22,12 +22,12 @@ bool consul_decode_int(struct consul_request_parser *r, const struct jdoc *v, co
                        int64_t *out)
 {
     if (v->type != JDOC_NUMBER)
-        return consul_reject_wrong_type(r, v, name, "int");
+        return consul_reject_wrong_json_type(r, v, name, "int");
     struct jdoc_decimal d = jdoc_decimal(v->text);
     bool negative = d.negative;
     d.negative = false;
     if (!jdoc_decimal_whole(d) || !jdoc_decimal_count(d, out))
-        return consul_reject_wrong_type(r, v, name, "int");
+        return consul_reject_wrong_json_type(r, v, name, "int");
     *out = negative ? -*out : *out;
     return true;
 }
@@ -54,12 +54,12 @@ static bool read_texts(struct consul_request_parser *r, const struct jdoc *v, co
 {
     struct span *list = NULL;
     if (v->type != JDOC_ARRAY)
-        return consul_reject_wrong_type(r, v, name, "[]string");
+        return consul_reject_wrong_json_type(r, v, name, "[]string");
     if (v->n)
         list = ARENA_ARRAY(r->arena, struct span, v->n);
     for (uint32_t i = 0; i < v->n; i++) {
         if (v->items[i].type != JDOC_STRING)
-            return consul_reject_wrong_type(r, &v->items[i], name, "string");
+            return consul_reject_wrong_json_type(r, &v->items[i], name, "string");
         list[i] = v->items[i].text;
     }
     *out = (struct texts){ list, v->n, true };
@@ -70,11 +70,11 @@ bool consul_decode_string_map(struct consul_request_parser *r, const struct jdoc
                               const char *name, const struct catalog_pair **out, size_t *n)
 {
     if (v->type != JDOC_OBJECT)
-        return consul_reject_wrong_type(r, v, name, "map[string]string");
+        return consul_reject_wrong_json_type(r, v, name, "map[string]string");
     struct catalog_pair *pairs = ARENA_ARRAY(r->arena, struct catalog_pair, v->n + 1);
     for (uint32_t i = 0; i < v->n; i++) {
         if (v->items[i].type != JDOC_STRING)
-            return consul_reject_wrong_type(r, &v->items[i], name, "string");
+            return consul_reject_wrong_json_type(r, &v->items[i], name, "string");
         pairs[i] = (struct catalog_pair){ v->items[i].name, v->items[i].text };
     }
     *out = pairs;
@@ -102,8 +102,8 @@ static bool is_request_token(const struct consul_request_parser *r, struct span 
     return !any;
 }
 
-bool consul_validate_acl_token_field(struct consul_request_parser *r, const struct jdoc *v,
-                                     void *into)
+bool consul_check_body_token_matches_request(struct consul_request_parser *r, const struct jdoc *v,
+                                             void *into)
 {
     (void)into;
     if (r->for_agent || v->type != JDOC_STRING || !v->text.len || is_request_token(r, v->text))
@@ -135,14 +135,14 @@ static bool read_field(struct consul_request_parser *r, const struct member *m,
     switch (m->shape) {
     case SHAPE_TEXT:
         if (v->type != JDOC_STRING)
-            return consul_reject_wrong_type(r, v, m->name, "string");
+            return consul_reject_wrong_json_type(r, v, m->name, "string");
         *(struct span *)at = v->text;
         return true;
     case SHAPE_INTEGER:
         return consul_decode_int(r, v, m->name, at);
     case SHAPE_BOOLEAN:
         if (v->type != JDOC_BOOL)
-            return consul_reject_wrong_type(r, v, m->name, "bool");
+            return consul_reject_wrong_json_type(r, v, m->name, "bool");
         *(bool *)at = v->truth;
         return true;
     case SHAPE_TEXTS:
@@ -151,11 +151,11 @@ static bool read_field(struct consul_request_parser *r, const struct member *m,
         return read_duration(r, v, m->name, at);
     case SHAPE_UINT64:
         return (v->type == JDOC_NUMBER && consul_parse_uint(v->text, at)) ||
-               consul_reject_wrong_type(r, v, m->name, "uint64");
+               consul_reject_wrong_json_type(r, v, m->name, "uint64");
     case SHAPE_ARRAY:
     case SHAPE_JSON:
         if (m->shape == SHAPE_ARRAY && v->type != JDOC_ARRAY)
-            return consul_reject_wrong_type(r, v, m->name, "array");
+            return consul_reject_wrong_json_type(r, v, m->name, "array");
         *(const struct jdoc **)at = v;
         return true;
     case SHAPE_TARGET:
@@ -189,7 +189,7 @@ bool consul_decode_object(struct consul_request_parser *r, const struct jdoc *v,
                           const struct member *members, void *into)
 {
     if (v->type != JDOC_OBJECT)
-        return consul_reject_wrong_type(r, v, name, "object");
+        return consul_reject_wrong_json_type(r, v, name, "object");
     for (uint32_t i = 0; i < v->n; i++) {
         const struct jdoc *item = &v->items[i];
         const struct member *m = members;

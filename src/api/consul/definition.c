@@ -240,7 +240,7 @@ static bool add(struct source *s, enum consul_definition_kind kind, const struct
 static bool begin_definition(struct source *s, const struct jdoc *v, const char *name)
 {
     s->place = v->mark ? v->mark : s->place;
-    return v->type == JDOC_OBJECT || consul_reject_wrong_type(&s->r, v, name, "object");
+    return v->type == JDOC_OBJECT || consul_reject_wrong_json_type(&s->r, v, name, "object");
 }
 
 static struct span first_set(struct span one, struct span other)

@@ -28,7 +28,7 @@ static void grant_steps(struct consul_response_writer *t, size_t stored)
     t->run.steps_left += (int64_t)(STEPS_PER_ELEMENT + STEPS_PER_STORED_BYTE * stored);
 }
 
-bool consul_response_within_budget(struct consul_response_writer *t)
+bool consul_response_is_within_limits(struct consul_response_writer *t)
 {
     if (t->err == ERR_OK && t->view->charge)
         t->err = t->view->charge(t->view->context, t->w.out->len);
@@ -141,7 +141,8 @@ void consul_write_node_fields(struct consul_response_writer *t, const struct cat
     consul_write_meta(t, meta_field, &r);
 }
 
-void consul_skip_node_fields(struct consul_response_writer *t, const struct catalog_agent *a)
+void consul_charge_filter_budget_for_node(struct consul_response_writer *t,
+                                          const struct catalog_agent *a)
 {
     (void)node_record(t, a);
 }
@@ -420,7 +421,7 @@ void consul_write_instance_checks(struct consul_response_writer *t,
     write_checks(t, s, NULL);
 }
 
-const struct catalog_check *consul_find_heartbeat_check(const struct catalog_record *node)
+const struct catalog_check *consul_find_agent_liveness_check(const struct catalog_record *node)
 {
     for (size_t i = 0; i < node->n_checks; i++)
         if (span_is(node->checks[i].id, CONSUL_HOST_CHECK))
@@ -436,14 +437,14 @@ void consul_write_node_checks(struct consul_response_writer *t, const struct cat
                                   .name = SPAN("Serf Health Status"),
                                   .output = SPAN("Agent alive and reachable"),
                                   .modified = 1 };
-    if (serf && !a->named && !(a->itself && consul_find_heartbeat_check(node_record(t, a))))
+    if (serf && !a->named && !(a->itself && consul_find_agent_liveness_check(node_record(t, a))))
         consul_write_check(t, &s, &alive);
     if (!a->itself)
         return;
     describe(a->itself, &s);
     s.id = SPAN_NONE;
     s.record = *node_record(t, a);
-    write_checks(t, &s, serf ? NULL : consul_find_heartbeat_check(&s.record));
+    write_checks(t, &s, serf ? NULL : consul_find_agent_liveness_check(&s.record));
 }
 
 void consul_write_node_and_instance_checks(struct consul_response_writer *t,

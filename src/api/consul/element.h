@@ -46,7 +46,7 @@ struct consul_parsed_instance {
 
 /* Returns false if the response is too large or its filter too expensive. The caller must then stop
  * its loop. */
-bool consul_response_within_budget(struct consul_response_writer *t);
+bool consul_response_is_within_limits(struct consul_response_writer *t);
 
 /* ---- fields and elements ---- */
 
@@ -62,7 +62,8 @@ bool consul_node_meta_matches(struct consul_response_writer *t, const struct cat
 void consul_write_node_fields(struct consul_response_writer *t, const struct catalog_agent *a,
                               const char *meta_field);
 /* Counts the node in the filter's budget as consul_write_node_fields does, but writes nothing. */
-void consul_skip_node_fields(struct consul_response_writer *t, const struct catalog_agent *a);
+void consul_charge_filter_budget_for_node(struct consul_response_writer *t,
+                                          const struct catalog_agent *a);
 void consul_write_node(struct consul_response_writer *t, const struct catalog_agent *a);
 /* Marks the start of one array element or object field in the output, so that
  * consul_end_list_item_and_apply_filter can remove it again. */
@@ -115,17 +116,18 @@ void consul_write_node_checks(struct consul_response_writer *t, const struct cat
 void consul_write_node_and_instance_checks(struct consul_response_writer *t,
                                            const struct consul_parsed_instance *s);
 /* Returns the check that an agent's heartbeats keep passing, or NULL if the node has none. */
-const struct catalog_check *consul_find_heartbeat_check(const struct catalog_record *node);
+const struct catalog_check *consul_find_agent_liveness_check(const struct catalog_record *node);
 
 /* ---- responses that a member and an agent both give (answer.c) ---- */
 
 /* Sets up the scratch arenas of `t` and calls `write`. The caller must set t->call, t->view,
  * t->arena and t->out. */
-void consul_run_response_writer(struct consul_response_writer *t,
-                                void (*write)(struct consul_response_writer *t), struct buf *body);
+void consul_write_response_with_callback(struct consul_response_writer *t,
+                                         void (*write)(struct consul_response_writer *t),
+                                         struct buf *body);
 /* Writes the response to GET agent/service/ID. `s` is NULL if the service is unknown. */
-void consul_respond_one_service(struct consul_response_writer *t,
-                                const struct consul_parsed_instance *s);
+void consul_respond_agent_service_by_id(struct consul_response_writer *t,
+                                        const struct consul_parsed_instance *s);
 void consul_respond_health_status(struct consul_response_writer *t, enum catalog_status status);
 void consul_respond_health_not_found(struct consul_response_writer *t);
 

@@ -140,7 +140,7 @@ static bool read_datacenter(struct consul_request_parser *r, const struct jdoc *
 {
     (void)into;
     if (v->type != JDOC_STRING)
-        return consul_reject_wrong_type(r, v, "Datacenter", "string");
+        return consul_reject_wrong_json_type(r, v, "Datacenter", "string");
     /* Go's client always sends this field, even if empty; that must not override ?dc=. */
     if (v->text.len)
         r->call->datacenter = v->text;

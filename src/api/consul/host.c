@@ -74,7 +74,7 @@ static void answer_checks(struct consul_response_writer *t)
     t->named = t->filters = true;
     jsonw_object(&t->w);
     write_checks(t, NULL);
-    for (size_t i = 0; i < h->n && consul_response_within_budget(t); i++)
+    for (size_t i = 0; i < h->n && consul_response_is_within_limits(t); i++)
         if (h->items[i].is->kind == CONSUL_IS_SERVICE)
             write_checks(t, &h->items[i]);
     jsonw_object_end(&t->w);
@@ -84,7 +84,7 @@ static void answer_services(struct consul_response_writer *t)
 {
     const struct consul_host *h = view_of(t)->host;
     jsonw_object(&t->w);
-    for (size_t i = 0; i < h->n && consul_response_within_budget(t); i++) {
+    for (size_t i = 0; i < h->n && consul_response_is_within_limits(t); i++) {
         if (!is_requested(t, &h->items[i]))
             continue;
         struct consul_parsed_instance s = describe(t, &h->items[i]);
@@ -103,7 +103,7 @@ static void answer_service(struct consul_response_writer *t)
     while (i < h->n && !is_requested(t, &h->items[i]))
         i++;
     struct consul_parsed_instance s = describe(t, i < h->n ? &h->items[i] : NULL);
-    consul_respond_one_service(t, i < h->n ? &s : NULL);
+    consul_respond_agent_service_by_id(t, i < h->n ? &s : NULL);
 }
 
 /* Writes a service's entry in an agent/health response. Returns its aggregated status, the worst
@@ -175,5 +175,5 @@ void consul_build_agent_local_read_response(const struct consul_call *c,
                            .node = { .text = host->node, .named = true } };
     struct consul_response_writer t = { .call = c, .view = &v.view, .arena = arena, .out = out };
     CHECK(consul_is_agent_local_read(c));
-    consul_run_response_writer(&t, answers[c->op], body);
+    consul_write_response_with_callback(&t, answers[c->op], body);
 }

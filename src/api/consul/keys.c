@@ -142,7 +142,7 @@ bool consul_parse_txn(struct consul_request_parser *r)
     if (!consul_parse_json_body(r, &doc))
         return false;
     if (doc->type != JDOC_ARRAY)
-        return consul_reject_wrong_type(r, doc, "operations", "api.TxnOps");
+        return consul_reject_wrong_json_type(r, doc, "operations", "api.TxnOps");
     if (doc->n > COORDINATE_OPS_MAX)
         return consul_reject(r, 413, "Transaction contains too many operations (%u > %d)", doc->n,
                              COORDINATE_OPS_MAX);

@@ -221,7 +221,7 @@ static void write_services(struct consul_response_writer *t)
     const struct element *e = ((struct snapshot_writer *)t)->first;
     unsigned fields = consul_fields_of_filter(t->call->filter);
     jsonw_object(&t->w);
-    for (; consul_response_within_budget(t) && e; e = e->next)
+    for (; consul_response_is_within_limits(t) && e; e = e->next)
         consul_write_service_tags(t, e->service, fields);
     jsonw_object_end(&t->w);
 }
@@ -230,7 +230,7 @@ static void write_nodes(struct consul_response_writer *t)
 {
     const struct element *e = ((struct snapshot_writer *)t)->first;
     jsonw_array(&t->w);
-    for (; consul_response_within_budget(t) && e; e = e->next) {
+    for (; consul_response_is_within_limits(t) && e; e = e->next) {
         if (!consul_node_meta_matches(t, e->node))
             continue;
         struct list_item_start mark = consul_begin_list_item(t);
@@ -246,7 +246,7 @@ static void write_checks(struct consul_response_writer *t)
     t->filters = true;
     t->state = span_is(t->call->name, "any") ? SPAN_NONE : t->call->name;
     jsonw_array(&t->w);
-    for (; consul_response_within_budget(t) && e; e = e->next)
+    for (; consul_response_is_within_limits(t) && e; e = e->next)
         if (consul_node_meta_matches(t, e->node))
             consul_write_all_checks_of_node(t, e->node);
     jsonw_array_end(&t->w);
@@ -276,10 +276,10 @@ void consul_snapshot_write(const struct consul_snapshot *s, size_t bytes_max, st
     w.t = (struct consul_response_writer){
         .call = &call, .view = &view, .service = s->service, .arena = arena, .out = out
     };
-    consul_run_response_writer(&w.t,
-                               s->service ? consul_write_service_lookup
-                               : services ? write_services
-                               : nodes    ? write_nodes
-                                          : write_checks,
-                               body);
+    consul_write_response_with_callback(&w.t,
+                                        s->service ? consul_write_service_lookup
+                                        : services ? write_services
+                                        : nodes    ? write_nodes
+                                                   : write_checks,
+                                        body);
 }

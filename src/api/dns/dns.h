@@ -117,7 +117,8 @@ size_t dns_zone_answer_query(struct dns_zone *z, const struct dns_zone_view *vie
 
 /* Completes a response with a recursor's reply. `out` must start with the outcome->forward.len
  * bytes that dns_zone_answer_query wrote for the same message. `reply` must have passed
- * dns_check_reply, or be empty if no recursor answered. Updates *outcome and returns the length. */
+ * dns_classify_reply, or be empty if no recursor answered. Updates *outcome and returns the
+ * length. */
 size_t dns_zone_merge_recursor_reply(const struct dns_zone_settings *settings, struct span message,
                                      struct span reply, bool udp, uint8_t *out, size_t out_size,
                                      struct dns_zone_outcome *outcome);

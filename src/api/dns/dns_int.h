@@ -35,10 +35,10 @@ struct dns_zone {
 };
 
 /* The lookup of one name. Following a CNAME starts another lookup. */
-struct lookup {
+struct dns_lookup {
     struct dns_zone *zone;
     const struct dns_zone_view *view;
-    struct dns_answer *answer;
+    struct dns_response *answer;
     unsigned type;
     struct dns_ref owner;
     struct dns_name name;
@@ -50,49 +50,52 @@ struct lookup {
 };
 
 /* Looks up l->name and writes its records into the response. */
-enum dns_code dns_zone_lookup(struct lookup *l);
-bool dns_zone_match_query_to_served_domain(struct lookup *l);
+enum dns_code dns_zone_lookup(struct dns_lookup *l);
+bool dns_zone_find_domain_of_query_name(struct dns_lookup *l);
 /* True if the query asks for this type or for ANY. */
-bool dns_zone_query_wants_type(const struct lookup *l, enum dns_type type);
+bool dns_zone_query_wants_type(const struct dns_lookup *l, enum dns_type type);
 /* Joins the name's first n labels with dots. */
-struct span dns_zone_join_first_query_labels(const struct lookup *l, size_t n_labels,
+struct span dns_zone_join_first_query_labels(const struct dns_lookup *l, size_t n_labels,
                                              char out[DNS_NAME_MAX]);
 
 /* Looks up a service. The first n labels of the queried name are "tag.name" or "_name._tag". */
-enum dns_code dns_zone_lookup_service(struct lookup *l, size_t n_labels);
+enum dns_code dns_zone_lookup_service(struct dns_lookup *l, size_t n_labels);
 /* Looks up a service in the region that is best for the client's address (GeoDNS). */
-enum dns_code dns_zone_lookup_service_in_best_region(struct lookup *l, size_t n_labels);
+enum dns_code dns_zone_lookup_service_with_geodns(struct dns_lookup *l, size_t n_labels);
 
 /* Executes the prepared query that the first n labels name. */
-enum dns_code dns_zone_lookup_prepared_query(struct lookup *l, size_t n_labels);
+enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labels);
 
 /* record.c */
-bool dns_zone_put_address(const struct lookup *l, struct dns_ref owner,
-                          const struct catalog_address *a);
+bool dns_zone_put_address_record(const struct dns_lookup *l, struct dns_ref owner,
+                                 const struct catalog_address *a);
 /* For a dual-stack instance, finds its IPv6 address if `primary` is IPv4, and vice versa. The
  * address comes from the tagged address lan_ipv6 or lan_ipv4. Returns false if there is none, if
  * the query does not ask for that record type, or if `i` is NULL. */
-bool dns_zone_find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
+bool dns_zone_find_tagged_address(const struct dns_lookup *l, const struct catalog_instance *i,
                                   const struct catalog_address *primary,
                                   struct catalog_address *out);
 bool dns_zone_same_address(const struct catalog_address *a, const struct catalog_address *b);
 /* Returns the instance's registered host name in DNS wire format, or an empty span if the name is
  * invalid. */
-struct span dns_zone_encode_instance_host_name(const struct lookup *l,
+struct span dns_zone_encode_instance_host_name(const struct dns_lookup *l,
                                                const struct catalog_instance *i,
                                                uint8_t out[DNS_NAME_MAX]);
 /* Writes a CNAME to the host name of i, and the records of that name. */
-void dns_zone_put_cname(struct lookup *l, const struct catalog_instance *i);
-void dns_zone_put_node_records(struct lookup *l, const struct catalog_agent *a);
+void dns_zone_put_cname(struct dns_lookup *l, const struct catalog_instance *i);
+void dns_zone_put_node_records(struct dns_lookup *l, const struct catalog_agent *a);
 /* Builds "0a000005.addr.dc1.consul" in wire format. */
-struct span dns_zone_build_host_name_for_ip(const struct lookup *l, const struct catalog_address *a,
+struct span dns_zone_build_host_name_for_ip(const struct dns_lookup *l,
+                                            const struct catalog_address *a,
                                             uint8_t out[TARGET_BYTES]);
-void dns_zone_put_soa(const struct lookup *l);
-void dns_zone_put_ns_records(const struct lookup *l, enum dns_section section);
-enum dns_code dns_zone_lookup_reverse(struct lookup *l);
+void dns_zone_put_soa(const struct dns_lookup *l);
+void dns_zone_put_ns_records(const struct dns_lookup *l, enum dns_section section);
+enum dns_code dns_zone_lookup_reverse(struct dns_lookup *l);
 /* True if the client may read the host's node record. That requires permission on node records, or
  * on a service that runs on the host. */
-bool dns_zone_client_may_read_node_record(const struct lookup *l, const struct catalog_agent *a);
+bool dns_zone_client_may_read_node_record(const struct dns_lookup *l,
+                                          const struct catalog_agent *a);
 /* True if the client may see the host's address: either it may read the host's node record, or the
  * host runs a cluster member. */
-bool dns_zone_client_may_see_host_address(const struct lookup *l, const struct catalog_agent *a);
+bool dns_zone_client_may_see_host_address(const struct dns_lookup *l,
+                                          const struct catalog_agent *a);

@@ -6,8 +6,8 @@
 
 enum { REFRESH_S = 3600, RETRY_S = 600, EXPIRE_S = 86400 };
 
-bool dns_zone_put_address(const struct lookup *l, struct dns_ref owner,
-                          const struct catalog_address *a)
+bool dns_zone_put_address_record(const struct dns_lookup *l, struct dns_ref owner,
+                                 const struct catalog_address *a)
 {
     if (a->host == CATALOG_IPV4 && dns_zone_query_wants_type(l, DNS_A))
         return dns_put_record(l->answer, owner, DNS_A, span_of(a->bytes, 4)) != 0;
@@ -22,7 +22,7 @@ bool dns_zone_same_address(const struct catalog_address *a, const struct catalog
            memcmp(a->bytes, b->bytes, a->host == CATALOG_IPV4 ? 4 : 16) == 0;
 }
 
-bool dns_zone_find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
+bool dns_zone_find_tagged_address(const struct dns_lookup *l, const struct catalog_instance *i,
                                   const struct catalog_address *primary,
                                   struct catalog_address *out)
 {
@@ -45,7 +45,7 @@ bool dns_zone_find_tagged_address(const struct lookup *l, const struct catalog_i
     return found;
 }
 
-struct span dns_zone_encode_instance_host_name(const struct lookup *l,
+struct span dns_zone_encode_instance_host_name(const struct dns_lookup *l,
                                                const struct catalog_instance *i,
                                                uint8_t out[DNS_NAME_MAX])
 {
@@ -65,7 +65,7 @@ struct span dns_zone_encode_instance_host_name(const struct lookup *l,
 /* Writes a CNAME record for an instance whose address is a host name. The records of that host name
  * are added too, because stub resolvers do not follow CNAMEs. They come from the catalog if the
  * name is in a served domain, and otherwise from a recursor. */
-void dns_zone_put_cname(struct lookup *l, const struct catalog_instance *i)
+void dns_zone_put_cname(struct dns_lookup *l, const struct catalog_instance *i)
 {
     uint8_t bytes[DNS_NAME_MAX];
     if (l->answer->section != DNS_ANSWERS)
@@ -74,10 +74,10 @@ void dns_zone_put_cname(struct lookup *l, const struct catalog_instance *i)
     size_t place = name.len ? dns_put_record(l->answer, l->owner, DNS_CNAME, name) : 0;
     if (!place || l->type == DNS_CNAME || ++l->cnames > ZONE_CNAMES_MAX)
         return;
-    struct lookup further = *l;
+    struct dns_lookup further = *l;
     dns_split_name(name, &further.name);
     further.owner = dns_ref_to_name(place, name);
-    if (!dns_zone_match_query_to_served_domain(&further)) {
+    if (!dns_zone_find_domain_of_query_name(&further)) {
         if (l->type == DNS_A || l->type == DNS_AAAA)
             l->zone->forward = (struct dns_zone_forward){ .name_at = place, .name_len = name.len };
     } else if (further.n) {
@@ -89,7 +89,7 @@ void dns_zone_put_cname(struct lookup *l, const struct catalog_instance *i)
 
 /* Writes metadata as Consul does: "name=value" with backquotes doubled (RFC 1464), or the value
  * alone if the name starts with "rfc1035-". */
-static void put_node_metadata(const struct lookup *l, const struct catalog_agent *a)
+static void put_node_metadata(const struct dns_lookup *l, const struct catalog_agent *a)
 {
     struct arena *arena = l->view->arena;
     struct catalog_record r;
@@ -113,16 +113,16 @@ static void put_node_metadata(const struct lookup *l, const struct catalog_agent
     arena_reset(arena);
 }
 
-void dns_zone_put_node_records(struct lookup *l, const struct catalog_agent *a)
+void dns_zone_put_node_records(struct dns_lookup *l, const struct catalog_agent *a)
 {
     struct catalog_address tagged;
     l->answer->ttl_s = l->view->settings.node_ttl_s;
     if (l->type == DNS_TXT) {
         put_node_metadata(l, a);
     } else if (a->address.host != CATALOG_HOST_NAME) {
-        dns_zone_put_address(l, l->owner, &a->address);
+        dns_zone_put_address_record(l, l->owner, &a->address);
         if (dns_zone_find_tagged_address(l, a->itself, &a->address, &tagged))
-            dns_zone_put_address(l, l->owner, &tagged);
+            dns_zone_put_address_record(l, l->owner, &tagged);
         if (l->type == DNS_ANY && l->answer->section == DNS_ANSWERS)
             put_node_metadata(l, a);
     } else if (a->itself && (dns_zone_query_wants_type(l, DNS_A) || l->type == DNS_AAAA ||
@@ -136,8 +136,8 @@ void dns_zone_put_node_records(struct lookup *l, const struct catalog_agent *a)
  * `kind` (such as "node"), the local datacenter and the query's domain. For a PTR query, which is
  * outside the served domains, it appends the first served domain. Returns an empty span if the name
  * is too long. */
-static struct span finish_name(const struct lookup *l, const char *kind, uint8_t out[TARGET_BYTES],
-                               size_t len)
+static struct span finish_name(const struct dns_lookup *l, const char *kind,
+                               uint8_t out[TARGET_BYTES], size_t len)
 {
     const struct domain *d = l->domain ? l->domain : &l->zone->domains[0];
     struct span dc = l->view->datacenter.len ? l->view->datacenter : l->zone->datacenter;
@@ -153,7 +153,8 @@ static struct span finish_name(const struct lookup *l, const char *kind, uint8_t
     return span_of(out, len + d->len);
 }
 
-struct span dns_zone_build_host_name_for_ip(const struct lookup *l, const struct catalog_address *a,
+struct span dns_zone_build_host_name_for_ip(const struct dns_lookup *l,
+                                            const struct catalog_address *a,
                                             uint8_t out[TARGET_BYTES])
 {
     size_t bytes = a->host == CATALOG_IPV4 ? 4 : 16, len = 1 + 2 * bytes;
@@ -164,7 +165,7 @@ struct span dns_zone_build_host_name_for_ip(const struct lookup *l, const struct
 
 /* Builds a name such as "web.service.dc1.consul". kind is the label after the name, in wire
  * format. */
-static struct span build_name(const struct lookup *l, struct span name, const char *kind,
+static struct span build_name(const struct dns_lookup *l, struct span name, const char *kind,
                               const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {
     size_t len = 0;
@@ -176,7 +177,7 @@ static struct span build_name(const struct lookup *l, struct span name, const ch
 
 /* Builds "ip-10-0-0-5.node.dc1.consul". Falls back to the form "0a000005.addr.dc1.consul" if the
  * node's name is not a valid DNS name. */
-static struct span build_node_name(const struct lookup *l, const struct catalog_agent *a,
+static struct span build_node_name(const struct dns_lookup *l, const struct catalog_agent *a,
                                    uint8_t out[TARGET_BYTES])
 {
     char text[CATALOG_NODE_NAME];
@@ -187,7 +188,7 @@ static struct span build_node_name(const struct lookup *l, const struct catalog_
  * contains a dot or a percent escape, returns the form "0a000005.addr.dc1.consul" instead. The
  * usual name would not resolve then: "a.b" means tag a of service b, and an escape is not part of
  * the service's real name. */
-static struct span build_service_name(const struct lookup *l, struct span key,
+static struct span build_service_name(const struct dns_lookup *l, struct span key,
                                       const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {
     if (memchr(key.data, '.', key.len) || memchr(key.data, '%', key.len))
@@ -196,7 +197,7 @@ static struct span build_service_name(const struct lookup *l, struct span key,
 }
 
 /* Returns a compression pointer to the domain within the question. */
-static struct dns_ref domain_of(const struct lookup *l)
+static struct dns_ref domain_of(const struct dns_lookup *l)
 {
     return (struct dns_ref){ SPAN_NONE, (size_t)DNS_QUESTION_AT + l->name.at[l->n] };
 }
@@ -208,7 +209,7 @@ static struct dns_ref uncompressed_name(struct span name)
 
 /* Writes the domain's SOA record. Unless the query asks for that record, it goes into the authority
  * section, as an empty answer requires (RFC 2308 2.1). Its negative caching TTL is 0. */
-void dns_zone_put_soa(const struct lookup *l)
+void dns_zone_put_soa(const struct dns_lookup *l)
 {
     struct dns_ref owner = domain_of(l);
     uint8_t labels[] = "\2ns"
@@ -224,7 +225,7 @@ void dns_zone_put_soa(const struct lookup *l)
     dns_put_soa(l->answer, owner, &soa);
 }
 
-void dns_zone_put_ns_records(const struct lookup *l, enum dns_section section)
+void dns_zone_put_ns_records(const struct dns_lookup *l, enum dns_section section)
 {
     const struct catalog_service *s =
         catalog_find_service(l->view->catalog, SPAN(CATALOG_NS), SPAN(CATALOG_MEMBERS));
@@ -297,7 +298,7 @@ static bool read_reverse(const struct dns_name *name, struct catalog_address *ou
 
 /* An address that is not in the catalog gets REFUSED, because this server is not authoritative for
  * it. */
-enum dns_code dns_zone_lookup_reverse(struct lookup *l)
+enum dns_code dns_zone_lookup_reverse(struct dns_lookup *l)
 {
     char text[CATALOG_ADDRESS_TEXT];
     uint8_t bytes[TARGET_BYTES];

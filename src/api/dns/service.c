@@ -20,7 +20,7 @@ struct walk {
     struct arena *scratch; /* for evaluating the prepared query */
 };
 
-static void walk_open(struct lookup *l, const struct catalog_service *s, struct span tag,
+static void walk_open(struct dns_lookup *l, const struct catalog_service *s, struct span tag,
                       struct walk *out)
 {
     static const uint32_t primes[] = { 1000003, 1000033, 1000037, 1000039, 1000081, 1000099,
@@ -75,7 +75,7 @@ static uint32_t clear_seen(struct dns_zone *z, uint32_t n)
  * if it is there, and otherwise the free slot for it. A slot holds the offset of an address in the
  * response, where the preceding byte is its length. Probing always ends, because at most half of
  * the slots are used. */
-static uint16_t *find_free_slot(struct lookup *l, uint32_t slots, struct span address)
+static uint16_t *find_free_slot(struct dns_lookup *l, uint32_t slots, struct span address)
 {
     uint16_t *seen = l->zone->seen;
     size_t at = hash_bytes(address, 0) & (slots - 1);
@@ -103,7 +103,7 @@ static bool has_string_with_prefix(struct span json, struct span prefix)
 }
 
 /* True if the instance's address is the name that is being looked up. */
-static bool points_to_itself(const struct lookup *l, const struct catalog_instance *i)
+static bool points_to_itself(const struct dns_lookup *l, const struct catalog_instance *i)
 {
     char room[DNS_NAME_MAX];
     struct catalog_record r;
@@ -132,21 +132,21 @@ struct target {
 
 /* Returns the address to report for an instance. If that is the queried name itself, a CNAME would
  * loop, so the node's address is used instead, as in Consul. */
-static struct target find_target(const struct lookup *l, const struct catalog_instance *i)
+static struct target find_target(const struct dns_lookup *l, const struct catalog_instance *i)
 {
     if (!points_to_itself(l, i))
         return (struct target){ &i->address, i };
     return (struct target){ &i->agent->address, i->agent->itself ? i->agent->itself : i };
 }
 
-static bool wants_address(const struct lookup *l, const struct catalog_address *a)
+static bool wants_address(const struct dns_lookup *l, const struct catalog_address *a)
 {
     return (a->host == CATALOG_IPV4 && dns_zone_query_wants_type(l, DNS_A)) ||
            (a->host == CATALOG_IPV6 && dns_zone_query_wants_type(l, DNS_AAAA));
 }
 
 /* Writes an address unless the response has it already. Returns false if it does not fit. */
-static bool put_new_address(struct lookup *l, uint32_t slots, const struct catalog_address *a)
+static bool put_new_address(struct dns_lookup *l, uint32_t slots, const struct catalog_address *a)
 {
     struct span bytes = span_of(a->bytes, address_bytes(a));
     uint16_t *place = wants_address(l, a) ? find_free_slot(l, slots, bytes) : NULL;
@@ -159,7 +159,7 @@ static bool put_new_address(struct lookup *l, uint32_t slots, const struct catal
 
 /* Finds an instance's tagged address. An instance that uses its node's address inherits the node's
  * tagged addresses. */
-static bool find_tagged_address(const struct lookup *l, const struct catalog_instance *i,
+static bool find_tagged_address(const struct dns_lookup *l, const struct catalog_instance *i,
                                 const struct catalog_address *primary, struct catalog_address *out)
 {
     return dns_zone_find_tagged_address(l, i, primary, out) ||
@@ -169,10 +169,11 @@ static bool find_tagged_address(const struct lookup *l, const struct catalog_ins
 
 /* Writes A and AAAA records. If no instance has an IP address, sets *other to an instance with a
  * host name. */
-static void put_addresses(struct lookup *l, struct walk *w, const struct catalog_instance **other)
+static void put_addresses(struct dns_lookup *l, struct walk *w,
+                          const struct catalog_instance **other)
 {
     const struct catalog_instance *i;
-    struct dns_answer *a = l->answer;
+    struct dns_response *a = l->answer;
     struct catalog_address tagged;
     uint32_t slots = clear_seen(l->zone, 2 * w->left), limit = l->view->settings.answer_limit;
     const uint16_t *count = &a->counts[a->section], before = *count;
@@ -198,7 +199,7 @@ static void put_addresses(struct lookup *l, struct walk *w, const struct catalog
 }
 
 /* Writes an SRV record only if the address record of its target will also fit. */
-static size_t put_srv(struct lookup *l, const struct catalog_instance *i, struct target t,
+static size_t put_srv(struct dns_lookup *l, const struct catalog_instance *i, struct target t,
                       size_t reserved)
 {
     uint8_t bytes[TARGET_BYTES];
@@ -206,7 +207,7 @@ static size_t put_srv(struct lookup *l, const struct catalog_instance *i, struct
                              ? dns_zone_encode_instance_host_name(l, t.named, bytes)
                              : dns_zone_build_host_name_for_ip(l, t.address, bytes);
     struct dns_srv srv = { 1, catalog_instance_weight(i), i->port };
-    struct dns_answer *a = l->answer;
+    struct dns_response *a = l->answer;
     if (!target.len)
         return 0;
     a->most -= reserved;
@@ -218,7 +219,7 @@ static size_t put_srv(struct lookup *l, const struct catalog_instance *i, struct
 /* Adds the addresses of SRV targets that are host names in the served domains. `targets` holds the
  * offsets of those names in the response. Each name is uncompressed, and is the last field of its
  * record. */
-static void put_target_addresses(const struct lookup *l, const size_t *targets, size_t n)
+static void put_target_addresses(const struct dns_lookup *l, const size_t *targets, size_t n)
 {
     const uint8_t *data = l->answer->data;
     struct span names[ZONE_HOSTS_MAX];
@@ -229,19 +230,19 @@ static void put_target_addresses(const struct lookup *l, const size_t *targets, 
         size_t same = 0;
         while (!span_equal(names[same], names[k]))
             same++;
-        struct lookup further = *l;
+        struct dns_lookup further = *l;
         further.type = DNS_ANY;
         further.owner = dns_ref_to_name(targets[k], names[k]);
         dns_split_name(names[k], &further.name);
-        if (same == k && dns_zone_match_query_to_served_domain(&further) && further.n)
+        if (same == k && dns_zone_find_domain_of_query_name(&further) && further.n)
             (void)dns_zone_lookup(&further);
     }
 }
 
-static void put_srv_records(struct lookup *l, struct walk *w)
+static void put_srv_records(struct dns_lookup *l, struct walk *w)
 {
     const struct catalog_instance *i;
-    struct dns_answer *a = l->answer;
+    struct dns_response *a = l->answer;
     uint8_t bytes[TARGET_BYTES];
     size_t n = 0, reserved = 0, hosts = 0, targets[ZONE_HOSTS_MAX], n_targets = 0;
     while (n < SRV_MAX && !a->cut && (i = walk_next(w)) != NULL) {
@@ -276,7 +277,7 @@ static void put_srv_records(struct lookup *l, struct walk *w)
 }
 
 /* Writes metadata as "name=value" TXT records (RFC 1464), without duplicates. */
-static void put_txt_records(struct lookup *l, struct walk *w)
+static void put_txt_records(struct dns_lookup *l, struct walk *w)
 {
     const struct catalog_instance *i;
     struct arena *arena = l->view->arena;
@@ -328,7 +329,7 @@ static bool has_tag(const struct catalog_service *s, struct span tag)
 }
 
 /* Splits "tag.of.web" or "_web._tag" into name and tag. *tag may point into out. */
-static void split(const struct lookup *l, size_t n, struct span *name, struct span *tag,
+static void split(const struct dns_lookup *l, size_t n, struct span *name, struct span *tag,
                   char out[DNS_NAME_MAX])
 {
     struct span first = dns_name_label_at(&l->name, 0), last = dns_name_label_at(&l->name, n - 1);
@@ -342,7 +343,7 @@ static void split(const struct lookup *l, size_t n, struct span *name, struct sp
     *tag = dns_zone_join_first_query_labels(l, n - 1, out);
 }
 
-static void put_walked_records(struct lookup *l, struct walk *w)
+static void put_walked_records(struct dns_lookup *l, struct walk *w)
 {
     const struct catalog_instance *other = NULL;
     if (l->type == DNS_SRV) {
@@ -356,7 +357,7 @@ static void put_walked_records(struct lookup *l, struct walk *w)
     }
 }
 
-static void put_records(struct lookup *l, const struct catalog_service *s, struct span tag,
+static void put_records(struct dns_lookup *l, const struct catalog_service *s, struct span tag,
                         enum catalog_status worst)
 {
     struct walk w;
@@ -378,7 +379,7 @@ static bool has_instance(const struct catalog_service *s, struct span tag,
 
 /* Returns the service from the nearest region that has a matching instance. If no region has one,
  * returns the service from the queried region, or NULL. */
-static const struct catalog_service *find_service(const struct lookup *l, struct span name,
+static const struct catalog_service *find_service(const struct dns_lookup *l, struct span name,
                                                   struct span tag, enum catalog_status worst)
 {
     const struct catalog_regions *regions = l->pinned ? NULL : l->view->regions;
@@ -397,12 +398,12 @@ static const struct catalog_service *find_service(const struct lookup *l, struct
 /* Returns the response code for a service name that was not found, normally NXDOMAIN. A name such
  * as "_tcp.service" gets an empty answer instead, because NXDOMAIN would tell resolvers that
  * "_web._tcp.service" does not exist either. */
-static enum dns_code missing_service(const struct lookup *l, size_t n)
+static enum dns_code missing_service(const struct dns_lookup *l, size_t n)
 {
     return n == 1 && dns_name_label_at(&l->name, 0).data[0] == '_' ? DNS_OK : DNS_NXDOMAIN;
 }
 
-enum dns_code dns_zone_lookup_service(struct lookup *l, size_t n_labels)
+enum dns_code dns_zone_lookup_service(struct dns_lookup *l, size_t n_labels)
 {
     const struct dns_zone_settings *settings = &l->view->settings;
     enum catalog_status worst = settings->only_passing ? CATALOG_PASSING : CATALOG_WARNING;
@@ -431,7 +432,7 @@ enum dns_code dns_zone_lookup_service(struct lookup *l, size_t n_labels)
 /* ---- prepared queries ---- */
 
 /* Executes a prepared query. If it finds no instances, the result is NXDOMAIN, as in Consul. */
-static enum dns_code execute_query(struct lookup *l, const struct prepared_query *q,
+static enum dns_code execute_query(struct dns_lookup *l, const struct prepared_query *q,
                                    struct arena *scratch)
 {
     const struct dns_zone_view *v = l->view;
@@ -451,7 +452,7 @@ static enum dns_code execute_query(struct lookup *l, const struct prepared_query
     return DNS_OK;
 }
 
-enum dns_code dns_zone_lookup_prepared_query(struct lookup *l, size_t n_labels)
+enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labels)
 {
     char room[DNS_NAME_MAX];
     struct span name = dns_zone_join_first_query_labels(l, n_labels, room),
@@ -486,7 +487,7 @@ enum dns_code dns_zone_lookup_prepared_query(struct lookup *l, size_t n_labels)
 
 /* Finds the regions for the client subnet if the query has one, otherwise for the sender (RFC 7871
  * 7.2.1). */
-static struct geo_answer locate(struct lookup *l)
+static struct geo_answer locate(struct dns_lookup *l)
 {
     uint8_t address[16];
     unsigned front;
@@ -497,7 +498,7 @@ static struct geo_answer locate(struct lookup *l)
     return found;
 }
 
-enum dns_code dns_zone_lookup_service_in_best_region(struct lookup *l, size_t n_labels)
+enum dns_code dns_zone_lookup_service_with_geodns(struct dns_lookup *l, size_t n_labels)
 {
     char room[DNS_NAME_MAX];
     struct catalog_region_query wish = { .here = l->view->catalog, .regions = l->view->regions };

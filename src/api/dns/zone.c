@@ -59,7 +59,7 @@ void dns_zone_close(struct dns_zone *z)
     mem_free(z->alloc, z, sizeof(*z));
 }
 
-bool dns_zone_match_query_to_served_domain(struct lookup *l)
+bool dns_zone_find_domain_of_query_name(struct dns_lookup *l)
 {
     const struct dns_name *name = &l->name;
     l->domain = NULL;
@@ -76,19 +76,19 @@ bool dns_zone_match_query_to_served_domain(struct lookup *l)
     return l->domain != NULL;
 }
 
-bool dns_zone_query_wants_type(const struct lookup *l, enum dns_type type)
+bool dns_zone_query_wants_type(const struct dns_lookup *l, enum dns_type type)
 {
     return l->type == type || l->type == DNS_ANY;
 }
 
 /* ---- names ---- */
 
-static bool label_is(const struct lookup *l, size_t i, const char *text)
+static bool label_is(const struct dns_lookup *l, size_t i, const char *text)
 {
     return span_is(dns_name_label_at(&l->name, i), text);
 }
 
-struct span dns_zone_join_first_query_labels(const struct lookup *l, size_t n_labels,
+struct span dns_zone_join_first_query_labels(const struct dns_lookup *l, size_t n_labels,
                                              char out[DNS_NAME_MAX])
 {
     size_t len = 0;
@@ -102,7 +102,7 @@ struct span dns_zone_join_first_query_labels(const struct lookup *l, size_t n_la
     return span_of(out, len);
 }
 
-bool dns_zone_client_may_read_node_record(const struct lookup *l, const struct catalog_agent *a)
+bool dns_zone_client_may_read_node_record(const struct dns_lookup *l, const struct catalog_agent *a)
 {
     const struct dns_zone_view *v = l->view;
     if (!v->may || v->may(v->context, NULL))
@@ -113,12 +113,12 @@ bool dns_zone_client_may_read_node_record(const struct lookup *l, const struct c
     return false;
 }
 
-bool dns_zone_client_may_see_host_address(const struct lookup *l, const struct catalog_agent *a)
+bool dns_zone_client_may_see_host_address(const struct dns_lookup *l, const struct catalog_agent *a)
 {
     return a->member || dns_zone_client_may_read_node_record(l, a);
 }
 
-static enum dns_code lookup_node(struct lookup *l, size_t n)
+static enum dns_code lookup_node(struct dns_lookup *l, size_t n)
 {
     char text[DNS_NAME_MAX];
     const struct catalog_agent *a = catalog_find_node_ignoring_case(
@@ -132,7 +132,7 @@ static enum dns_code lookup_node(struct lookup *l, size_t n)
     return DNS_OK;
 }
 
-static enum dns_code lookup_address(struct lookup *l, size_t n)
+static enum dns_code lookup_address(struct dns_lookup *l, size_t n)
 {
     struct catalog_address a = { .host = CATALOG_IPV4 };
     struct span label = dns_name_label_at(&l->name, n - 1);
@@ -140,22 +140,22 @@ static enum dns_code lookup_address(struct lookup *l, size_t n)
         return DNS_NXDOMAIN;
     a.host = label.len == 8 ? CATALOG_IPV4 : CATALOG_IPV6;
     l->answer->ttl_s = l->view->settings.node_ttl_s;
-    dns_zone_put_address(l, l->owner, &a);
+    dns_zone_put_address_record(l, l->owner, &a);
     l->answer->ttl_s = 0;
     return DNS_OK;
 }
 
 static const struct kind {
     const char *label;
-    enum dns_code (*look)(struct lookup *l, size_t n);
+    enum dns_code (*look)(struct dns_lookup *l, size_t n);
 } kinds[] = { { "service", dns_zone_lookup_service },
               { "query", dns_zone_lookup_prepared_query },
               { "node", lookup_node },
               { "addr", lookup_address } };
 
-static const struct kind *kind_of(const struct lookup *l, size_t i)
+static const struct kind *kind_of(const struct dns_lookup *l, size_t i)
 {
-    static const struct kind geo = { "geo", dns_zone_lookup_service_in_best_region };
+    static const struct kind geo = { "geo", dns_zone_lookup_service_with_geodns };
     if (l->view->geo && !l->pinned && label_is(l, i, geo.label))
         return &geo;
     for (size_t k = 0; k < sizeof(kinds) / sizeof(kinds[0]); k++)
@@ -164,7 +164,7 @@ static const struct kind *kind_of(const struct lookup *l, size_t i)
     return NULL;
 }
 
-static bool is_srv_name(const struct lookup *l, size_t n)
+static bool is_srv_name(const struct dns_lookup *l, size_t n)
 {
     return n == 2 && dns_name_label_at(&l->name, 0).data[0] == '_' &&
            dns_name_label_at(&l->name, 1).data[0] == '_';
@@ -172,7 +172,7 @@ static bool is_srv_name(const struct lookup *l, size_t n)
 
 /* Looks up the first `n` labels of the queried name, such as "web.service.dc1". The last of them
  * may name a datacenter, and must do so if `needs_datacenter` is set. */
-static enum dns_code below(struct lookup *l, size_t n, bool needs_datacenter)
+static enum dns_code below(struct dns_lookup *l, size_t n, bool needs_datacenter)
 {
     const struct dns_zone_view *v = l->view;
     struct span last = dns_name_label_at(&l->name, n - 1);
@@ -200,7 +200,7 @@ static enum dns_code below(struct lookup *l, size_t n, bool needs_datacenter)
     return code == DNS_NXDOMAIN && between ? DNS_OK : code;
 }
 
-static enum dns_code lookup_apex(struct lookup *l)
+static enum dns_code lookup_apex(struct dns_lookup *l)
 {
     if (dns_zone_query_wants_type(l, DNS_SOA))
         dns_zone_put_soa(l);
@@ -211,7 +211,7 @@ static enum dns_code lookup_apex(struct lookup *l)
     return DNS_OK;
 }
 
-enum dns_code dns_zone_lookup(struct lookup *l)
+enum dns_code dns_zone_lookup(struct dns_lookup *l)
 {
     size_t n = l->n;
     if (!n)
@@ -226,12 +226,12 @@ enum dns_code dns_zone_lookup(struct lookup *l)
 
 /* ---- messages ---- */
 
-static enum dns_code look(struct lookup *l, const struct dns_question *q)
+static enum dns_code look(struct dns_lookup *l, const struct dns_question *q)
 {
     if (q->class != DNS_IN && q->class != DNS_ANY)
         return DNS_REFUSED;
     dns_split_name(q->name, &l->name);
-    bool ours = dns_zone_match_query_to_served_domain(l);
+    bool ours = dns_zone_find_domain_of_query_name(l);
     bool transfer = q->type == DNS_AXFR || q->type == DNS_IXFR;
     if (ours && transfer)
         return DNS_NOTIMP;
@@ -251,7 +251,7 @@ static enum dns_code look(struct lookup *l, const struct dns_question *q)
 
 /* Finishes the response. The TC flag is set only over UDP: a TCP client cannot retry for more, and
  * resolvers would discard the response. */
-static size_t finish(struct dns_answer *a, enum dns_code code, bool udp,
+static size_t finish(struct dns_response *a, enum dns_code code, bool udp,
                      struct dns_zone_outcome *asked)
 {
     asked->code = code;
@@ -265,8 +265,8 @@ size_t dns_zone_answer_query(struct dns_zone *z, const struct dns_zone_view *vie
                              struct dns_zone_outcome *asked)
 {
     struct dns_question q;
-    struct dns_answer a;
-    struct lookup l;
+    struct dns_response a;
+    struct dns_lookup l;
     if (!dns_parse_query(message, &q))
         return 0;
     dns_begin_response(&a, &q, room, udp && q.offered < most ? q.offered : most);
@@ -302,7 +302,7 @@ size_t dns_zone_merge_recursor_reply(const struct dns_zone_settings *settings, s
 {
     const struct dns_zone_forward *f = &asked->forward;
     struct dns_question q;
-    struct dns_answer a;
+    struct dns_response a;
     CHECK(dns_parse_query(message, &q) && f->name_len);
     dns_begin_response(&a, &q, room, udp && q.offered < most ? q.offered : most);
     a.recursion = true;
@@ -312,7 +312,7 @@ size_t dns_zone_merge_recursor_reply(const struct dns_zone_settings *settings, s
     if (!reply.len)
         return finish(&a, DNS_SERVFAIL, udp, asked);
     if (!f->cnames)
-        return finish(&a, dns_copy_reply(&a, reply), udp, asked);
+        return finish(&a, dns_copy_recursor_reply(&a, reply), udp, asked);
     a.len = f->len;
     a.counts[DNS_ANSWERS] = f->cnames;
     a.scope = f->scope;

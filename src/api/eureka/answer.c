@@ -16,7 +16,7 @@ struct vip_owner {
 
 /* An instance in a struct eureka_remainder. */
 struct eureka_listed_instance {
-    struct eureka_instance_copy copy;
+    struct eureka_instance_snapshot copy;
     /* The permitted plain and secure VIP addresses, or NULL to keep those of the record. */
     const struct span *vips;
     bool deleted;
@@ -409,7 +409,7 @@ static void copy_listed(struct response_writer *t, const struct catalog_instance
     struct eureka_remainder *r = t->remainder;
     struct eureka_listed_instance *x = ARENA_NEW(t->arena, struct eureka_listed_instance);
     *x = (struct eureka_listed_instance){ .deleted = deleted, .begins_app = !t->open };
-    eureka_copy_instance(i, t->arena, &x->copy);
+    eureka_snapshot_instance(i, t->arena, &x->copy);
     r->bytes += sizeof(*x) + x->copy.record.len + x->copy.id.len + x->copy.maintenance_reason.len;
     if (info) {
         struct span *vips = ARENA_ARRAY(t->arena, struct span, 2);
@@ -684,7 +684,7 @@ bool eureka_finish_list(const struct eureka_call *c, const struct eureka_remaind
     for (const struct eureka_listed_instance *x = remainder->first; x && body->len <= bytes_max;
          x = x->next) {
         arena_reset(&t.scratch);
-        eureka_info_from_copy(&x->copy, &t.scratch, &info);
+        eureka_info_from_snapshot(&x->copy, &t.scratch, &info);
         if (x->vips) {
             info.texts[EUREKA_VIP_NAME] = x->vips[0];
             info.texts[EUREKA_SVIP_NAME] = x->vips[1];

@@ -8,7 +8,7 @@ extern const char *const eureka_text_names[EUREKA_TEXTS]; /* such as "instanceId
 /* ---- info.c ---- */
 
 /* Everything that an InstanceInfo is made from. It does not point into the store or the catalog. */
-struct eureka_instance_copy {
+struct eureka_instance_snapshot {
     struct span record, agent, id;
     struct span maintenance_reason;
     int64_t registered_ms, updated_ms;
@@ -17,10 +17,10 @@ struct eureka_instance_copy {
     bool modified; /* true if the health or maintenance has changed since the registration */
 };
 
-void eureka_copy_instance(const struct catalog_instance *i, struct arena *arena,
-                          struct eureka_instance_copy *out);
-void eureka_info_from_copy(const struct eureka_instance_copy *copy, struct arena *arena,
-                           struct eureka_info *out);
+void eureka_snapshot_instance(const struct catalog_instance *i, struct arena *arena,
+                              struct eureka_instance_snapshot *out);
+void eureka_info_from_snapshot(const struct eureka_instance_snapshot *snapshot, struct arena *arena,
+                               struct eureka_info *out);
 
 /* Parses the body of a registration. */
 enum err eureka_parse_instance_info(const struct http_request *http, struct arena *arena,

@@ -273,8 +273,8 @@ static struct span name_of(const struct catalog_record *r, struct span agent, st
     return told.len ? told : id;
 }
 
-void eureka_copy_instance(const struct catalog_instance *i, struct arena *arena,
-                          struct eureka_instance_copy *out)
+void eureka_snapshot_instance(const struct catalog_instance *i, struct arena *arena,
+                              struct eureka_instance_snapshot *out)
 {
     const struct kv_version *all[] = { i->record, i->health, i->maintenance }, *last = i->record;
     struct span reason;
@@ -282,15 +282,15 @@ void eureka_copy_instance(const struct catalog_instance *i, struct arena *arena,
         if (all[k] && all[k]->mod_revision > last->mod_revision)
             last = all[k];
     bool in_maintenance = catalog_instance_is_in_maintenance(i, arena, &reason);
-    *out = (struct eureka_instance_copy){ .record = arena_copy(arena, kv_value(i->record)),
-                                          .agent = arena_copy(arena, i->agent->text),
-                                          .id = arena_copy(arena, catalog_instance_id(i)),
-                                          .maintenance_reason = arena_copy(arena, reason),
-                                          .registered_ms = kv_updated_ms(i->record),
-                                          .updated_ms = kv_updated_ms(last),
-                                          .health = catalog_instance_status(i),
-                                          .in_maintenance = in_maintenance,
-                                          .modified = last != i->record };
+    *out = (struct eureka_instance_snapshot){ .record = arena_copy(arena, kv_value(i->record)),
+                                              .agent = arena_copy(arena, i->agent->text),
+                                              .id = arena_copy(arena, catalog_instance_id(i)),
+                                              .maintenance_reason = arena_copy(arena, reason),
+                                              .registered_ms = kv_updated_ms(i->record),
+                                              .updated_ms = kv_updated_ms(last),
+                                              .health = catalog_instance_status(i),
+                                              .in_maintenance = in_maintenance,
+                                              .modified = last != i->record };
 }
 
 /* Copies the instance's stored record into the arena and parses it, so that *out stays valid after
@@ -302,7 +302,7 @@ static void read_record_copy(const struct catalog_instance *i, struct arena *are
 }
 
 /* Returns the status override that an operator or a client has set, or UNKNOWN if there is none. */
-static enum eureka_status overridden(const struct eureka_instance_copy *i,
+static enum eureka_status overridden(const struct eureka_instance_snapshot *i,
                                      const struct catalog_record *r)
 {
     enum eureka_status s = EUREKA_OUT_OF_SERVICE;
@@ -336,7 +336,7 @@ static bool has_status_check(const struct catalog_record *r)
 /* Returns the status that Eureka clients see. A status such as DOWN or STARTING that the instance
  * itself reported comes first (Eureka's DownOrStartingRule). Next comes an override
  * (OverrideExistsRule), and last the health status in the catalog. */
-static enum eureka_status status_of(const struct eureka_instance_copy *i,
+static enum eureka_status status_of(const struct eureka_instance_snapshot *i,
                                     const struct catalog_record *r)
 {
     enum eureka_status own = EUREKA_UP, over = overridden(i, r);
@@ -355,14 +355,14 @@ static enum eureka_status status_of(const struct eureka_instance_copy *i,
 bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,
                                  enum eureka_status *out)
 {
-    struct eureka_instance_copy copy;
+    struct eureka_instance_snapshot copy;
     struct catalog_record r;
     *out = EUREKA_UP;
     if (!i->record || is_evicted(i))
         return false;
     if (catalog_instance_status(i) <= CATALOG_WARNING)
         return true; /* a healthy instance is UP, so its record need not be parsed */
-    eureka_copy_instance(i, arena, &copy);
+    eureka_snapshot_instance(i, arena, &copy);
     CHECK(catalog_decode_record(copy.record, arena, &r));
     *out = status_of(&copy, &r);
     return true;
@@ -386,28 +386,28 @@ void eureka_info_from_record(const struct catalog_record *r, struct span agent, 
             out->ttl_s = r->checks[k].ttl_ms / 1000;
 }
 
-void eureka_info_from_copy(const struct eureka_instance_copy *copy, struct arena *arena,
-                           struct eureka_info *out)
+void eureka_info_from_snapshot(const struct eureka_instance_snapshot *snapshot, struct arena *arena,
+                               struct eureka_info *out)
 {
     struct catalog_record r;
-    CHECK(catalog_decode_record(copy->record, arena, &r));
-    eureka_info_from_record(&r, copy->agent, copy->id, arena, out);
-    out->status = status_of(copy, &r);
-    out->overridden = overridden(copy, &r);
-    out->registered_ms = copy->registered_ms;
-    out->updated_ms = copy->updated_ms;
+    CHECK(catalog_decode_record(snapshot->record, arena, &r));
+    eureka_info_from_record(&r, snapshot->agent, snapshot->id, arena, out);
+    out->status = status_of(snapshot, &r);
+    out->overridden = overridden(snapshot, &r);
+    out->registered_ms = snapshot->registered_ms;
+    out->updated_ms = snapshot->updated_ms;
     out->up_ms = out->status == EUREKA_STARTING ? 0 : out->registered_ms;
     if (!out->dirty_ms)
         out->dirty_ms = out->registered_ms;
-    out->action = copy->modified ? "MODIFIED" : "ADDED";
+    out->action = snapshot->modified ? "MODIFIED" : "ADDED";
 }
 
 void eureka_info_from_instance(const struct catalog_instance *i, struct arena *arena,
                                struct eureka_info *out)
 {
-    struct eureka_instance_copy copy;
-    eureka_copy_instance(i, arena, &copy);
-    eureka_info_from_copy(&copy, arena, out);
+    struct eureka_instance_snapshot copy;
+    eureka_snapshot_instance(i, arena, &copy);
+    eureka_info_from_snapshot(&copy, arena, out);
 }
 
 /* ---- operations on a registered instance ---- */

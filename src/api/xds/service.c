@@ -13,7 +13,8 @@ static int compare_name(const void *key, const struct tree_node *node)
 
 const struct tree_type xds_by_name = { .compare = compare_name };
 
-void *xds_tree_insert_by_name(struct tree *t, struct span name, size_t size, struct alloc *alloc)
+void *xds_tree_alloc_and_insert_node(struct tree *t, struct span name, size_t size,
+                                     struct alloc *alloc)
 {
     struct xds_tree_node *n = mem_zero(alloc, size + name.len);
     if (name.len)
@@ -46,7 +47,7 @@ void xds_close(struct xds *x)
     mem_free(x->alloc, x, sizeof(*x));
 }
 
-uint64_t xds_status_change_counter(const struct xds *x)
+uint64_t xds_session_status_generation(const struct xds *x)
 {
     return x->facts;
 }
@@ -64,7 +65,7 @@ bool xds_mark_service_changed(struct xds *x, struct mesh_name name, bool config_
     return true;
 }
 
-void xds_invalidate_all(struct xds *x)
+void xds_invalidate_services_and_permissions(struct xds *x)
 {
     struct tree_path path;
     tree_path_open(&x->services, &path);
@@ -88,11 +89,11 @@ void xds_invalidate_permissions(struct xds *x)
     x->epoch++;
 }
 
-struct xds_service *xds_acquire_service(struct xds *x, struct span name)
+struct xds_service *xds_acquire_cached_service(struct xds *x, struct span name)
 {
     struct xds_service *v = (void *)tree_find(&x->services, &name);
     if (!v) {
-        v = xds_tree_insert_by_name(&x->services, name, sizeof(*v), x->alloc);
+        v = xds_tree_alloc_and_insert_node(&x->services, name, sizeof(*v), x->alloc);
         v->name.service = v->named.name;
         v->name.ns = span_cut(&v->name.service, '/');
         v->stale = v->config_stale = true;
@@ -103,7 +104,7 @@ struct xds_service *xds_acquire_service(struct xds *x, struct span name)
     return v;
 }
 
-void xds_release_service(struct xds *x, struct xds_service *service)
+void xds_release_cached_service(struct xds *x, struct xds_service *service)
 {
     if (--service->users)
         return;
@@ -234,7 +235,8 @@ static void read_instances(struct xds *x, struct xds_service *v, const struct xd
     arena_close(&old);
 }
 
-void xds_service_refresh(struct xds *x, struct xds_service *service, const struct xds_view *view)
+void xds_reload_service_if_stale(struct xds *x, struct xds_service *service,
+                                 const struct xds_view *view)
 {
     uint16_t live = service->live;
     bool meshed = service->meshed;

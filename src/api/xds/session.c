@@ -23,7 +23,7 @@ struct xds_session *xds_session_open(struct xds *x, bool delta, uint64_t seed,
 void xds_free_service_reference(struct xds_session *s, struct xds_service_reference *reference)
 {
     map_remove(&s->use_of, (uintptr_t)reference->service);
-    xds_release_service(s->xds, reference->service);
+    xds_release_cached_service(s->xds, reference->service);
     mem_free(s->xds->alloc, reference, sizeof(*reference));
     s->xds->facts++;
 }
@@ -52,7 +52,7 @@ struct xds_session_resource *xds_find_or_add_resource(struct xds_session *s, enu
     struct xds_watch *w = &s->watches[type];
     struct xds_session_resource *e = (void *)tree_find(&w->entries, &name);
     w->n += !e;
-    return e ? e : xds_tree_insert_by_name(&w->entries, name, sizeof(*e), s->xds->alloc);
+    return e ? e : xds_tree_alloc_and_insert_node(&w->entries, name, sizeof(*e), s->xds->alloc);
 }
 
 /* Forgets the resources that the client neither subscribes to nor has a copy of. */
@@ -263,7 +263,7 @@ static void visit_rejected(const struct xds_session *s, const struct xds_watch *
     }
 }
 
-void xds_session_visit_status(const struct xds_session *s, xds_visit *visit, void *context)
+void xds_session_for_each_status_item(const struct xds_session *s, xds_visit *visit, void *context)
 {
     for (size_t i = 0; i < s->uses.n; i++) {
         const struct xds_service_reference *u = s->uses.items[i];

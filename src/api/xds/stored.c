@@ -15,7 +15,7 @@ static const struct kv_version *last_valid(const struct kv *kv, struct span key,
     const struct kv_version *v = kv_get(kv, full, 0);
     *exists = v != NULL;
     for (int tries = 1; v; tries++) {
-        struct mesh_reader r = { .arena = &scratch };
+        struct mesh_config_parser r = { .arena = &scratch };
         if (mesh_validate_config(&r, key, kv_value(v), false))
             break;
         if (tries == XDS_HISTORY_MAX ||
@@ -29,7 +29,7 @@ static const struct kv_version *last_valid(const struct kv *kv, struct span key,
 void xds_load_traffic_config(const struct kv *kv, struct mesh_name service, struct arena *arena,
                              struct mesh_traffic *out, struct xds_source *source)
 {
-    struct mesh_reader r = { .arena = arena };
+    struct mesh_config_parser r = { .arena = arena };
     struct span key = mesh_format_name(MESH_TRAFFIC, service, arena);
     bool exists;
     const struct kv_version *v = last_valid(kv, key, arena->alloc, &exists);
@@ -47,7 +47,7 @@ void xds_load_authorization_rules(const struct kv *kv, struct mesh_name service,
     memset(out, 0, sizeof(*out));
     memset(sources, 0, MESH_LISTS * sizeof(*sources));
     for (int level = 0; level < MESH_LEVELS; level++) {
-        struct mesh_reader r = { .arena = arena };
+        struct mesh_config_parser r = { .arena = arena };
         struct mesh_caller_rules one;
         struct span key = mesh_build_allowed_callers_key(service, level, arena);
         bool exists;

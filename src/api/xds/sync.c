@@ -21,13 +21,14 @@ static bool update_permissions(struct xds_session *s, struct xds_service_referen
 static struct xds_service_reference *use_of(struct xds_builder *m, struct mesh_name name)
 {
     struct xds_session *s = m->session;
-    struct xds_service *v = xds_acquire_service(s->xds, mesh_format_name("", name, m->arena));
+    struct xds_service *v =
+        xds_acquire_cached_service(s->xds, mesh_format_name("", name, m->arena));
     struct xds_service_reference *u = map_get(&s->use_of, (uintptr_t)v);
     if (u || s->uses.n == XDS_SERVICES_MAX) {
-        xds_release_service(s->xds, v);
+        xds_release_cached_service(s->xds, v);
         return u;
     }
-    xds_service_refresh(s->xds, v, m->world);
+    xds_reload_service_if_stale(s->xds, v, m->world);
     u = mem_alloc(s->xds->alloc, sizeof(*u));
     *u = (struct xds_service_reference){ .service = v, .version = v->version, .shape = v->shape };
     update_permissions(s, u);
@@ -62,7 +63,7 @@ static void refresh_services(struct xds_session *s, const struct xds_view *world
     bool reshaped = false;
     for (size_t i = 0; i < s->uses.n; i++) {
         struct xds_service_reference *u = s->uses.items[i];
-        xds_service_refresh(s->xds, u->service, world);
+        xds_reload_service_if_stale(s->xds, u->service, world);
         if (s->epoch != s->xds->epoch && update_permissions(s, u)) {
             reshaped = true;
             u->service->version++; /* forces the service's endpoints to be rebuilt */

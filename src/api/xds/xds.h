@@ -63,7 +63,7 @@ void xds_close(struct xds *x); /* close all sessions first */
 /* Marks a service's instances as changed, and also its mesh configs if `config_changed` is set.
  * Returns false if no client uses the service. */
 bool xds_mark_service_changed(struct xds *x, struct mesh_name name, bool config_changed);
-void xds_invalidate_all(struct xds *x);
+void xds_invalidate_services_and_permissions(struct xds *x);
 void xds_invalidate_resolved_host_names(struct xds *x);
 /* Makes all sessions re-evaluate their clients' permissions. */
 void xds_invalidate_permissions(struct xds *x);
@@ -123,7 +123,7 @@ struct xds_fact {
     struct span text;
 };
 typedef void xds_visit(void *context, const struct xds_client *client, const struct xds_fact *fact);
-void xds_session_visit_status(const struct xds_session *s, xds_visit *visit, void *context);
+void xds_session_for_each_status_item(const struct xds_session *s, xds_visit *visit, void *context);
 /* Returns a counter that changes whenever any session's reported status (the services that it uses,
  * its callers, its rejected configs) may have changed. */
-uint64_t xds_status_change_counter(const struct xds *x);
+uint64_t xds_session_status_generation(const struct xds *x);

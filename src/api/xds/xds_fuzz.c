@@ -66,11 +66,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         xds_decode_response(piece, &arena, &(struct xds_response){ 0 });
         if (kind & 4) {
             store(kv, catalog, kind, piece);
-            xds_invalidate_all(x);
+            xds_invalidate_services_and_permissions(x);
         } else if (xds_session_on_request(s, piece, &rejected)) {
             break;
         }
-        xds_session_visit_status(s, visit, NULL);
+        xds_session_for_each_status_item(s, visit, NULL);
         xds_session_send_updates(
             s, &(struct xds_view){
                    .kv = kv, .catalog = catalog, .domain = SPAN("test"), .resolve = resolve });

@@ -24,7 +24,8 @@ struct xds_tree_node {
 };
 extern const struct tree_type xds_by_name;
 /* Allocates a zeroed struct of the given size and inserts it under name. */
-void *xds_tree_insert_by_name(struct tree *t, struct span name, size_t size, struct alloc *alloc);
+void *xds_tree_alloc_and_insert_node(struct tree *t, struct span name, size_t size,
+                                     struct alloc *alloc);
 void xds_tree_remove_and_free(struct tree *t, struct xds_tree_node *n, size_t size,
                               struct alloc *alloc);
 
@@ -65,13 +66,14 @@ struct xds {
     struct tree services;
     struct arena scratch;
     /* Change counters. `touches` rises with every invalidation, and `epoch` only when permissions
-     * change. `facts` is the counter that xds_status_change_counter returns. */
+     * change. `facts` is the counter that xds_session_status_generation returns. */
     uint64_t touches, epoch, facts;
 };
 
-struct xds_service *xds_acquire_service(struct xds *x, struct span name);
-void xds_release_service(struct xds *x, struct xds_service *service);
-void xds_service_refresh(struct xds *x, struct xds_service *service, const struct xds_view *view);
+struct xds_service *xds_acquire_cached_service(struct xds *x, struct span name);
+void xds_release_cached_service(struct xds *x, struct xds_service *service);
+void xds_reload_service_if_stale(struct xds *x, struct xds_service *service,
+                                 const struct xds_view *view);
 
 /* ---- session.c, sync.c ---- */
 

@@ -99,7 +99,7 @@ static int read_account(const struct options *o, const char *name, json_t **out)
         status = EXIT_DONE;
     else
         cli_error(status, "service account %s cannot be read%s%s", name, *out ? ": " : "",
-                  terminal_escape(jsonr_get_string(*out, "detail")));
+                  terminal_escape_single_line(jsonr_get_string(*out, "detail")));
     json_decref(*out);
     *out = NULL;
     return status;
@@ -205,7 +205,7 @@ static int run_account(const struct options *o, struct arena *arena)
     if (v->body == KEY)
         write_key(o, &body);
     int status = v->body == ACCOUNT ? write_account(o, name, &body) : EXIT_DONE;
-    cli_clear_implicit_session_token(o);
+    cli_clear_session_token_unless_user_set(o);
     struct client *c = status == EXIT_DONE ? client_open(o) : NULL;
     if (status == EXIT_DONE)
         status = c ? client_http(c, v->method, path, buf_all(&body), &answer) : EXIT_UNREACHABLE;

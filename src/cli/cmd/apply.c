@@ -47,7 +47,7 @@ static void print_answer(const json_t *a)
         if (!jsonr_get_bool(s, "changed"))
             continue;
         printf("%s %s\n", jsonr_get_string(s, "kind"),
-               terminal_escape(jsonr_get_string(s, "instance_id")));
+               terminal_escape_single_line(jsonr_get_string(s, "instance_id")));
         services++;
     }
     printf("%s: %lld", dry ? "would be changed" : "changed",

@@ -1,5 +1,5 @@
 /* `confman auth`: turns authentication on and off. */
-#include "cli/cmd/auth_call.h"
+#include "cli/cmd/auth_rpc.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
 #include "cli/options.h"
@@ -7,23 +7,22 @@
 
 static int auth_enable(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
-    return auth_call_send_and_print(c, "/etcdserverpb.Auth/AuthEnable",
-                                    "authentication is enabled");
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
+    return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/AuthEnable", "authentication is enabled");
 }
 
 static int auth_disable(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
-    return auth_call_send_and_print(c, "/etcdserverpb.Auth/AuthDisable",
-                                    "authentication is disabled");
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
+    return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/AuthDisable",
+                                   "authentication is disabled");
 }
 
 static int auth_status(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_status_response r;
-    int status = auth_call_send(c, "/etcdserverpb.Auth/AuthStatus");
+    int status = auth_rpc_send(c, "/etcdserverpb.Auth/AuthStatus");
     if (status != EXIT_DONE)
         return status;
     if (pb_auth_status_response_decode(c->answer, c->arena, &r) != ERR_OK)

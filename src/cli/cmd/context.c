@@ -163,7 +163,7 @@ static void print_outcome(const struct options *o, const struct contexts *all)
     if (o->json)
         door_print(result, false);
     else if (current)
-        printf("the current context is %s", terminal_escape(current));
+        printf("the current context is %s", terminal_escape_single_line(current));
     else
         printf("no context is current; choose one with `confman context use NAME`");
     putchar('\n');
@@ -300,7 +300,7 @@ static void print_settings(const struct options *o, json_t *shown)
     {
         printf("%-14s ", field);
         if (json_is_string(value))
-            printf("%s", terminal_escape(json_string_value(value)));
+            printf("%s", terminal_escape_single_line(json_string_value(value)));
         else
             door_print(value, false);
         putchar('\n');

@@ -12,7 +12,7 @@ static void print_list(const json_t *words)
 {
     for (size_t i = 0; i < json_array_size(words); i++) {
         const char *word = json_string_value(json_array_get(words, i));
-        printf("%s%s", i ? ", " : "", terminal_escape(word ? word : ""));
+        printf("%s%s", i ? ", " : "", terminal_escape_single_line(word ? word : ""));
     }
 }
 
@@ -25,17 +25,17 @@ static void print_report(const json_t *report)
     {
         const char *severity = jsonr_get_string(item, "severity");
         problems += strcmp(severity, "advice") != 0;
-        printf("%-12s ", terminal_escape(severity));
-        printf("%s\n", terminal_escape(jsonr_get_string(item, "title")));
-        printf("%-12s %s\n", "", terminal_escape(jsonr_get_string(item, "action")));
+        printf("%-12s ", terminal_escape_single_line(severity));
+        printf("%s\n", terminal_escape_single_line(jsonr_get_string(item, "title")));
+        printf("%-12s %s\n", "", terminal_escape_single_line(jsonr_get_string(item, "action")));
     }
     json_array_foreach(gaps, i, item)
     {
         const char *member = jsonr_get_string(item, "member");
         printf("%-12s ", "not checked");
         print_list(json_object_get(item, "checks"));
-        printf("%s%s", *member ? " on " : "", terminal_escape(member));
-        printf(": %s\n", terminal_escape(jsonr_get_string(item, "reason")));
+        printf("%s%s", *member ? " on " : "", terminal_escape_single_line(member));
+        printf(": %s\n", terminal_escape_single_line(jsonr_get_string(item, "reason")));
     }
     if (json_array_size(passed)) {
         printf("%-12s ", "passed");

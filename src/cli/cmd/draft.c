@@ -13,7 +13,7 @@
 
 static const char *text_in(const json_t *o, const char *name)
 {
-    return terminal_escape(jsonr_get_string(o, name));
+    return terminal_escape_single_line(jsonr_get_string(o, name));
 }
 
 static const struct column draft_columns[] = {

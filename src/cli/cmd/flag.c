@@ -164,7 +164,7 @@ static bool report_local_override(const json_t *answer)
 {
     if (!jsonr_get_bool(answer, "local_override"))
         return false;
-    puts(terminal_escape(jsonr_get_string(answer, "warning")));
+    puts(terminal_escape_single_line(jsonr_get_string(answer, "warning")));
     return true;
 }
 
@@ -219,7 +219,7 @@ static void warn_of_missing_variant(const char *name, const json_t *definition, 
     struct buf list;
     buf_open(&list, &cli_heap);
     json_object_foreach(variants, listed, value)
-        buf_format(&list, "%s%s", list.len ? ", " : "", terminal_escape(listed));
+        buf_format(&list, "%s%s", list.len ? ", " : "", terminal_escape_single_line(listed));
     if (variants ? !json_object_get(variants, variant)
                  : !space_separated_list_contains("on off", variant))
         cli_error(EXIT_DONE,
@@ -510,7 +510,7 @@ static int set_state(const struct options *o, struct arena *arena, json_t *f, co
         json_t *changes = json_array(), *change = change_of("flag", o->args[1], definition);
         json_object_set_new(change, "if_version", json_integer(own_version(f)));
         json_array_append_new(changes, change);
-        cli_clear_implicit_session_token(o);
+        cli_clear_session_token_unless_user_set(o);
         status = send_changes(o, arena, changes, false, &answer);
         json_decref(changes);
     }

@@ -546,7 +546,7 @@ static int run_init(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = cli_build_join_token_request_body(o, arena, &x.token_request);
     if (status == EXIT_DONE)
-        status = setup_begin(&x.setup, o, arena);
+        status = setup_validate_options_and_lock_dir(&x.setup, o, arena);
     if (status != EXIT_DONE)
         return status;
     if (option_flag(o, "copy"))

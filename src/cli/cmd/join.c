@@ -254,15 +254,15 @@ static int store_answer(struct join *j)
     return status == EXIT_DONE ? setup_commit_settings_file(s) : status;
 }
 
-/* Describes the deadline for the new member's first start: when its admission or its certificate
+/* Describes the deadline for the new member's first start: when its pending join or its certificate
  * expires, whichever is first. It cannot renew the certificate before it has joined. */
 static const char *start_deadline(const struct join *j)
 {
     struct x509_cert_info info;
     char expiry[RFC3339_BYTES + 1] = "";
     if (!x509_parse_cert(jsonr_get_text(j->answer, "certificate"), SPAN_NONE, j->arena, &info) ||
-        info.until_s >= time(NULL) + ENROLL_ADMISSION_TTL_S)
-        return arena_format(j->arena, "within %d days", ENROLL_ADMISSION_TTL_S / 86400);
+        info.until_s >= time(NULL) + ENROLL_PENDING_JOIN_TTL_S)
+        return arena_format(j->arena, "within %d days", ENROLL_PENDING_JOIN_TTL_S / 86400);
     rfc3339_format(info.until_s * 1000, expiry);
     return arena_format(j->arena, "before its certificate expires at %s", expiry);
 }
@@ -305,7 +305,7 @@ static int run_join(const struct options *o, struct arena *arena)
         return cli_error(EXIT_USAGE, "join: give --cert and --key together");
     int status = read_token(&j, o);
     if (status == EXIT_DONE)
-        status = setup_begin(&j.setup, o, arena);
+        status = setup_validate_options_and_lock_dir(&j.setup, o, arena);
     if (status != EXIT_DONE)
         return status;
     status = load_identity(&j);

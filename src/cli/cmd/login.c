@@ -107,10 +107,10 @@ static int run_logout(const struct options *o, struct arena *arena)
         fprintf(
             stderr,
             "You are still signed in at the identity provider. To sign out there too, open\n%s\n",
-            terminal_escape(there));
+            terminal_escape_single_line(there));
     const char *detail = json_string_value(json_object_get(answer, "detail"));
     if (detail && json_is_false(json_object_get(answer, "logged_out")))
-        status = cli_error(EXIT_REFUSED, "%s", terminal_escape(detail));
+        status = cli_error(EXIT_REFUSED, "%s", terminal_escape_single_line(detail));
     json_decref(answer);
     int kept = login_delete_token(o, arena); /* also when the server is away */
     if (status == EXIT_UNREACHABLE && kept == EXIT_DONE)

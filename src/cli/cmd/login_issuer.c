@@ -119,8 +119,8 @@ static void report_issuer_error(struct flow *f, struct span query)
         return;
     f->refused = true;
     (void)cli_error(EXIT_REFUSED, "the issuer says: %s %s",
-                    terminal_escape(arena_text(f->arena, error)),
-                    terminal_escape(arena_text(f->arena, more)));
+                    terminal_escape_single_line(arena_text(f->arena, error)),
+                    terminal_escape_single_line(arena_text(f->arena, more)));
 }
 
 /* Extracts the code from "GET /callback?code=...&state=... HTTP/1.1". Returns false for any other
@@ -291,10 +291,10 @@ static int begin_device(const struct options *o, json_t **device)
             EXIT_UNREACHABLE,
             "the issuer's response cannot be decoded; check the server's --oidc-issuer");
     fprintf(stderr, "Open this page on any device, and enter the code %s:\n",
-            terminal_escape(code));
-    fprintf(stderr, "%s\n", terminal_escape(url));
+            terminal_escape_single_line(code));
+    fprintf(stderr, "%s\n", terminal_escape_single_line(url));
     if (whole)
-        fprintf(stderr, "With the code in it: %s\n", terminal_escape(whole));
+        fprintf(stderr, "With the code in it: %s\n", terminal_escape_single_line(whole));
     fflush(stderr);
     return EXIT_DONE;
 }

@@ -411,14 +411,16 @@ static int copy(struct mirror *m, int64_t revision)
     if (m->deleted.n || m->replaced.n)
         printf("deleted %" PRIu64 " key%s of the target%s, and replaced the value of %" PRIu64
                "%s\n",
-               m->deleted.n, m->deleted.n == 1 ? "" : "s", terminal_escape(m->deleted.example),
-               m->replaced.n, terminal_escape(m->replaced.example));
+               m->deleted.n, m->deleted.n == 1 ? "" : "s",
+               terminal_escape_single_line(m->deleted.example), m->replaced.n,
+               terminal_escape_single_line(m->replaced.example));
     fflush(stdout);
     if (m->kept.n)
         cli_error(EXIT_DONE,
                   "kept %" PRIu64 " key%s that only the target has%s, because another writer "
                   "may have stored them; --overwrite deletes them",
-                  m->kept.n, m->kept.n == 1 ? "" : "s", terminal_escape(m->kept.example));
+                  m->kept.n, m->kept.n == 1 ? "" : "s",
+                  terminal_escape_single_line(m->kept.example));
     return EXIT_DONE;
 }
 
@@ -573,8 +575,8 @@ static int refuse_to_overwrite(struct mirror *m, uint64_t others)
                      "the target has %" PRIu64 " keys there that are not of a mirror; "
                      "--overwrite would delete %" PRIu64 " of them%s, and replace the value of "
                      "%" PRIu64 "%s%s",
-                     others, m->deleted.n, terminal_escape(m->deleted.example), m->replaced.n,
-                     terminal_escape(m->replaced.example),
+                     others, m->deleted.n, terminal_escape_single_line(m->deleted.example),
+                     m->replaced.n, terminal_escape_single_line(m->replaced.example),
                      m->spares_own ? ". Keys below confman/ are left alone" : "");
 }
 
@@ -609,7 +611,8 @@ static int check_resync(struct mirror *m)
     return cli_error(EXIT_REFUSED,
                      "a resync would delete %" PRIu64 " of %" PRIu64 " copied keys%s; check "
                      "whether the source has lost data. To delete them, use --overwrite",
-                     m->deleted.n, m->deleted.n + m->common, terminal_escape(m->deleted.example));
+                     m->deleted.n, m->deleted.n + m->common,
+                     terminal_escape_single_line(m->deleted.example));
 }
 
 /* A source that has lost data can pass the mark's revision again, but with other keys at that
@@ -623,13 +626,14 @@ static int verify_source(struct mirror *m)
         return check_resync(m);
     if (status != EXIT_DONE || (!m->deleted.n && !m->replaced.n))
         return status;
-    return cli_error(EXIT_REFUSED,
-                     "the source's revision %" PRId64 " no longer matches the copied keys%s, "
-                     "so it has lost data or was restored; the target keeps its keys. "
-                     "To replace them, delete the mark %.*s and use --overwrite",
-                     m->done,
-                     terminal_escape(m->deleted.n ? m->deleted.example : m->replaced.example),
-                     SPAN_ARG(m->mark));
+    return cli_error(
+        EXIT_REFUSED,
+        "the source's revision %" PRId64 " no longer matches the copied keys%s, "
+        "so it has lost data or was restored; the target keeps its keys. "
+        "To replace them, delete the mark %.*s and use --overwrite",
+        m->done,
+        terminal_escape_single_line(m->deleted.n ? m->deleted.example : m->replaced.example),
+        SPAN_ARG(m->mark));
 }
 
 static int check_resume(struct mirror *m, bool foreign_mark)
@@ -772,7 +776,7 @@ static int end_well(struct mirror *m)
                            "%" PRIu64 " keys differ%s; stop all writers to the source and the "
                            "target, then run again; --overwrite replaces or deletes what "
                            "differs at the target",
-                           m->differs.n, terminal_escape(m->differs.example));
+                           m->differs.n, terminal_escape_single_line(m->differs.example));
 }
 
 static int go_on(struct mirror *m)
@@ -837,7 +841,7 @@ static int run_mirror(const struct options *o, struct arena *arena)
     arena_open(&m->arena, &cli_heap);
     arena_open(&m->page, &cli_heap);
     name_all(m);
-    int status = connection_resolve_source_cluster_options(&m->source_options, arena);
+    int status = connection_resolve_second_cluster_options(&m->source_options, arena);
     if (status == EXIT_DONE && option_flag(o, "overwrite") && !m->spares_own)
         status = cli_reject_write_if_range_has_secrets(o, m->target_prefix, m->target_end, arena);
     if (status == EXIT_DONE)

@@ -11,7 +11,7 @@
 
 static const char *cell(const json_t *o, const char *name)
 {
-    return terminal_escape(jsonr_get_string(o, name));
+    return terminal_escape_single_line(jsonr_get_string(o, name));
 }
 
 static void print_each(const json_t *a, const char *list, void (*print)(const json_t *item))
@@ -127,7 +127,7 @@ static void print_exposure(const json_t *a)
     const json_t *sole = json_object_get(a, "sole_prefixes");
     for (size_t i = 0; json_is_string(json_array_get(sole, i)); i++)
         printf("no other region has the prefix %s\n",
-               terminal_escape(json_string_value(json_array_get(sole, i))));
+               terminal_escape_single_line(json_string_value(json_array_get(sole, i))));
     if (jsonr_get_integer(a, "flag_overrides"))
         printf("flags that are switched off only in %s: %lld\n", cell(a, "region"),
                jsonr_get_integer(a, "flag_overrides"));
@@ -254,7 +254,7 @@ static int print_response(const struct options *o, const struct verb *v, json_t 
         return 0;
     }
     v->print(a);
-    return v->print == print_exposure ? cli_print_conflicts_lost_if_region_fails(o, a) : 0;
+    return v->print == print_exposure ? cli_print_conflicts_in_data_loss_report(o, a) : 0;
 }
 
 /* Sends the verb's request and prints the response. On entry *page is the page token, or NULL for
@@ -373,7 +373,7 @@ static int run_rejoin(const struct options *o, struct arena *arena)
     int status = EXIT_DONE;
     if (from && cli_needs_confirmation(o)) {
         fprintf(stderr, "This will replace the state of this region where it differs from %s\n",
-                terminal_escape(from));
+                terminal_escape_single_line(from));
         status = cli_prompt_confirmation(o);
     }
     return status == EXIT_DONE ? run_region(o, arena) : status;

@@ -68,7 +68,7 @@ void region_warn_unreachable(const json_t *answer)
         if (json_is_string(name))
             fprintf(stderr, "warning: %s region %s; its conflicts are not included\n",
                     has_denied_access(answer, name) ? "access denied by" : "no answer from",
-                    terminal_escape(json_string_value(name)));
+                    terminal_escape_single_line(json_string_value(name)));
     }
 }
 
@@ -107,8 +107,7 @@ static int fetch_conflicts(const struct options *o, const char *scope,
     return status;
 }
 
-int cli_print_conflicts_lost_if_region_fails(const struct options *o,
-                                             const json_t *data_loss_report)
+int cli_print_conflicts_in_data_loss_report(const struct options *o, const json_t *data_loss_report)
 {
     const char *name = o->args[1];
     if (!json_object_get(data_loss_report, "conflicts")) {
@@ -124,8 +123,8 @@ int cli_print_conflicts_lost_if_region_fails(const struct options *o,
     size_t n = json_array_size(found), limit = (size_t)option_number(o, "limit");
     for (size_t i = 0; i < n && (!limit || i < limit); i++) {
         const json_t *c = json_array_get(found, i);
-        printf("conflict %s  ", terminal_escape(jsonr_get_string(c, "id")));
-        puts(terminal_escape(jsonr_get_string(c, "key")));
+        printf("conflict %s  ", terminal_escape_single_line(jsonr_get_string(c, "id")));
+        puts(terminal_escape_single_line(jsonr_get_string(c, "key")));
     }
     if (!status)
         printf("conflicts that only %s has: %zu%s\n", name, n,
@@ -301,7 +300,8 @@ static int review(const struct options *o, bool restore)
         if (restore ? restore_write(o, c, outcomes, &incomplete)
                     : resolve_conflict(o, c, false, &incomplete) == 0)
             continue;
-        fprintf(stderr, "left for review: %s\n", terminal_escape(jsonr_get_string(c, "key")));
+        fprintf(stderr, "left for review: %s\n",
+                terminal_escape_single_line(jsonr_get_string(c, "key")));
         left++;
     }
     if (!status)

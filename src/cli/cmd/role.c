@@ -1,5 +1,5 @@
 /* `confman role`: roles and their permissions. */
-#include "cli/cmd/auth_call.h"
+#include "cli/cmd/auth_rpc.h"
 #include "cli/cmd/cmd.h"
 #include "cli/message.h"
 #include "cli/missing.h"
@@ -11,30 +11,30 @@ static const char *const rights[] = { "read", "write", "readwrite" }; /* authpb.
 
 static int role_add(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_role_add_request m = { .name = c->name };
     pb_auth_role_add_request_encode(&m, &c->request);
-    return auth_call_send_and_print(c, "/etcdserverpb.Auth/RoleAdd", "the role is added");
+    return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/RoleAdd", "the role is added");
 }
 
 static int role_delete(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_role_delete_request m = { .role = c->name };
     pb_auth_role_delete_request_encode(&m, &c->request);
-    return auth_call_send_and_print(c, "/etcdserverpb.Auth/RoleDelete", "the role is deleted");
+    return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/RoleDelete", "the role is deleted");
 }
 
 static int role_list(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_role_list_response r;
-    int status = auth_call_send(c, "/etcdserverpb.Auth/RoleList");
+    int status = auth_rpc_send(c, "/etcdserverpb.Auth/RoleList");
     if (status != EXIT_DONE)
         return status;
     if (pb_auth_role_list_response_decode(c->answer, c->arena, &r) != ERR_OK)
         return cli_report_malformed_response();
-    auth_call_print_names(c, "roles", r.roles, r.n_roles);
+    auth_rpc_print_user_or_role_names(c, "roles", r.roles, r.n_roles);
     return EXIT_DONE;
 }
 
@@ -60,13 +60,13 @@ static void add_permission(struct table *t, const struct pb_permission *p, const
 
 static int role_get(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_role_get_request m = { .role = c->name };
     struct pb_auth_role_get_response r;
     struct buf b;
     struct jsonw w;
     pb_auth_role_get_request_encode(&m, &c->request);
-    int status = auth_call_send(c, "/etcdserverpb.Auth/RoleGet");
+    int status = auth_rpc_send(c, "/etcdserverpb.Auth/RoleGet");
     if (status != EXIT_DONE)
         return status;
     if (pb_auth_role_get_response_decode(c->answer, c->arena, &r) != ERR_OK)
@@ -99,7 +99,7 @@ static int role_get(const struct options *o, struct arena *arena)
 
 static int role_grant(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_permission p = { .perm_type = -1, .key = span_text(c->o->args[3]) };
     struct pb_auth_role_grant_permission_request m = { .name = c->name, .perm = &p };
     for (int i = 0; i < 3; i++)
@@ -113,18 +113,18 @@ static int role_grant(const struct options *o, struct arena *arena)
     cli_warn_if_name_contains_asterisk(c->o->args[3]);
     p.range_end = range_end_of(c->o, &p.key, c->arena);
     pb_auth_role_grant_permission_request_encode(&m, &c->request);
-    return auth_call_send_and_print(c, "/etcdserverpb.Auth/RoleGrantPermission",
-                                    "the role has the permission");
+    return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/RoleGrantPermission",
+                                   "the role has the permission");
 }
 
 static int role_revoke(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_role_revoke_permission_request m = { .role = c->name, .key = c->second };
     m.range_end = range_end_of(c->o, &m.key, c->arena);
     pb_auth_role_revoke_permission_request_encode(&m, &c->request);
-    return auth_call_send_and_print(c, "/etcdserverpb.Auth/RoleRevokePermission",
-                                    "the role has the permission no more");
+    return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/RoleRevokePermission",
+                                   "the role has the permission no more");
 }
 
 /* ---- confman role ---- */

@@ -98,10 +98,10 @@ static void warn_of_deletions(const struct options *o, const json_t *result)
     {
         if (strcmp(jsonr_get_string(item, "change"), "removed") != 0)
             continue;
-        cli_error(EXIT_DONE, "warning: this deletes %s %s, because it did not exist at %s%s",
-                  flags ? "flag" : "config", terminal_escape(jsonr_get_string(item, "key")),
-                  is_revision ? "revision " : "",
-                  target[0] == 'v' || is_revision ? target : "that time");
+        cli_error(
+            EXIT_DONE, "warning: this deletes %s %s, because it did not exist at %s%s",
+            flags ? "flag" : "config", terminal_escape_single_line(jsonr_get_string(item, "key")),
+            is_revision ? "revision " : "", target[0] == 'v' || is_revision ? target : "that time");
         if (is_revision && o->n_args == 2)
             cli_error(EXIT_DONE, "if you meant version %s, repeat the command with v%s", target,
                       target);

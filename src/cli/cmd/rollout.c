@@ -21,7 +21,7 @@ enum {
 
 static const char *cell(const json_t *o, const char *name)
 {
-    return terminal_escape(jsonr_get_string(o, name));
+    return terminal_escape_single_line(jsonr_get_string(o, name));
 }
 
 static bool has_state(const json_t *r, const char *state)

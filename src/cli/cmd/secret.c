@@ -429,7 +429,7 @@ static int run_secret(const struct options *o, struct arena *arena)
                          v->name);
     if (option_text_if_declared(o, "versions"))
         warn_of_missing_versions(o, option_text(o, "versions"));
-    cli_clear_implicit_session_token(o);
+    cli_clear_session_token_unless_user_set(o);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     int status = run_verb(o, v, &path, &body);

@@ -681,7 +681,8 @@ static int prepare_directory(struct setup *s)
                                                             : status;
 }
 
-int setup_begin(struct setup *s, const struct options *o, struct arena *arena)
+int setup_validate_options_and_lock_dir(struct setup *s, const struct options *o,
+                                        struct arena *arena)
 {
     int64_t ports[3] = { 0 };
     *s = (struct setup){ .o = o, .arena = arena };

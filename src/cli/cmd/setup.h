@@ -40,7 +40,8 @@ extern const struct cli_option opt_advertise, opt_member_dir, opt_member_name, o
 
 /* Validates the options, and claims the directory. After success, call
  * setup_unlock_dir_and_clean_up_on_error. */
-int setup_begin(struct setup *s, const struct options *o, struct arena *arena);
+int setup_validate_options_and_lock_dir(struct setup *s, const struct options *o,
+                                        struct arena *arena);
 void setup_set_setting(struct setup *s, const char *name, const char *value);
 const char *setup_file_path(const struct setup *s, const char *file);
 /* Writes a file in the member's directory, with mode 0600. */

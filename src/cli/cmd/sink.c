@@ -60,7 +60,7 @@ static int read_settings(const struct options *o, struct sink_settings *s, struc
     if (in_file && s->n_environments > in_file)
         cli_error(EXIT_DONE, "warning: --set environments adds to the environments in %s", file);
     if (!fault)
-        fault = sink_settings_finalize(s, arena);
+        fault = sink_settings_parse_url_and_validate(s, arena);
     return fault ? cli_error(EXIT_USAGE, "sink %s: %s", o->args[1], fault) : EXIT_DONE;
 }
 

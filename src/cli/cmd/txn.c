@@ -311,7 +311,8 @@ static int confirm_deletions(const struct text_txn *t)
             if (status != EXIT_DONE)
                 return status;
             fprintf(stderr, "The %s branch deletes a range of keys from \"%s\"\n",
-                    branch ? "failure" : "success", terminal_escape(arena_text(t->arena, m->key)));
+                    branch ? "failure" : "success",
+                    terminal_escape_single_line(arena_text(t->arena, m->key)));
             if (count >= 0)
                 fprintf(stderr, "keys that match now: %lld\n", (long long)count);
             deletes = true;

@@ -1,7 +1,7 @@
 /* `confman user` and `passwd`: users and their passwords. */
 #include <string.h>
 #include "cli/client.h"
-#include "cli/cmd/auth_call.h"
+#include "cli/cmd/auth_rpc.h"
 #include "cli/cmd/cmd.h"
 #include "cli/door.h"
 #include "cli/dry_run.h"
@@ -12,7 +12,7 @@
 /* Gets the new password from the argument NAME:PASSWORD, from a file, or from the terminal. The
  * first form works as in etcdctl, but other users of the machine can see it. A name may itself
  * contain colons, so the search for the separator skips the first `known` bytes of the argument. */
-static int new_password(struct auth_call *c, size_t known, struct span *password)
+static int new_password(struct auth_rpc *c, size_t known, struct span *password)
 {
     char prompt[300];
     struct buf read;
@@ -43,7 +43,7 @@ static int new_password(struct auth_call *c, size_t known, struct span *password
 
 /* Sets the dry run's description if the user name contains a colon. The default description would
  * treat the name as NAME:PASSWORD, and hide the part after the colon. */
-static void describe(const struct auth_call *c, const char *action)
+static void describe(const struct auth_rpc *c, const char *action)
 {
     if (dry_run_is_active() && c->name.len && memchr(c->name.data, ':', c->name.len))
         dry_run_set_description("%s user %.*s", action, SPAN_ARG(c->name));
@@ -51,7 +51,7 @@ static void describe(const struct auth_call *c, const char *action)
 
 static int user_add(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_user_add_options options = { .no_password = option_flag(c->o, "no-password") };
     struct pb_auth_user_add_request m = { .options = &options };
     int status = new_password(c, 0, &m.password);
@@ -65,7 +65,7 @@ static int user_add(const struct options *o, struct arena *arena)
     describe(c, "add");
     m.name = c->name;
     pb_auth_user_add_request_encode(&m, &c->request);
-    return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserAdd", "the user is added");
+    return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/UserAdd", "the user is added");
 }
 
 /* Finds where the user name ends in an argument of the form NAME[:PASSWORD], given that a name may
@@ -111,7 +111,7 @@ static bool cannot_have_password(const struct options *o, const char *name)
 
 static int user_password(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_user_change_password_request m = { .name = SPAN_NONE };
     size_t known = existing_name_length(o, c->name);
     const char *other = option_flag(o, "no-password")         ? "no-password"
@@ -131,61 +131,61 @@ static int user_password(const struct options *o, struct arena *arena)
     describe(c, "change the password of");
     m.name = c->name;
     pb_auth_user_change_password_request_encode(&m, &c->request);
-    return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserChangePassword",
-                                    "the password is changed");
+    return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/UserChangePassword",
+                                   "the password is changed");
 }
 
 static int user_delete(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_user_delete_request m = { .name = c->name };
     pb_auth_user_delete_request_encode(&m, &c->request);
-    return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserDelete", "the user is deleted");
+    return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/UserDelete", "the user is deleted");
 }
 
 static int user_get(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_user_get_request m = { .name = c->name };
     struct pb_auth_user_get_response r;
     pb_auth_user_get_request_encode(&m, &c->request);
-    int status = auth_call_send(c, "/etcdserverpb.Auth/UserGet");
+    int status = auth_rpc_send(c, "/etcdserverpb.Auth/UserGet");
     if (status != EXIT_DONE)
         return status;
     if (pb_auth_user_get_response_decode(c->answer, c->arena, &r) != ERR_OK)
         return cli_report_malformed_response();
-    auth_call_print_names(c, "roles", r.roles, r.n_roles);
+    auth_rpc_print_user_or_role_names(c, "roles", r.roles, r.n_roles);
     return EXIT_DONE;
 }
 
 static int user_list(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_user_list_response r;
-    int status = auth_call_send(c, "/etcdserverpb.Auth/UserList");
+    int status = auth_rpc_send(c, "/etcdserverpb.Auth/UserList");
     if (status != EXIT_DONE)
         return status;
     if (pb_auth_user_list_response_decode(c->answer, c->arena, &r) != ERR_OK)
         return cli_report_malformed_response();
-    auth_call_print_names(c, "users", r.users, r.n_users);
+    auth_rpc_print_user_or_role_names(c, "users", r.users, r.n_users);
     return EXIT_DONE;
 }
 
 static int user_grant(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_user_grant_role_request m = { .user = c->name, .role = c->second };
     pb_auth_user_grant_role_request_encode(&m, &c->request);
-    return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserGrantRole", "the user has the role");
+    return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/UserGrantRole", "the user has the role");
 }
 
 static int user_revoke(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = auth_call_new_from_cli_args(o, arena);
+    struct auth_rpc *c = auth_rpc_new_from_cli_args(o, arena);
     struct pb_auth_user_revoke_role_request m = { .name = c->name, .role = c->second };
     pb_auth_user_revoke_role_request_encode(&m, &c->request);
-    return auth_call_send_and_print(c, "/etcdserverpb.Auth/UserRevokeRole",
-                                    "the user has the role no more");
+    return auth_rpc_send_and_print(c, "/etcdserverpb.Auth/UserRevokeRole",
+                                   "the user has the role no more");
 }
 
 /* ---- changing the caller's own password ---- */

@@ -24,7 +24,7 @@ static void catch_signals(void)
     sigaction(SIGHUP, &note, NULL);
 }
 
-static struct span value_of(const struct object *x)
+static struct span value_of(const struct managed_object *x)
 {
     return x ? x->value : SPAN_NONE;
 }
@@ -58,7 +58,7 @@ static enum outcome_of_write write_object(struct directory_command *r, struct pl
                 to = value_of(undo ? c->before : c->after);
     int64_t version = undo ? c->written_version : c->before ? c->before->version : 0;
     const struct jdoc *answer;
-    struct object now = { .value = from };
+    struct managed_object now = { .value = from };
     if (!c->kind->versioned && directory_fetch_object(r, c->kind, c->name, &now) != EXIT_DONE)
         return undo ? WRITE_UNKNOWN : WRITE_REFUSED;
     if (!span_equal(now.value, from)) {
@@ -154,9 +154,9 @@ static enum outcome_of_write write_transaction(struct directory_command *r, stru
     /* An undo sends confirm=true without asking the user, because it deletes only what this apply
      * has created. */
     const char *path = undo ? "/v1/txn?confirm=true" : "/v1/txn";
-    if (undo && step.n == 1 && directory_new_env_has_children(r, step.changes[0]))
+    if (undo && step.n == 1 && directory_change_creates_parent_env(r, step.changes[0]))
         path = "/v1/txn?confirm=true&force=true";
-    path = directory_add_write_query_params(r, path);
+    path = directory_add_cli_options_to_url_query(r, path);
     int status =
         directory_send_request(r, "POST", path, directory_build_txn_body(r, step, undo), &answer);
     enum outcome_of_write outcome = outcome_of(r, status);
@@ -169,7 +169,7 @@ static enum outcome_of_write write_transaction(struct directory_command *r, stru
         warn_of_local_overrides(r, items);
     }
     /* Print no error if the caller will split this step in two and retry each half. */
-    if (undo ? step.n > 1 : directory_plan_step_may_be_too_large(r, step))
+    if (undo ? step.n > 1 : directory_should_split_rejected_step(r, step))
         return outcome;
     if (undo && status == EXIT_REFUSED && repeats_refusal(r))
         return outcome;
@@ -193,7 +193,7 @@ static enum outcome_of_write write_step(struct directory_command *r, struct plan
 
 /* Reads an object with its version, and tries again while the cluster does not answer. */
 static bool read_again(struct directory_command *r, const struct planned_change *c,
-                       struct object *now)
+                       struct managed_object *now)
 {
     for (int i = 0; i < ATTEMPTS_MAX; i++) {
         if (directory_fetch_object(r, c->kind, c->name, now) == EXIT_DONE &&
@@ -212,7 +212,7 @@ static bool recover_step(struct directory_command *r, struct plan_step step)
     bool applied = true;
     for (size_t i = 0; i < step.n; i++) {
         struct planned_change *c = step.changes[i];
-        struct object now;
+        struct managed_object now;
         if (!read_again(r, c, &now))
             return false;
         if (span_equal(now.value, value_of(c->before))) {
@@ -236,7 +236,7 @@ static bool recover_undo(struct directory_command *r, struct plan_step step)
 {
     for (size_t i = 0; i < step.n; i++) {
         struct planned_change *c = step.changes[i];
-        struct object now;
+        struct managed_object now;
         if (c->written && !read_again(r, c, &now))
             return false;
         c->written = c->written && !span_equal(now.value, value_of(c->before));
@@ -268,7 +268,7 @@ static bool undo_step(struct directory_command *r, struct plan_step step)
      * the refused change in a few requests. It also helps if the undo was refused as too large.
      * That is possible although the step itself fitted, because the server reads more keys to
      * delete a config than to create it. */
-    size_t cut = directory_find_step_split_point(step), half = cut ? cut : step.n / 2;
+    size_t cut = directory_find_plan_step_split_index(step), half = cut ? cut : step.n / 2;
     return undo_step(r, (struct plan_step){ step.changes + half, step.n - half }) &&
            undo_step(r, (struct plan_step){ step.changes, half });
 }
@@ -338,8 +338,9 @@ static size_t report_differences(struct directory_command *r,
     size_t n = 0;
     for (size_t i = 0; i < r->desired.n + stored->n; i++) {
         bool in_file = i < r->desired.n;
-        const struct object *x = in_file ? &r->desired.items[i] : &stored->items[i - r->desired.n];
-        const struct object *other =
+        const struct managed_object *x =
+            in_file ? &r->desired.items[i] : &stored->items[i - r->desired.n];
+        const struct managed_object *other =
             directory_objects_find(in_file ? stored : &r->desired, x->kind, x->name);
         bool differs = in_file ? directory_objects_differ(r, other, x)
                                : !other && directory_objects_differ(r, x, NULL);
@@ -387,7 +388,7 @@ static int write_all(struct directory_command *r)
         enum outcome_of_write outcome = write_step(r, r->steps.items[i], false);
         if (outcome == WRITE_DONE)
             i++;
-        else if (directory_plan_step_may_be_too_large(r, r->steps.items[i]))
+        else if (directory_should_split_rejected_step(r, r->steps.items[i]))
             directory_split_plan_step_in_two(r, i);
         else
             return undo(r, i, outcome);
@@ -432,8 +433,8 @@ static int propose(struct directory_command *r, const char *proposal, int64_t *i
     struct plan_step step = r->steps.items[0];
     struct span body = option_flag(&r->options, "draft") ? directory_build_draft_body(r, step)
                                                          : directory_build_txn_body(r, step, false);
-    int status =
-        directory_send_request(r, "POST", directory_add_write_query_params(r, path), body, &answer);
+    int status = directory_send_request(r, "POST", directory_add_cli_options_to_url_query(r, path),
+                                        body, &answer);
     *id = r->options.dry_run ? 0 : jdoc_get_uint(answer, "id", 0);
     (void)directory_print_server_error(r, status);
     return r->uncertain ? cli_error(EXIT_PARTLY_APPLIED,

@@ -110,7 +110,7 @@ static const char *catch_up_failure(struct directory_command *r, int status,
 
 /* Only the session token of the response matters, which the client sends with all later requests.
  * A 403 or 404 carries that token too. */
-int directory_catch_up_with_home(struct directory_command *r, const char **why_stale)
+int directory_catch_up_with_home_region(struct directory_command *r, const char **why_stale)
 {
     const struct jdoc *answer;
     *why_stale = NULL;
@@ -144,7 +144,7 @@ static bool selects(struct object_selector s, struct span name)
     return s.is_prefix ? span_starts(name, s.name) : span_equal(name, s.name);
 }
 
-static void add(struct directory_command *r, struct directory_objects *out, struct object x)
+static void add(struct directory_command *r, struct directory_objects *out, struct managed_object x)
 {
     x.name = arena_copy(r->arena, x.name);
     x.value = arena_copy(r->arena, x.value);
@@ -163,10 +163,10 @@ static void add_stored(struct directory_command *r, const struct object_kind *ki
     const struct jdoc *value =
         kind->body_field ? NULL : directory_parse_json(kv->value, &r->scratch);
     add(r, out,
-        (struct object){ .kind = kind,
-                         .name = span_from(kv->key, strlen(kind->stored)),
-                         .value = jdoc_serialize(value ? value : &text, &r->scratch),
-                         .revision = kv->mod_revision });
+        (struct managed_object){ .kind = kind,
+                                 .name = span_from(kv->key, strlen(kind->stored)),
+                                 .value = jdoc_serialize(value ? value : &text, &r->scratch),
+                                 .revision = kv->mod_revision });
 }
 
 /* Sends a gRPC request. Closes the `request` buffer and resets the scratch arena. */
@@ -251,7 +251,7 @@ static int add_config(struct directory_command *r, struct span environment, cons
     if (!value)
         return cli_error(EXIT_UNREACHABLE, "the server has returned a config without a value");
     add(r, out,
-        (struct object){
+        (struct managed_object){
             .kind = KIND(CONFIG),
             .name = ARENA_JOIN(&r->scratch, environment, SPAN("/"), jdoc_get_text(item, "key")),
             .value = directory_normalize_config(value, jdoc_get_text(item, "type"), &r->scratch),
@@ -307,11 +307,12 @@ static int list_environments(struct directory_command *r, struct directory_objec
     for (uint32_t i = 0; status == EXIT_DONE && items && i < items->n; i++) {
         struct span parent = jdoc_get_text(&items->items[i], "parent");
         add(r, out,
-            (struct object){ .kind = KIND(ENVIRONMENT),
-                             .name = jdoc_get_text(&items->items[i], "name"),
-                             .value = parent.len ? ARENA_JOIN(&r->scratch, SPAN("{\"parent\":\""),
-                                                              parent, SPAN("\"}"))
-                                                 : SPAN("{}") });
+            (struct managed_object){
+                .kind = KIND(ENVIRONMENT),
+                .name = jdoc_get_text(&items->items[i], "name"),
+                .value = parent.len
+                             ? ARENA_JOIN(&r->scratch, SPAN("{\"parent\":\""), parent, SPAN("\"}"))
+                             : SPAN("{}") });
     }
     return status;
 }
@@ -354,7 +355,7 @@ void directory_fetch_environments(struct directory_command *r)
 static int add_role(struct directory_command *r, const struct jdoc *role,
                     struct directory_objects *out)
 {
-    struct object x = { .kind = KIND(ROLE), .name = jdoc_get_text(role, "name") };
+    struct managed_object x = { .kind = KIND(ROLE), .name = jdoc_get_text(role, "name") };
     const struct jdoc *permissions = jdoc_get(role, "permissions");
     struct directory_error defect = { 0 };
     struct arena arena;
@@ -411,9 +412,10 @@ int directory_fetch_quotas(struct directory_command *r, struct object_selector s
             status = cli_error(EXIT_REFUSED, "the name of a quota is not UTF-8");
         else if (name && name->type == JDOC_STRING && selects(s, name->text))
             add(r, out,
-                (struct object){ .kind = s.kind,
-                                 .name = name->text,
-                                 .value = directory_encode_quota_limits(quota, &r->scratch) });
+                (struct managed_object){ .kind = s.kind,
+                                         .name = name->text,
+                                         .value =
+                                             directory_encode_quota_limits(quota, &r->scratch) });
     }
     return status;
 }
@@ -477,7 +479,8 @@ int directory_fetch_cluster_id(struct directory_command *r)
 
 /* ---- all kinds ---- */
 
-static int read_selected(struct directory_command *r, const struct object *x, bool is_prefix)
+static int read_selected(struct directory_command *r, const struct managed_object *x,
+                         bool is_prefix)
 {
     int status =
         x->kind->read(r, (struct object_selector){ x->kind, x->name, is_prefix }, &r->current);
@@ -504,8 +507,8 @@ static int read_selected(struct directory_command *r, const struct object *x, bo
  * object can be read by that name. */
 static int check_encoding(struct directory_command *r, size_t i)
 {
-    const struct object *x = &r->current.items[i];
-    struct object stored = *x;
+    const struct managed_object *x = &r->current.items[i];
+    struct managed_object stored = *x;
     int status = EXIT_DONE;
     bool valid = utf8_valid(x->name);
     if (valid && x->name.len && memmem(x->name.data, x->name.len, "\xef\xbf\xbd", 3)) {
@@ -536,20 +539,21 @@ int directory_fetch_current_state(struct directory_command *r)
 }
 
 int directory_fetch_object(struct directory_command *r, const struct object_kind *kind,
-                           struct span name, struct object *out)
+                           struct span name, struct managed_object *out)
 {
     struct directory_objects found = { 0 };
     int status = kind->read(r, (struct object_selector){ kind, name, false }, &found);
-    *out = found.n ? found.items[0] : (struct object){ .kind = kind, .name = name };
+    *out = found.n ? found.items[0] : (struct managed_object){ .kind = kind, .name = name };
     VEC_CLOSE(&found, &cli_heap);
     return status;
 }
 
-const struct object *directory_fetch_object_cached(struct directory_command *r,
-                                                   const struct object_kind *kind, struct span name)
+const struct managed_object *directory_fetch_object_cached(struct directory_command *r,
+                                                           const struct object_kind *kind,
+                                                           struct span name)
 {
-    const struct object *known = directory_objects_find(&r->others, kind, name);
-    struct object x;
+    const struct managed_object *known = directory_objects_find(&r->others, kind, name);
+    struct managed_object x;
     if (known || !r->client)
         return known;
     name = arena_copy(r->arena, name);
@@ -558,7 +562,7 @@ const struct object *directory_fetch_object_cached(struct directory_command *r,
         x.revision = -1;
     cli_mute_errors(hushed);
     directory_objects_add(&r->others, x);
-    struct object *at = &r->others.items[r->others.n - 1];
+    struct managed_object *at = &r->others.items[r->others.n - 1];
     for (; at > r->others.items && directory_object_compare(at - 1, &x) > 0; at--)
         at[0] = at[-1];
     *at = x;
@@ -568,7 +572,8 @@ const struct object *directory_fetch_object_cached(struct directory_command *r,
 /* Gets an object's version. For the kinds that /v1/txn supports, it sends a dry run with a version
  * check that is meant to fail, and reads the actual version from the error. This is necessary
  * because no other route returns the version of shared rules. */
-static int request_version(struct directory_command *r, const struct object *x, int64_t *version)
+static int request_version(struct directory_command *r, const struct managed_object *x,
+                           int64_t *version)
 {
     const struct jdoc *answer;
     struct buf b;
@@ -592,9 +597,9 @@ static int request_version(struct directory_command *r, const struct object *x, 
 
 /* Fetches the object's version over REST, for use as a write's precondition. The key version from
  * etcd's API would not work, because it starts again at 1 if the key is deleted and recreated. */
-int directory_fetch_object_version(struct directory_command *r, struct object *object)
+int directory_fetch_object_version(struct directory_command *r, struct managed_object *object)
 {
-    struct object now;
+    struct managed_object now;
     int64_t version;
     if (!object->kind->versioned || object->version || !object->value.len)
         return EXIT_DONE;

@@ -23,7 +23,7 @@ struct source_file {
     struct span text;
 };
 
-struct object {
+struct managed_object {
     const struct object_kind *kind;
     struct span name;  /* ENVIRONMENT/KEY for a config or flag */
     struct span value; /* JSON in a normal form, so that equal values have equal texts */
@@ -40,7 +40,7 @@ struct object {
 /* A list of objects. Before any lookup it must be sorted with directory_objects_sort, by kind and
  * then by name. */
 struct directory_objects {
-    struct object *items;
+    struct managed_object *items;
     size_t n, cap;
 };
 
@@ -90,7 +90,8 @@ struct object_kind {
      * values are used unchanged. */
     struct span (*normalize)(const struct jdoc *value, struct arena *arena,
                              struct directory_error *defect);
-    void (*check)(const struct object *x, struct arena *arena, struct directory_error *defect);
+    void (*check)(const struct managed_object *x, struct arena *arena,
+                  struct directory_error *defect);
 };
 
 enum {
@@ -129,7 +130,8 @@ struct reaches {
 struct planned_change {
     const struct object_kind *kind;
     struct span name;
-    struct object *before, *after; /* `before` is NULL for a creation, `after` for a deletion */
+    /* `before` is NULL for a creation, `after` for a deletion */
+    struct managed_object *before, *after;
     size_t lookups;     /* number of keys that the server reads to resolve the value's references */
     bool needs_earlier; /* the new value may be valid only after another change is applied */
     /* True if this change and another change in the plan can both affect the same value. */
@@ -213,11 +215,11 @@ struct directory_command {
 void directory_init_command_state(struct directory_command *r, const struct options *o,
                                   struct arena *arena);
 void directory_free_command_state(struct directory_command *r);
-void directory_objects_add(struct directory_objects *list, struct object object);
+void directory_objects_add(struct directory_objects *list, struct managed_object object);
 void directory_objects_sort(struct directory_objects *list);
-int directory_object_compare(const struct object *a, const struct object *b);
-struct object *directory_objects_find(const struct directory_objects *list,
-                                      const struct object_kind *kind, struct span name);
+int directory_object_compare(const struct managed_object *a, const struct managed_object *b);
+struct managed_object *directory_objects_find(const struct directory_objects *list,
+                                              const struct object_kind *kind, struct span name);
 void directory_add_managed_name_or_prefix(struct directory_command *r, struct object_selector s);
 void directory_dedup_managed_scopes(struct directory_command *r);
 bool directory_manages_object(const struct directory_command *r, const struct object_kind *kind,
@@ -251,9 +253,9 @@ struct span directory_build_put_body(const struct object_kind *kind, struct span
 struct rest_call;
 /* Validates a PUT request locally, with the server's own parser. If it is invalid, returns NULL and
  * sets *error. */
-const struct rest_call *directory_parse_put_request(const char *path, struct span body,
-                                                    struct arena *arena,
-                                                    struct directory_error *error);
+const struct rest_call *directory_validate_put_request_locally(const char *path, struct span body,
+                                                               struct arena *arena,
+                                                               struct directory_error *error);
 
 /* ---- role.c ---- */
 
@@ -265,7 +267,7 @@ struct span directory_normalize_role(const struct jdoc *value, struct arena *are
 int directory_load(struct directory_command *r, const char *path);
 /* True for hidden files and documentation, which a directory may contain. */
 bool directory_is_ignored_file(const char *file_name);
-void directory_report_error(struct directory_command *r, const struct object *object,
+void directory_report_error(struct directory_command *r, const struct managed_object *object,
                             struct directory_error error);
 /* Copies the message into r->warnings. */
 void directory_warn(struct directory_command *r, const char *message);
@@ -298,7 +300,7 @@ int directory_fetch_quotas(struct directory_command *r, struct object_selector s
 /* Makes the following reads see every write that the home region has acknowledged, unless the user
  * has chosen a consistency level. If that fails, sets *why_stale to the reason, and otherwise to
  * NULL. */
-int directory_catch_up_with_home(struct directory_command *r, const char **why_stale);
+int directory_catch_up_with_home_region(struct directory_command *r, const char **why_stale);
 /* Reads the cluster's objects that the directory owns or defines into r->current. */
 int directory_fetch_current_state(struct directory_command *r);
 void directory_fetch_environments(struct directory_command *r);
@@ -307,34 +309,35 @@ int directory_fetch_cluster_id(struct directory_command *r);
 int directory_fetch_rollouts(struct directory_command *r);
 /* Reads one object as it is now. Its value is empty if it does not exist. */
 int directory_fetch_object(struct directory_command *r, const struct object_kind *kind,
-                           struct span name, struct object *out);
+                           struct span name, struct managed_object *out);
 /* Reads an object outside the directory, and caches it in r->others. The result is valid until the
  * next call. Returns NULL if there is no server connection. */
-const struct object *directory_fetch_object_cached(struct directory_command *r,
-                                                   const struct object_kind *kind,
-                                                   struct span name);
+const struct managed_object *directory_fetch_object_cached(struct directory_command *r,
+                                                           const struct object_kind *kind,
+                                                           struct span name);
 /* Sets object->version, or fails if the object has changed since it was read. Like
  * directory_send_request, it does not print a refusal for lack of permission. */
-int directory_fetch_object_version(struct directory_command *r, struct object *object);
+int directory_fetch_object_version(struct directory_command *r, struct managed_object *object);
 
 /* ---- model.c ---- */
 
 struct kv_put;
 extern const struct config_callbacks directory_resolver;
 /* Fills in a config as the server stores it. The key is set even if the value is invalid. */
-bool directory_encode_config(const struct object *object, struct arena *arena, struct kv_put *out);
+bool directory_encode_config(const struct managed_object *object, struct arena *arena,
+                             struct kv_put *out);
 /* Validates the changed objects and what they affect. */
 void directory_validate_changes(struct directory_command *r);
 
 /* ---- schemas.c ---- */
 
 /* Validates a config against a schema. The result's message is NULL if the config is valid. */
-struct directory_error directory_find_schema_violation(struct object *schema,
+struct directory_error directory_find_schema_violation(struct managed_object *schema,
                                                        const struct kv_put *config,
                                                        struct arena *arena);
 /* True if the first len bytes of a config's key can name one of its schemas: the whole key, a
  * prefix that ends in a slash, or the empty name. */
-bool directory_key_prefix_can_name_schema(struct span key, size_t prefix_len);
+bool directory_is_schema_prefix_of_key(struct span key, size_t prefix_len);
 void directory_fetch_schemas(struct directory_command *r); /* fills r->schemas */
 /* Returns a bit mask with one bit for each schema that the config violates. `after_apply` selects
  * the schemas as they will be after the apply, instead of the current ones. */
@@ -345,7 +348,8 @@ uint32_t directory_get_violated_schemas_bitmask(struct directory_command *r, str
 void directory_warn_if_rollback_violates_schema(struct directory_command *r);
 /* Warns about stored configs that violate a new schema and that the apply does not change.
  * `dry_run_result` is the field "values" of the response to the schema's dry run. */
-void directory_warn_if_configs_violate_schema(struct directory_command *r, struct object *schema,
+void directory_warn_if_configs_violate_schema(struct directory_command *r,
+                                              struct managed_object *schema,
                                               const struct jdoc *dry_run_result);
 
 /* ---- limits.c ---- */
@@ -377,10 +381,10 @@ void directory_validate_feature_flags(struct directory_command *r);
 void directory_split_plan_into_steps(struct directory_command *r);
 /* Returns an index near the middle at which the step can be split without separating changes that
  * must share a transaction. Returns 0 if there is none. */
-size_t directory_find_step_split_point(struct plan_step step);
+size_t directory_find_plan_step_split_index(struct plan_step step);
 /* True if the last request may have been refused because the step is too large, and the step can be
  * split. */
-bool directory_plan_step_may_be_too_large(const struct directory_command *r, struct plan_step step);
+bool directory_should_split_rejected_step(const struct directory_command *r, struct plan_step step);
 /* Splits step i in two, unless all its changes must share a transaction. May send requests. */
 void directory_split_plan_step_in_two(struct directory_command *r, size_t step_index);
 
@@ -392,24 +396,27 @@ void directory_split_plan_step_in_two(struct directory_command *r, size_t step_i
 int directory_refuse_deleting_parent_env(struct directory_command *r);
 /* True if the change declares an environment that others already use as their parent. Undoing it
  * then requires a forced deletion. */
-bool directory_new_env_has_children(struct directory_command *r, const struct planned_change *c);
+bool directory_change_creates_parent_env(struct directory_command *r,
+                                         const struct planned_change *c);
 /* The configs whose references are affected by changing an environment's parent, as reported by the
  * server. */
-struct dependents {
+struct dependent_configs {
     struct directory_objects configs; /* only the names are filled in, not the values */
     bool needed, incomplete;
 };
 /* Adds the dependent configs that the response to a step's dry run lists. */
 void directory_collect_dependent_configs(struct directory_command *r, struct plan_step step,
-                                         const struct jdoc *answer, struct dependents *out);
+                                         const struct jdoc *answer, struct dependent_configs *out);
 /* Checks that the dependent configs in d, and the directory's own configs, still resolve. */
-int directory_validate_dependent_configs(struct directory_command *r, const struct dependents *d);
+int directory_check_references_still_resolve(struct directory_command *r,
+                                             const struct dependent_configs *d);
 
 /* ---- plan.c ---- */
 
 /* True if the stored object differs from the desired one. Either may be NULL. */
-bool directory_objects_differ(const struct directory_command *r, const struct object *stored,
-                              const struct object *desired);
+bool directory_objects_differ(const struct directory_command *r,
+                              const struct managed_object *stored,
+                              const struct managed_object *desired);
 void directory_compute_changes(struct directory_command *r);
 /* Loads the directory, reads the cluster, validates, and divides the changes into steps. */
 int directory_build_plan(struct directory_command *r);
@@ -427,7 +434,7 @@ const char *directory_explain_why_plan_cannot_be_draft(struct directory_command 
  * include that. */
 void directory_explain_quota_error(struct directory_command *r, struct plan_step step);
 /* Returns the path with the query that the options --confirm, --force and --now add. */
-const char *directory_add_write_query_params(struct directory_command *r, const char *path);
+const char *directory_add_cli_options_to_url_query(struct directory_command *r, const char *path);
 /* Returns the body of a transaction, a draft or a rollout. */
 struct span directory_build_txn_body(struct directory_command *r, struct plan_step step, bool undo);
 /* Like directory_build_txn_body, with a title added. */

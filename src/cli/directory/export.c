@@ -149,14 +149,14 @@ static void write_file_name(struct span name, struct buf *out)
     }
 }
 
-static struct span environment_of(const struct object *x)
+static struct span environment_of(const struct managed_object *x)
 {
     struct span environment;
     (void)directory_split_env_and_name(x->kind, x->name, &environment);
     return environment;
 }
 
-static bool shares_file(const struct object *a, const struct object *b)
+static bool shares_file(const struct managed_object *a, const struct managed_object *b)
 {
     return a->kind == b->kind && span_equal(environment_of(a), environment_of(b));
 }
@@ -164,7 +164,7 @@ static bool shares_file(const struct object *a, const struct object *b)
 /* Returns the document that starts with object *at, and advances *at. */
 static struct span build_document(struct directory_command *r, size_t *at)
 {
-    const struct object *first = &r->current.items[*at];
+    const struct managed_object *first = &r->current.items[*at];
     bool single = first->kind->scope == SCOPE_PER_ENVIRONMENT;
     struct span environment = environment_of(first);
     struct buf b;
@@ -177,7 +177,7 @@ static struct span build_document(struct directory_command *r, size_t *at)
     }
     buf_format(&b, "\"%s\":%s", first->kind->section, single ? "" : "{");
     do {
-        const struct object *x = &r->current.items[(*at)++];
+        const struct managed_object *x = &r->current.items[(*at)++];
         if (!single) {
             buf_text(&b, x == first ? "" : ",");
             jdoc_write_text(directory_split_env_and_name(x->kind, x->name, &environment), &b);
@@ -194,7 +194,7 @@ static int write_objects(struct directory_command *r, const char *folder)
 {
     int status = EXIT_DONE;
     for (size_t at = 0, part = 0; status == EXIT_DONE && at < r->current.n;) {
-        const struct object *first = &r->current.items[at];
+        const struct managed_object *first = &r->current.items[at];
         struct buf stem;
         arena_reset(&r->scratch);
         part = at && shares_file(first - 1, first) ? part + 1 : 1;
@@ -225,7 +225,7 @@ static int write_manifest(struct directory_command *r, const char *folder)
                  "owns:\n");
     for (size_t k = 0; k < 2; k++)
         for (size_t i = 0; i < lists[k]->n; i++) {
-            const struct object *x = &lists[k]->items[i];
+            const struct managed_object *x = &lists[k]->items[i];
             buf_format(&b, "  %s: [", x->kind->section);
             yaml_text_write_string(ARENA_JOIN(r->arena, x->name, span_text(k ? "*" : "")), &b);
             buf_text(&b, "]\n");
@@ -238,7 +238,7 @@ static int write_manifest(struct directory_command *r, const char *folder)
 static int check_names(struct directory_command *r)
 {
     for (size_t i = 0; i < r->current.n; i++) {
-        const struct object *x = &r->current.items[i];
+        const struct managed_object *x = &r->current.items[i];
         struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
         if (x->kind->scope != SCOPE_CLUSTER &&
             (!environment_name_is_valid(environment) ||
@@ -287,7 +287,7 @@ int directory_export(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE && o->json)
         printf("{\"objects\":%zu}\n", r.current.n);
     else if (status == EXIT_DONE)
-        printf("Exported to %s. Objects: %zu\n", terminal_escape(folder), r.current.n);
+        printf("Exported to %s. Objects: %zu\n", terminal_escape_single_line(folder), r.current.n);
     directory_free_command_state(&r);
     return status;
 }

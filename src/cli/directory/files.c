@@ -52,7 +52,7 @@ static void refuse_path(struct directory_command *r, const char *path, const cha
         cli_error(EXIT_USAGE, "%s: %s", path, message);
 }
 
-void directory_report_error(struct directory_command *r, const struct object *object,
+void directory_report_error(struct directory_command *r, const struct managed_object *object,
                             struct directory_error error)
 {
     const char *end = error.message[0] == '/' ? strstr(error.message, ": ") : NULL;
@@ -128,7 +128,7 @@ static void add_object(struct loader *l, const struct object_kind *kind, struct 
                        const struct jdoc *node)
 {
     struct directory_command *r = l->run;
-    struct object x = { .kind = kind, .name = name, .file = l->file, .node = node };
+    struct managed_object x = { .kind = kind, .name = name, .file = l->file, .node = node };
     struct directory_error defect = { 0 };
     arena_reset(&r->scratch);
     x.value = arena_copy(r->arena, kind->normalize ? kind->normalize(node, &r->scratch, &defect)
@@ -334,7 +334,7 @@ int directory_load(struct directory_command *r, const char *path)
     directory_dedup_managed_scopes(r);
     directory_objects_sort(&r->desired);
     for (size_t i = 1; i < r->desired.n; i++) {
-        const struct object *x = &r->desired.items[i];
+        const struct managed_object *x = &r->desired.items[i];
         arena_reset(&r->scratch);
         if (directory_object_compare(x - 1, x) == 0)
             directory_report_error(r, x,

@@ -28,7 +28,7 @@ struct target {
 static struct span find_value(struct view *v, const struct object_kind *kind, struct span name)
 {
     const struct directory_command *r = v->run;
-    const struct object *x = directory_objects_find(&r->desired, kind, name);
+    const struct managed_object *x = directory_objects_find(&r->desired, kind, name);
     if (x || directory_manages_object(r, kind, name)) {
         x = v->after ? x : directory_objects_find(&r->current, kind, name);
     } else if (kind == KIND(ENVIRONMENT) && directory_objects_find(&r->environments, kind, name)) {
@@ -122,7 +122,7 @@ static const char *describe_missing(struct target t, struct arena *arena)
 
 /* Reports a missing shared rule or prerequisite, unless the flag is unchanged and already lacked it
  * before the apply. */
-static void check_target(struct view *v, const struct object *x, const struct jdoc *node,
+static void check_target(struct view *v, const struct managed_object *x, const struct jdoc *node,
                          struct target t)
 {
     struct directory_command *r = v->run;
@@ -150,7 +150,7 @@ static void check_target(struct view *v, const struct object *x, const struct jd
 
 /* ---- one flag ---- */
 
-static void check_rule(struct view *v, const struct object *x, const struct jdoc *rule)
+static void check_rule(struct view *v, const struct managed_object *x, const struct jdoc *rule)
 {
     bool is_operation = jdoc_is(rule, JDOC_OBJECT) && rule->n == 1;
     if (is_operation && span_is(rule->items[0].name, "$ref")) {
@@ -175,7 +175,7 @@ static bool is_too_deep(struct view *v, struct span environment, const struct jd
     return false;
 }
 
-static void check_flag(struct view *v, const struct object *x)
+static void check_flag(struct view *v, const struct managed_object *x)
 {
     struct span environment;
     arena_reset(v->arena);

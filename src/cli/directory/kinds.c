@@ -58,9 +58,9 @@ struct span directory_build_put_body(const struct object_kind *kind, struct span
     return arena_take(arena, &b);
 }
 
-const struct rest_call *directory_parse_put_request(const char *path, struct span body,
-                                                    struct arena *arena,
-                                                    struct directory_error *error)
+const struct rest_call *directory_validate_put_request_locally(const char *path, struct span body,
+                                                               struct arena *arena,
+                                                               struct directory_error *error)
 {
     struct http_request *http = ARENA_NEW(arena, struct http_request);
     struct rest_call *call = ARENA_NEW(arena, struct rest_call);
@@ -153,12 +153,12 @@ struct span directory_encode_quota_limits(const struct jdoc *quota, struct arena
 static struct span normalize_quota(const struct jdoc *value, struct arena *arena,
                                    struct directory_error *defect)
 {
-    (void)directory_parse_put_request("/v1/quotas/prefix/p", jdoc_serialize(value, arena), arena,
-                                      defect);
+    (void)directory_validate_put_request_locally("/v1/quotas/prefix/p",
+                                                 jdoc_serialize(value, arena), arena, defect);
     return directory_encode_quota_limits(value, arena);
 }
 
-static void check_txn_item(const struct object *x, struct arena *arena,
+static void check_txn_item(const struct managed_object *x, struct arena *arena,
                            struct directory_error *defect)
 {
     struct change_set *set = ARENA_NEW(arena, struct change_set);
@@ -179,13 +179,14 @@ static void check_txn_item(const struct object *x, struct arena *arena,
                                       : NULL;
 }
 
-static void check_put(const struct object *x, struct arena *arena, struct directory_error *defect)
+static void check_put(const struct managed_object *x, struct arena *arena,
+                      struct directory_error *defect)
 {
-    (void)directory_parse_put_request(directory_object_url_path(x->kind, x->name, arena), x->value,
-                                      arena, defect);
+    (void)directory_validate_put_request_locally(directory_object_url_path(x->kind, x->name, arena),
+                                                 x->value, arena, defect);
 }
 
-static void check_schema(const struct object *x, struct arena *arena,
+static void check_schema(const struct managed_object *x, struct arena *arena,
                          struct directory_error *defect)
 {
     struct schema_report report = { .arena = arena };
@@ -202,7 +203,8 @@ static void check_schema(const struct object *x, struct arena *arena,
     }
 }
 
-static void check_guard(const struct object *x, struct arena *arena, struct directory_error *defect)
+static void check_guard(const struct managed_object *x, struct arena *arena,
+                        struct directory_error *defect)
 {
     defect->message = guard_text_validation_error(x->value, arena, &defect->pointer);
     if (!defect->message)
@@ -219,7 +221,7 @@ static bool is_policy_name(struct span name)
     return name.len && name.len <= 128 && !span_is(name, "root");
 }
 
-static void check_policy(const struct object *x, struct arena *arena,
+static void check_policy(const struct managed_object *x, struct arena *arena,
                          struct directory_error *defect)
 {
     const struct jdoc *text = directory_parse_json(x->value, arena);

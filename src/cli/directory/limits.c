@@ -43,7 +43,7 @@ static void check_count(struct directory_command *r, const struct object_kind *k
     VEC_CLOSE(&existing, &cli_heap);
     for (size_t i = 0; i < (r->steps.n ? r->steps.n : 1); i++) {
         struct plan_step step = r->steps.n ? r->steps.items[i] : all;
-        const struct object *added = NULL;
+        const struct managed_object *added = NULL;
         for (struct planned_change **c = step.changes; c < step.changes + step.n; c++) {
             if ((*c)->kind != kind)
                 continue;
@@ -62,7 +62,7 @@ static void check_count(struct directory_command *r, const struct object_kind *k
 /* Adds a quota to the table or removes one, to check the limit on nested quotas. Nesting depends
  * only on the quotas' names, so their real limits are not filled in. An invalid name is ignored
  * here, and reported when the object is validated. */
-static bool simulate_quota(struct limit_table *table, const struct object *x, bool deletes)
+static bool simulate_quota(struct limit_table *table, const struct managed_object *x, bool deletes)
 {
     const struct limit_rule rule = {
         .kind = x->kind == KIND(USER_QUOTA) ? LIMIT_USER : LIMIT_PREFIX, .name = x->name, .rate = 1

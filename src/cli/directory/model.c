@@ -14,17 +14,17 @@ struct model {
     bool changes_environments;
 
     /* The config that is being checked, and what was found about it: */
-    const struct object *subject;
+    const struct managed_object *subject;
     bool affected;  /* the apply changes the config, or something that it refers to */
     bool uncertain; /* the config refers to something outside the directory */
 };
 
 /* ---- environments ---- */
 
-static const struct object *find_environment(const struct model *m, struct span name)
+static const struct managed_object *find_environment(const struct model *m, struct span name)
 {
     const struct directory_command *r = m->run;
-    const struct object *x = directory_objects_find(m->objects, KIND(ENVIRONMENT), name);
+    const struct managed_object *x = directory_objects_find(m->objects, KIND(ENVIRONMENT), name);
     return x || directory_manages_object(r, KIND(ENVIRONMENT), name)
                ? x
                : directory_objects_find(&r->environments, KIND(ENVIRONMENT), name);
@@ -32,7 +32,7 @@ static const struct object *find_environment(const struct model *m, struct span 
 
 static struct span parent_of(const struct model *m, struct span name)
 {
-    const struct object *x = find_environment(m, name);
+    const struct managed_object *x = find_environment(m, name);
     return x ? environment_parse_parent(x->value, &m->run->scratch) : SPAN_NONE;
 }
 
@@ -52,7 +52,7 @@ static bool defines_objects_in(const struct directory_command *r, struct span na
  * leaves nothing to inherit. There is no warning for the parent "default" or a parent that has
  * configs, because those are often undeclared, as in an export. Without a server connection, it
  * warns only if the directory owns the parent, because an apply might then have to delete it. */
-static void check_parent(struct model *m, const struct object *x, struct span parent)
+static void check_parent(struct model *m, const struct managed_object *x, struct span parent)
 {
     struct directory_command *r = m->run;
     const char *problem;
@@ -72,7 +72,7 @@ static void check_parent(struct model *m, const struct object *x, struct span pa
                                    SPAN_ARG(parent), problem));
 }
 
-static void check_environment(struct model *m, const struct object *x)
+static void check_environment(struct model *m, const struct managed_object *x)
 {
     struct span at = parent_of(m, x->name);
     check_parent(m, x, at);
@@ -87,7 +87,8 @@ static void check_environment(struct model *m, const struct object *x)
 
 /* ---- references ---- */
 
-bool directory_encode_config(const struct object *object, struct arena *arena, struct kv_put *out)
+bool directory_encode_config(const struct managed_object *object, struct arena *arena,
+                             struct kv_put *out)
 {
     const char *type, *field, *detail;
     const struct jdoc *value =
@@ -98,7 +99,7 @@ bool directory_encode_config(const struct object *object, struct arena *arena, s
                                            &out->type, &field, &detail);
 }
 
-static void store_object(struct model *m, const struct object *x, struct arena *arena)
+static void store_object(struct model *m, const struct managed_object *x, struct arena *arena)
 {
     struct kv_put put = { .value = x->value, .type = KV_JSON };
     struct kv_put_result result;
@@ -135,8 +136,8 @@ static void on_lookup(void *context, struct span key)
     struct model *m = context;
     const struct directory_command *r = m->run;
     struct span environment, name = span_from(key, strlen(DIRECTORY_CONFIG_KEYS));
-    const struct object *x = directory_objects_find(m->objects, KIND(CONFIG), name);
-    const struct object *stored = directory_objects_find(&r->current, KIND(CONFIG), name);
+    const struct managed_object *x = directory_objects_find(m->objects, KIND(CONFIG), name);
+    const struct managed_object *stored = directory_objects_find(&r->current, KIND(CONFIG), name);
     (void)directory_split_env_and_name(KIND(CONFIG), name, &environment);
     bool knows_parent = r->knows_environments || find_environment(m, environment) ||
                         directory_manages_object(r, KIND(ENVIRONMENT), environment);
@@ -185,11 +186,12 @@ static bool resolve_config(struct model *m, struct span environment, struct kv_p
 static void check_schemas(struct model *m, struct span key, const struct kv_put *resolved)
 {
     for (size_t len = 0; len <= key.len; len++) {
-        if (!directory_key_prefix_can_name_schema(key, len))
+        if (!directory_is_schema_prefix_of_key(key, len))
             continue;
         struct span name = span_of(key.data, len);
-        struct object *schema = directory_objects_find(m->objects, KIND(SCHEMA), name);
-        const struct object *stored = directory_objects_find(&m->run->current, KIND(SCHEMA), name);
+        struct managed_object *schema = directory_objects_find(m->objects, KIND(SCHEMA), name);
+        const struct managed_object *stored =
+            directory_objects_find(&m->run->current, KIND(SCHEMA), name);
         bool changes = (schema && schema->change) || (stored && stored->change);
         if (changes && m->subject->change)
             m->subject->change->needs_earlier = true;
@@ -202,9 +204,9 @@ static void check_schemas(struct model *m, struct span key, const struct kv_put 
     }
 }
 
-static void check_config(struct model *m, const struct object *x)
+static void check_config(struct model *m, const struct managed_object *x)
 {
-    struct mesh_reader mesh = { .arena = &m->run->scratch };
+    struct mesh_config_parser mesh = { .arena = &m->run->scratch };
     struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
     struct kv_put config;
     m->subject = x;
@@ -229,7 +231,7 @@ static void check_desired(struct directory_command *r)
     for (size_t i = 0; i < r->changes.n; i++)
         m.changes_environments |= r->changes.items[i]->kind == KIND(ENVIRONMENT);
     for (size_t i = 0; i < r->desired.n; i++) {
-        const struct object *x = &r->desired.items[i];
+        const struct managed_object *x = &r->desired.items[i];
         arena_reset(&r->scratch);
         if (x->kind == KIND(CONFIG))
             check_config(&m, x);
@@ -242,7 +244,7 @@ static void check_desired(struct directory_command *r)
 
 /* Warns about a "*" that is taken literally. The mistake is easy to make, because "*" is a wildcard
  * in "owns" and in Vault policies. */
-static void warn_of_wildcard(struct directory_command *r, const struct object *x)
+static void warn_of_wildcard(struct directory_command *r, const struct managed_object *x)
 {
     struct span text = x->kind == KIND(ROLE) ? x->value : x->name;
     bool has_prefix = x->kind == KIND(SCHEMA) || x->kind == KIND(GUARD) || x->kind == KIND(ROLE) ||
@@ -257,7 +259,7 @@ static void warn_of_wildcard(struct directory_command *r, const struct object *x
 /* Warns about an environment name that looks mistyped: it is neither stored nor declared, but
  * resembles a stored name. The server would accept it, because a write creates its environment.
  * `seen` holds the names already checked. */
-static void warn_of_new_environment(struct directory_command *r, const struct object *x,
+static void warn_of_new_environment(struct directory_command *r, const struct managed_object *x,
                                     struct directory_objects *seen)
 {
     struct span name;
@@ -267,7 +269,7 @@ static void warn_of_new_environment(struct directory_command *r, const struct ob
         directory_objects_find(&r->environments, KIND(ENVIRONMENT), name) ||
         directory_objects_find(&r->desired, KIND(ENVIRONMENT), name))
         return;
-    directory_objects_add(seen, (struct object){ .kind = KIND(ENVIRONMENT), .name = name });
+    directory_objects_add(seen, (struct managed_object){ .kind = KIND(ENVIRONMENT), .name = name });
     directory_objects_sort(seen);
     const char *given = arena_text(&r->scratch, name), *near = NULL;
     for (size_t i = 0; !near && i < r->environments.n; i++) {
@@ -285,7 +287,7 @@ void directory_validate_changes(struct directory_command *r)
 {
     struct directory_objects seen = { 0 };
     for (size_t i = 0; i < r->changes.n; i++) {
-        const struct object *x = r->changes.items[i]->after;
+        const struct managed_object *x = r->changes.items[i]->after;
         struct directory_error defect = { 0 };
         arena_reset(&r->scratch);
         if (!x)

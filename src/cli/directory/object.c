@@ -43,12 +43,12 @@ void directory_free_command_state(struct directory_command *r)
 
 /* ---- lists ---- */
 
-void directory_objects_add(struct directory_objects *list, struct object object)
+void directory_objects_add(struct directory_objects *list, struct managed_object object)
 {
     VEC_PUSH(list, &cli_heap, object);
 }
 
-int directory_object_compare(const struct object *a, const struct object *b)
+int directory_object_compare(const struct managed_object *a, const struct managed_object *b)
 {
     return a->kind != b->kind ? (int)(a->kind - b->kind) : span_compare(a->name, b->name);
 }
@@ -66,10 +66,10 @@ void directory_objects_sort(struct directory_objects *list)
 
 /* Returns the object of this kind with the greatest name that is less than or equal to `name`, or
  * NULL. */
-static struct object *find_floor(const struct directory_objects *list,
-                                 const struct object_kind *kind, struct span name)
+static struct managed_object *find_floor(const struct directory_objects *list,
+                                         const struct object_kind *kind, struct span name)
 {
-    const struct object wanted = { .kind = kind, .name = name };
+    const struct managed_object wanted = { .kind = kind, .name = name };
     size_t low = 0, high = list->n;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
@@ -81,10 +81,10 @@ static struct object *find_floor(const struct directory_objects *list,
     return low && list->items[low - 1].kind == kind ? &list->items[low - 1] : NULL;
 }
 
-struct object *directory_objects_find(const struct directory_objects *list,
-                                      const struct object_kind *kind, struct span name)
+struct managed_object *directory_objects_find(const struct directory_objects *list,
+                                              const struct object_kind *kind, struct span name)
 {
-    struct object *x = find_floor(list, kind, name);
+    struct managed_object *x = find_floor(list, kind, name);
     return x && span_equal(x->name, name) ? x : NULL;
 }
 
@@ -93,13 +93,13 @@ struct object *directory_objects_find(const struct directory_objects *list,
 void directory_add_managed_name_or_prefix(struct directory_command *r, struct object_selector s)
 {
     directory_objects_add(s.is_prefix ? &r->owned_prefixes : &r->owned_names,
-                          (struct object){ .kind = s.kind, .name = s.name });
+                          (struct managed_object){ .kind = s.kind, .name = s.name });
 }
 
 static bool has_prefix_of(const struct directory_objects *prefixes, const struct object_kind *kind,
                           struct span name)
 {
-    const struct object *x = find_floor(prefixes, kind, name);
+    const struct managed_object *x = find_floor(prefixes, kind, name);
     return x && span_starts(name, x->name);
 }
 

@@ -43,7 +43,7 @@ static bool fits(const struct directory_command *r, struct load l)
 /* ---- values and the changes that they depend on ---- */
 
 struct tracked {
-    const struct value *value;
+    const struct simulated_value *value;
     uint64_t faults; /* the value's FAULT_ bits after the changes scheduled so far */
     struct watch *watches;
 };
@@ -68,7 +68,7 @@ struct orderer {
     enum tolerance tolerance, reported;
     /* A value that will be invalid between two steps, to show to the user as an example. It is one
      * of those with the most serious errors, as ranked by `enum tolerance`. */
-    const struct value *broken;
+    const struct simulated_value *broken;
     bool changes_schemas;
 };
 
@@ -87,10 +87,10 @@ static void watch(struct orderer *o, struct tracked *t, struct planned_change *c
 
 /* Validates a value in the simulated state. Sets *next to the first pending change that can alter
  * the result, or to NULL. */
-static struct evaluation evaluate(struct orderer *o, struct tracked *t,
-                                  struct planned_change **next)
+static struct simulation_result evaluate(struct orderer *o, struct tracked *t,
+                                         struct planned_change **next)
 {
-    struct evaluation e = plan_simulation_evaluate_value(&o->state, t->value);
+    struct simulation_result e = plan_simulation_validate_value(&o->state, t->value);
     *next = NULL;
     for (size_t i = o->state.consulted.n; i-- > 0;) {
         struct planned_change *c = o->state.consulted.items[i];
@@ -102,7 +102,7 @@ static struct evaluation evaluate(struct orderer *o, struct tracked *t,
 
 /* Returns the lowest level of `enum tolerance` that permits a value's validation errors. Errors
  * that the value had before this step do not count, unless the step writes the value itself. */
-static enum tolerance tolerance_for(const struct tracked *t, struct evaluation e)
+static enum tolerance tolerance_for(const struct tracked *t, struct simulation_result e)
 {
     bool written = e.source && e.source->after && e.source->simulated && !e.source->ordered;
     uint64_t faults = written ? e.faults : e.faults & ~t->faults;
@@ -118,7 +118,7 @@ static enum tolerance tolerance_for(const struct tracked *t, struct evaluation e
 static struct planned_change *find_needed(struct orderer *o, struct tracked *t)
 {
     struct planned_change *next;
-    struct evaluation e = evaluate(o, t, &next);
+    struct simulation_result e = evaluate(o, t, &next);
     return tolerance_for(t, e) > o->tolerance ? next : NULL;
 }
 
@@ -184,7 +184,7 @@ static void take_group(struct orderer *o)
     for (size_t i = 0; i < o->n_group; i++)
         for (const struct watch *w = o->group[i]->watches; w; w = w->next_of_change) {
             struct planned_change *next;
-            struct evaluation e = evaluate(o, w->tracked, &next);
+            struct simulation_result e = evaluate(o, w->tracked, &next);
             if (next && tolerance_for(w->tracked, e) > o->reported) {
                 o->reported = tolerance_for(w->tracked, e);
                 o->broken = w->tracked->value;
@@ -229,7 +229,7 @@ static bool run_pass(struct orderer *o, enum pass pass)
 static void report_broken(const struct orderer *o)
 {
     struct directory_command *r = o->run;
-    const struct value *v = o->broken;
+    const struct simulated_value *v = o->broken;
     const char *label = directory_object_label(v->kind, v->key, r->arena);
     const char *text = arena_format(
         r->arena,
@@ -327,7 +327,7 @@ void directory_split_plan_into_steps(struct directory_command *r)
 
 /* ---- steps that are too large for the server ---- */
 
-size_t directory_find_step_split_point(struct plan_step step)
+size_t directory_find_plan_step_split_index(struct plan_step step)
 {
     size_t cut = 0;
     for (size_t i = 1; i < step.n && (!cut || i <= step.n / 2); i++)
@@ -338,12 +338,12 @@ size_t directory_find_step_split_point(struct plan_step step)
 /* True if the server may have refused the step as too large, and the step can be split. That can
  * happen although count_fitting has sized the step, because the server's limits depend on its
  * settings, and on environments and configs outside the directory. */
-bool directory_plan_step_may_be_too_large(const struct directory_command *r, struct plan_step step)
+bool directory_should_split_rejected_step(const struct directory_command *r, struct plan_step step)
 {
     bool too_large = r->http_status == 413 ? !span_is(r->error_code, "guard_size")
                                            : span_is(r->error_code, "reference_limit") ||
                                                  span_is(r->error_code, "schema_steps");
-    return too_large && !r->keeps_steps && directory_find_step_split_point(step);
+    return too_large && !r->keeps_steps && directory_find_plan_step_split_index(step);
 }
 
 void directory_split_plan_step_in_two(struct directory_command *r, size_t step_index)
@@ -357,7 +357,7 @@ void directory_split_plan_step_in_two(struct directory_command *r, size_t step_i
      * as they fitted into one transaction. */
     if (!step.changes[0]->ordered)
         find_order(r, step, false);
-    size_t cut = directory_find_step_split_point(step);
+    size_t cut = directory_find_plan_step_split_index(step);
     if (!cut)
         return;
     VEC_PUSH(&r->steps, &cli_heap, step);

@@ -6,10 +6,11 @@
 
 /* Reports an error and returns true if the apply would delete the parent of the environment
  * `child`. With --force, it only warns and returns false. */
-static bool report_deleted_parent(struct directory_command *r, const struct object *child)
+static bool report_deleted_parent(struct directory_command *r, const struct managed_object *child)
 {
     struct span name = environment_parse_parent(child->value, r->arena);
-    const struct object *parent = directory_objects_find(&r->current, KIND(ENVIRONMENT), name);
+    const struct managed_object *parent =
+        directory_objects_find(&r->current, KIND(ENVIRONMENT), name);
     if (!parent || !parent->change || parent->change->after)
         return false;
     const char *text =
@@ -30,7 +31,7 @@ int directory_refuse_deleting_parent_env(struct directory_command *r)
         if (r->desired.items[i].kind == KIND(ENVIRONMENT))
             refused += report_deleted_parent(r, &r->desired.items[i]);
     for (size_t i = 0; i < r->environments.n; i++) {
-        const struct object *x = &r->environments.items[i];
+        const struct managed_object *x = &r->environments.items[i];
         if (!directory_manages_object(r, x->kind, x->name) &&
             !directory_objects_find(&r->desired, x->kind, x->name))
             refused += report_deleted_parent(r, x);
@@ -38,7 +39,8 @@ int directory_refuse_deleting_parent_env(struct directory_command *r)
     return refused ? EXIT_REFUSED : EXIT_DONE;
 }
 
-bool directory_new_env_has_children(struct directory_command *r, const struct planned_change *c)
+bool directory_change_creates_parent_env(struct directory_command *r,
+                                         const struct planned_change *c)
 {
     if (c->kind != KIND(ENVIRONMENT) || c->before)
         return false;
@@ -61,7 +63,7 @@ static bool leaves_parent(struct directory_command *r, struct plan_step step)
 }
 
 void directory_collect_dependent_configs(struct directory_command *r, struct plan_step step,
-                                         const struct jdoc *answer, struct dependents *out)
+                                         const struct jdoc *answer, struct dependent_configs *out)
 {
     const struct jdoc *all = jdoc_get_typed(answer, "reaches", JDOC_ARRAY);
     if (!leaves_parent(r, step))
@@ -74,8 +76,8 @@ void directory_collect_dependent_configs(struct directory_command *r, struct pla
         out->incomplete |= jdoc_get_bool(&all->items[i], "more_dependents");
         for (uint32_t k = 0; list && k < list->n; k++) {
             struct span key = jdoc_get_text(&list->items[k], "key");
-            struct object x = { .kind = KIND(CONFIG),
-                                .name = ARENA_JOIN(r->arena, environment, SPAN("/"), key) };
+            struct managed_object x = { .kind = KIND(CONFIG),
+                                        .name = ARENA_JOIN(r->arena, environment, SPAN("/"), key) };
             if (span_is(jdoc_get_text(&list->items[k], "kind"), "config"))
                 directory_objects_add(&out->configs, x);
         }
@@ -88,16 +90,16 @@ static void simulate_all(struct plan_simulation *s, bool applied)
         plan_simulation_set_change_applied(s, s->run->changes.items[i], applied);
 }
 
-static bool is_unresolved(struct plan_simulation *s, const struct value *v)
+static bool is_unresolved(struct plan_simulation *s, const struct simulated_value *v)
 {
     return v->kind == KIND(CONFIG) &&
-           plan_simulation_evaluate_value(s, v).faults & (FAULT_REFERENCE | FAULT_CYCLE);
+           plan_simulation_validate_value(s, v).faults & (FAULT_REFERENCE | FAULT_CYCLE);
 }
 
 /* Reports a config whose references break when an environment's parent changes. Returns true if the
  * apply must be refused. With --force, or if the breakage is `uncertain`, it only warns. */
-static bool report_unresolved(struct directory_command *r, const struct value *v, bool uncertain,
-                              bool quiet)
+static bool report_unresolved(struct directory_command *r, const struct simulated_value *v,
+                              bool uncertain, bool quiet)
 {
     const char *text = arena_format(
         r->arena,
@@ -112,7 +114,8 @@ static bool report_unresolved(struct directory_command *r, const struct value *v
     return refuses;
 }
 
-int directory_validate_dependent_configs(struct directory_command *r, const struct dependents *d)
+int directory_check_references_still_resolve(struct directory_command *r,
+                                             const struct dependent_configs *d)
 {
     struct plan_simulation s;
     size_t refused = 0;

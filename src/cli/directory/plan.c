@@ -12,8 +12,9 @@
 
 /* ---- changes ---- */
 
-bool directory_objects_differ(const struct directory_command *r, const struct object *stored,
-                              const struct object *desired)
+bool directory_objects_differ(const struct directory_command *r,
+                              const struct managed_object *stored,
+                              const struct managed_object *desired)
 {
     if (desired)
         return !stored || !span_equal(stored->value, desired->value);
@@ -21,9 +22,10 @@ bool directory_objects_differ(const struct directory_command *r, const struct ob
            !(stored->kind->permanent && span_is(stored->name, stored->kind->permanent));
 }
 
-static void add_change(struct directory_command *r, struct object *before, struct object *after)
+static void add_change(struct directory_command *r, struct managed_object *before,
+                       struct managed_object *after)
 {
-    const struct object *x = after ? after : before;
+    const struct managed_object *x = after ? after : before;
     if (!directory_objects_differ(r, before, after))
         return;
     struct planned_change *c = ARENA_NEW(r->arena, struct planned_change);
@@ -40,11 +42,11 @@ static void add_change(struct directory_command *r, struct object *before, struc
 void directory_compute_changes(struct directory_command *r)
 {
     for (size_t i = 0; i < r->desired.n; i++) {
-        struct object *x = &r->desired.items[i];
+        struct managed_object *x = &r->desired.items[i];
         add_change(r, directory_objects_find(&r->current, x->kind, x->name), x);
     }
     for (size_t i = 0; i < r->current.n; i++) {
-        struct object *x = &r->current.items[i];
+        struct managed_object *x = &r->current.items[i];
         if (!directory_objects_find(&r->desired, x->kind, x->name))
             add_change(r, x, NULL);
     }
@@ -120,7 +122,7 @@ int directory_build_plan(struct directory_command *r)
     if (status == EXIT_DONE)
         status = directory_load(r, r->options.args[0]);
     if (status == EXIT_DONE)
-        status = directory_catch_up_with_home(r, &why_stale);
+        status = directory_catch_up_with_home_region(r, &why_stale);
     /* Read the rollouts before the objects, so that a rollout that ends in between is not
      * missed. */
     if (status == EXIT_DONE)
@@ -150,7 +152,7 @@ int directory_build_plan(struct directory_command *r)
 
 /* ---- requests ---- */
 
-const char *directory_add_write_query_params(struct directory_command *r, const char *path)
+const char *directory_add_cli_options_to_url_query(struct directory_command *r, const char *path)
 {
     static const char *const options[] = { "confirm", "force", "now" };
     struct buf b;
@@ -177,7 +179,7 @@ static struct span encode_changes(struct directory_command *r, struct plan_step 
     jsonw_put_array(&w, "changes");
     for (size_t i = 0; i < step.n; i++) {
         const struct planned_change *c = step.changes[i];
-        const struct object *to = undo ? c->before : c->after;
+        const struct managed_object *to = undo ? c->before : c->after;
         int64_t version = undo ? c->written_version : c->before ? c->before->version : 0;
         if (!undo || c->written)
             directory_write_txn_item(&w, c->kind, c->name, to ? to->value : SPAN_NONE, version);
@@ -278,7 +280,7 @@ struct checker {
     bool as_draft;
     size_t deleting_steps;
     struct reaches deleted; /* the environments and guards that the plan's deletions affect */
-    struct dependents dependents;
+    struct dependent_configs dependents;
 };
 
 static int dry_run(const struct checker *k, struct plan_step step, const char *more,
@@ -287,7 +289,7 @@ static int dry_run(const struct checker *k, struct plan_step step, const char *m
     struct directory_command *r = k->run;
     const char *path =
         arena_format(&r->scratch, "/v1/txn?dry_run=%s%s", k->as_draft ? "draft" : "true", more);
-    return directory_send_request(r, "POST", directory_add_write_query_params(r, path),
+    return directory_send_request(r, "POST", directory_add_cli_options_to_url_query(r, path),
                                   directory_build_txn_body(r, step, false), answer);
 }
 
@@ -384,7 +386,7 @@ static int check_transaction(struct checker *k, struct plan_step step, bool is_f
     const struct jdoc *answer;
     bool deletes = false;
     int status = dry_run(k, step, "", &answer);
-    if (directory_plan_step_may_be_too_large(r, step))
+    if (directory_should_split_rejected_step(r, step))
         return status;
     read_reaches(r, answer, &r->reaches);
     directory_collect_dependent_configs(r, step, answer, &k->dependents);
@@ -418,7 +420,7 @@ static int check_and_split(struct checker *k, size_t i)
     const size_t unchecked = r->unchecked, deleting_steps = k->deleting_steps;
     for (;;) {
         int status = check_transaction(k, r->steps.items[i], i == 0);
-        if (status != EXIT_REFUSED || !directory_plan_step_may_be_too_large(r, r->steps.items[i]))
+        if (status != EXIT_REFUSED || !directory_should_split_rejected_step(r, r->steps.items[i]))
             return status;
         directory_split_plan_step_in_two(r, i);
         r->unchecked = unchecked;
@@ -499,7 +501,7 @@ static int check_deleted_roles(struct directory_command *r)
     for (uint32_t i = 0; users && i < users->n; i++) {
         const struct jdoc *roles = jdoc_get_typed(&users->items[i], "roles", JDOC_ARRAY);
         for (uint32_t k = 0; roles && k < roles->n; k++) {
-            const struct object *x =
+            const struct managed_object *x =
                 directory_objects_find(&r->current, KIND(ROLE), roles->items[k].text);
             if (x && x->change && !x->change->after)
                 status = cli_error(EXIT_REFUSED,
@@ -531,7 +533,7 @@ int directory_dry_run_plan_steps(struct directory_command *r, bool as_draft)
         directory_explain_quota_error(r, r->steps.items[i]);
     }
     if (status == EXIT_DONE)
-        status = directory_validate_dependent_configs(r, &k.dependents);
+        status = directory_check_references_still_resolve(r, &k.dependents);
     if (status == EXIT_DONE)
         status = directory_check_quotas(r);
     if (status == EXIT_DONE)
@@ -591,7 +593,7 @@ const char *directory_explain_why_plan_cannot_be_draft(struct directory_command 
     if (!as_rollout)
         return NULL;
     int status = directory_send_request(
-        r, "POST", directory_add_write_query_params(r, "/v1/rollouts?dry_run=true"),
+        r, "POST", directory_add_cli_options_to_url_query(r, "/v1/rollouts?dry_run=true"),
         directory_build_txn_body(r, r->steps.items[0], false), &answer);
     /* A 403 does not mean that the rollout is impossible, because a user with more permissions may
      * run the apply. */
@@ -651,7 +653,7 @@ struct span directory_hash_objects(const struct directory_objects *list, struct 
     struct buf b;
     buf_open(&b, &cli_heap);
     for (size_t i = 0; i < list->n; i++) {
-        const struct object *x = &list->items[i];
+        const struct managed_object *x = &list->items[i];
         buf_reset(&b);
         buf_put(&b, digest, sizeof(digest));
         buf_sized(&b, span_text(x->kind->section));
@@ -695,7 +697,7 @@ static int plan(struct directory_command *r)
         return cli_error(EXIT_USAGE, "--json and --markdown exclude each other");
     struct buf messages;
     buf_open(&messages, &cli_heap);
-    cli_capture_errors(&messages);
+    cli_copy_error_messages_to(&messages);
     int status = directory_build_plan(r);
     bool prepared = status == EXIT_DONE;
     if (prepared) {
@@ -709,7 +711,7 @@ static int plan(struct directory_command *r)
         find_reach_of_each(r);
         status = advise(r);
     }
-    cli_capture_errors(NULL);
+    cli_copy_error_messages_to(NULL);
     r->messages = arena_take(r->arena, &messages);
     if (!prepared) {
         directory_print_errors(r);
@@ -742,7 +744,7 @@ int directory_validate(const struct options *o, struct arena *arena)
     struct buf messages;
     directory_init_command_state(&r, o, arena);
     buf_open(&messages, &cli_heap);
-    cli_capture_errors(&messages);
+    cli_copy_error_messages_to(&messages);
     int status = directory_load(&r, o->args[0]);
     if (status == EXIT_DONE) {
         /* Without a server connection, every object counts as new. */
@@ -751,7 +753,7 @@ int directory_validate(const struct options *o, struct arena *arena)
         directory_check_count_and_nesting_limits(&r);
         status = directory_exit_status_for_errors(&r);
     }
-    cli_capture_errors(NULL);
+    cli_copy_error_messages_to(NULL);
     r.messages = arena_take(arena, &messages);
     for (size_t i = 0; i < r.warnings.n; i++)
         cli_error(EXIT_DONE, "warning: %s", r.warnings.items[i]);

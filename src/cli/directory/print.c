@@ -22,7 +22,7 @@ static struct span last_line(struct span text)
 }
 
 /* Returns an object's value as indented lines of YAML, for the plan's diff. */
-static struct span render(const struct object *x, struct arena *arena)
+static struct span render(const struct managed_object *x, struct arena *arena)
 {
     const struct jdoc *value = x ? directory_parse_json(x->value, arena) : NULL;
     struct buf b;

@@ -7,7 +7,7 @@ struct usage {
     int64_t keys, bytes;
 };
 
-static int64_t stored_bytes(const struct object *x, struct span key, struct arena *arena)
+static int64_t stored_bytes(const struct managed_object *x, struct span key, struct arena *arena)
 {
     struct kv_put put = { .value = x ? x->value : SPAN_NONE };
     if (x && x->kind == KIND(CONFIG))
@@ -105,7 +105,7 @@ static const struct planned_change *find_oversized(struct directory_command *r,
         struct span environment, key = directory_split_env_and_name(c->kind, c->name, &environment);
         arena_reset(&r->scratch);
         if (c->kind == KIND(CONFIG) && span_equal(environment, x->environment) &&
-            span_starts(key, x->guard) && directory_key_prefix_can_name_schema(key, x->guard.len) &&
+            span_starts(key, x->guard) && directory_is_schema_prefix_of_key(key, x->guard.len) &&
             stored_bytes(c->before, SPAN_NONE, &r->scratch) > max)
             return c;
     }
@@ -116,9 +116,9 @@ void directory_warn_if_rollback_exceeds_size_limit(struct directory_command *r)
 {
     for (size_t i = 0; r->steps.n > 1 && i < r->reaches.n; i++) {
         const struct reach *x = &r->reaches.items[i];
-        const struct object *guard = x->guarded && !x->hidden
-                                         ? directory_fetch_object_cached(r, KIND(GUARD), x->guard)
-                                         : NULL;
+        const struct managed_object *guard =
+            x->guarded && !x->hidden ? directory_fetch_object_cached(r, KIND(GUARD), x->guard)
+                                     : NULL;
         const struct jdoc *limits = guard ? directory_parse_json(guard->value, &r->scratch) : NULL;
         int64_t max = jdoc_get_uint(limits, "max_value_bytes", -1);
         const struct planned_change *c = max < 0 ? NULL : find_oversized(r, x, max);

@@ -30,7 +30,8 @@ static const struct place {
 static const struct auth_goal *expand(struct span role, struct arena *arena,
                                       struct directory_error *defect)
 {
-    const struct rest_call *call = directory_parse_put_request("/v1/roles/r", role, arena, defect);
+    const struct rest_call *call =
+        directory_validate_put_request_locally("/v1/roles/r", role, arena, defect);
     return call ? &call->access->goal : NULL;
 }
 

@@ -3,7 +3,7 @@
 #include "core/config/config.h"
 #include "core/schema/schema.h"
 
-struct directory_error directory_find_schema_violation(struct object *schema,
+struct directory_error directory_find_schema_violation(struct managed_object *schema,
                                                        const struct kv_put *config,
                                                        struct arena *arena)
 {
@@ -26,7 +26,7 @@ struct directory_error directory_find_schema_violation(struct object *schema,
                                      first.pointer };
 }
 
-bool directory_key_prefix_can_name_schema(struct span key, size_t prefix_len)
+bool directory_is_schema_prefix_of_key(struct span key, size_t prefix_len)
 {
     return !prefix_len || prefix_len == key.len || key.data[prefix_len - 1] == '/';
 }
@@ -47,10 +47,10 @@ uint32_t directory_get_violated_schemas_bitmask(struct directory_command *r, str
 {
     uint32_t all = 0, bit = 1;
     for (size_t len = 0; len <= key.len; len++) {
-        if (!directory_key_prefix_can_name_schema(key, len))
+        if (!directory_is_schema_prefix_of_key(key, len))
             continue;
         struct span name = span_of(key.data, len);
-        struct object *schema =
+        struct managed_object *schema =
             after_apply ? directory_objects_find(&r->desired, KIND(SCHEMA), name) : NULL;
         if (!schema && !(after_apply && directory_manages_object(r, KIND(SCHEMA), name)))
             schema = directory_objects_find(&r->schemas, KIND(SCHEMA), name);
@@ -65,7 +65,7 @@ uint32_t directory_get_violated_schemas_bitmask(struct directory_command *r, str
 
 /* True if an undo could restore this old value. It is checked against the cluster's old schemas,
  * because an undo restores those first. */
-static bool can_restore(struct directory_command *r, const struct object *x)
+static bool can_restore(struct directory_command *r, const struct managed_object *x)
 {
     struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
     struct kv_put config;
@@ -95,7 +95,7 @@ void directory_warn_if_rollback_violates_schema(struct directory_command *r)
 /* ---- stored values under a new schema ---- */
 
 /* True if the apply leaves this config alone, because the directory neither defines nor owns it. */
-static bool stays_as_stored(const struct directory_command *r, const struct object *x)
+static bool stays_as_stored(const struct directory_command *r, const struct managed_object *x)
 {
     return !directory_objects_find(&r->desired, x->kind, x->name) &&
            !directory_manages_object(r, x->kind, x->name);
@@ -112,8 +112,8 @@ static bool read_covered(struct directory_command *r, struct span name, const st
     for (uint32_t i = 0; errors && i < errors->n; i++) {
         struct span environment = jdoc_get_text(&errors->items[i], "environment");
         if (!named.n || !span_equal(named.items[named.n - 1].name, environment))
-            directory_objects_add(&named,
-                                  (struct object){ .name = arena_copy(r->arena, environment) });
+            directory_objects_add(
+                &named, (struct managed_object){ .name = arena_copy(r->arena, environment) });
     }
     const struct directory_objects *environments = complete ? &r->environments : &named;
     bool hushed = cli_mute_errors(true);
@@ -129,7 +129,8 @@ static bool read_covered(struct directory_command *r, struct span name, const st
     return complete;
 }
 
-void directory_warn_if_configs_violate_schema(struct directory_command *r, struct object *schema,
+void directory_warn_if_configs_violate_schema(struct directory_command *r,
+                                              struct managed_object *schema,
                                               const struct jdoc *dry_run_result)
 {
     struct directory_objects stored = { 0 };

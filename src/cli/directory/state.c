@@ -33,15 +33,15 @@ static void store_json(struct plan_simulation *s, const struct object_kind *kind
     store(s, (struct kv_put){ .key = key, .value = json, .type = KV_JSON }, json.len > 0);
 }
 
-static struct span value_of(const struct object *x)
+static struct span value_of(const struct managed_object *x)
 {
     return x ? x->value : SPAN_NONE;
 }
 
-static const struct object *find_described(const struct directory_command *r,
-                                           const struct object_kind *kind, struct span name)
+static const struct managed_object *find_described(const struct directory_command *r,
+                                                   const struct object_kind *kind, struct span name)
 {
-    const struct object *x = directory_objects_find(&r->desired, kind, name);
+    const struct managed_object *x = directory_objects_find(&r->desired, kind, name);
     return x ? x : directory_objects_find(&r->current, kind, name);
 }
 
@@ -56,7 +56,7 @@ static void consult(struct plan_simulation *s, struct planned_change *c)
 static struct span find_value(struct plan_simulation *s, const struct object_kind *kind,
                               struct span name, bool may_read)
 {
-    const struct object *x = find_described(s->run, kind, name);
+    const struct managed_object *x = find_described(s->run, kind, name);
     if (x && x->change) {
         consult(s, x->change);
         return value_of(x->change->simulated ? x->change->after : x->change->before);
@@ -86,7 +86,7 @@ static struct environment_node *find_environment(struct plan_simulation *s, stru
     for (size_t i = s->environments.n; i-- > 0;)
         if (span_equal(s->environments.items[i]->name, name))
             return s->environments.items[i];
-    const struct object *x = find_described(r, KIND(ENVIRONMENT), name);
+    const struct managed_object *x = find_described(r, KIND(ENVIRONMENT), name);
     if (!x && !directory_manages_object(r, KIND(ENVIRONMENT), name))
         x = r->knows_environments
                 ? directory_objects_find(&r->environments, KIND(ENVIRONMENT), name)
@@ -130,7 +130,8 @@ static struct span name_in(struct plan_simulation *s, const struct environment_n
 }
 
 /* Returns the config or flag that the environment has or inherits. */
-static struct span find_inherited(struct plan_simulation *s, const struct value *v, bool may_read)
+static struct span find_inherited(struct plan_simulation *s, const struct simulated_value *v,
+                                  bool may_read)
 {
     const struct environment_node *e = v->environment;
     for (int i = 0; e && i < ENVIRONMENT_LEVELS_MAX; i++, e = parent_of(s, e)) {
@@ -141,7 +142,7 @@ static struct span find_inherited(struct plan_simulation *s, const struct value 
     return SPAN_NONE;
 }
 
-static bool exists_at_end(struct plan_simulation *s, const struct value *v)
+static bool exists_at_end(struct plan_simulation *s, const struct simulated_value *v)
 {
     const struct environment_node *e = v->environment;
     for (int i = 0; e && i < ENVIRONMENT_LEVELS_MAX; i++, e = e->parents[1])
@@ -156,7 +157,8 @@ static void on_lookup(void *context, struct span key)
 {
     struct plan_simulation *s = context;
     struct span environment, name = span_from(key, strlen(DIRECTORY_CONFIG_KEYS));
-    const struct object x = { .name = name, .value = find_value(s, KIND(CONFIG), name, true) };
+    const struct managed_object x = { .name = name,
+                                      .value = find_value(s, KIND(CONFIG), name, true) };
     struct kv_put config;
     bool exists = directory_encode_config(&x, &s->scratch, &config);
     store(s, config, exists);
@@ -165,9 +167,10 @@ static void on_lookup(void *context, struct span key)
         (void)parent_of(s, find_environment(s, environment));
 }
 
-static uint64_t evaluate_config(struct plan_simulation *s, const struct value *v, struct span value)
+static uint64_t evaluate_config(struct plan_simulation *s, const struct simulated_value *v,
+                                struct span value)
 {
-    const struct object x = { .name = name_in(s, v->environment, v->key), .value = value };
+    const struct managed_object x = { .name = name_in(s, v->environment, v->key), .value = value };
     struct resolve_context r = { .world = &directory_resolver,
                                  .kv = s->kv,
                                  .arena = &s->scratch,
@@ -231,7 +234,8 @@ static uint64_t evaluate_prerequisites(struct plan_simulation *s, struct environ
     const struct jdoc *list = jdoc_get_typed(flag, "prerequisites", JDOC_ARRAY);
     uint64_t faults = 0;
     for (uint32_t i = 0; list && i < list->n && s->steps-- > 0; i++) {
-        const struct value target = { KIND(FLAG), e, jdoc_get_text(&list->items[i], "flag") };
+        const struct simulated_value target = { KIND(FLAG), e,
+                                                jdoc_get_text(&list->items[i], "flag") };
         const struct jdoc *other = parse(s, find_inherited(s, &target, true));
         if (!other)
             faults |= FAULT_REFERENCE;
@@ -248,7 +252,7 @@ static bool contains(struct span text, const char *word)
     return text.len && memmem(text.data, text.len, word, strlen(word));
 }
 
-static uint64_t evaluate_flag(struct plan_simulation *s, const struct value *v,
+static uint64_t evaluate_flag(struct plan_simulation *s, const struct simulated_value *v,
                               struct span definition)
 {
     const struct jdoc *flag = parse(s, definition);
@@ -272,7 +276,7 @@ static uint64_t evaluate_ancestry(struct plan_simulation *s, const struct enviro
     return e ? FAULT_CYCLE : deletes_parent && parent->change->simulated ? FAULT_REFERENCE : 0;
 }
 
-static uint64_t evaluate(struct plan_simulation *s, const struct value *v)
+static uint64_t evaluate(struct plan_simulation *s, const struct simulated_value *v)
 {
     const struct environment_node *e = v->environment;
     if (v->kind == KIND(ENVIRONMENT))
@@ -280,7 +284,7 @@ static uint64_t evaluate(struct plan_simulation *s, const struct value *v)
     if (v->kind == KIND(SHARED_RULES))
         return evaluate_rule(s, e, find_rule(s, e, v->key), 0);
     struct span name = name_in(s, e, v->key);
-    const struct object *own = find_described(s->run, v->kind, name);
+    const struct managed_object *own = find_described(s->run, v->kind, name);
     s->result.source = own ? own->change : NULL;
     struct span value =
         find_inherited(s, v, directory_objects_find(&s->outside, v->kind, name) != NULL);
@@ -289,10 +293,11 @@ static uint64_t evaluate(struct plan_simulation *s, const struct value *v)
     return v->kind == KIND(CONFIG) ? evaluate_config(s, v, value) : evaluate_flag(s, v, value);
 }
 
-struct evaluation plan_simulation_evaluate_value(struct plan_simulation *s, const struct value *v)
+struct simulation_result plan_simulation_validate_value(struct plan_simulation *s,
+                                                        const struct simulated_value *v)
 {
     arena_reset(&s->scratch);
-    s->result = (struct evaluation){ 0 };
+    s->result = (struct simulation_result){ 0 };
     s->consulted.n = 0;
     s->steps = FLAG_PREREQUISITE_STEPS_MAX;
     uint64_t faults = evaluate(s, v);
@@ -312,7 +317,8 @@ void plan_simulation_set_change_applied(struct plan_simulation *s, struct planne
 
 /* True if the object might be invalid between two steps of an apply. That is so if it has
  * references or prerequisites, or if it is a config in the cluster that violates a new schema. */
-static bool may_be_invalid(struct plan_simulation *s, const struct object *x, struct span key)
+static bool may_be_invalid(struct plan_simulation *s, const struct managed_object *x,
+                           struct span key)
 {
     struct kv_put config;
     if (x->kind != KIND(CONFIG))
@@ -322,7 +328,7 @@ static bool may_be_invalid(struct plan_simulation *s, const struct object *x, st
             directory_get_violated_schemas_bitmask(s->run, key, &config, true, &s->scratch));
 }
 
-static void add_values(struct plan_simulation *s, const struct object *x)
+static void add_values(struct plan_simulation *s, const struct managed_object *x)
 {
     struct span name, key = directory_split_env_and_name(x->kind, x->name, &name);
     const struct environment_node *e = find_environment(s, name);
@@ -332,13 +338,13 @@ static void add_values(struct plan_simulation *s, const struct object *x)
         struct environment_node *heir = e->heirs.items[i];
         for (uint32_t k = 0; invalid && rules && k < rules->n; k++)
             VEC_PUSH(&s->values, &cli_heap,
-                     ((struct value){ x->kind, heir, rules->items[k].name }));
+                     ((struct simulated_value){ x->kind, heir, rules->items[k].name }));
         if (key.len && (invalid || heir->reparented || (deleted && (heir != e || e->parents[1]))))
-            VEC_PUSH(&s->values, &cli_heap, ((struct value){ x->kind, heir, key }));
+            VEC_PUSH(&s->values, &cli_heap, ((struct simulated_value){ x->kind, heir, key }));
     }
 }
 
-static void describe_environment(struct plan_simulation *s, const struct object *x)
+static void describe_environment(struct plan_simulation *s, const struct managed_object *x)
 {
     struct span name = x->name;
     if (x->kind != KIND(ENVIRONMENT))
@@ -348,12 +354,12 @@ static void describe_environment(struct plan_simulation *s, const struct object 
         return;
     e->described = true;
     add_heir(e, e);
-    VEC_PUSH(&s->values, &cli_heap, ((struct value){ KIND(ENVIRONMENT), e, SPAN_NONE }));
+    VEC_PUSH(&s->values, &cli_heap, ((struct simulated_value){ KIND(ENVIRONMENT), e, SPAN_NONE }));
 }
 
 static int compare_values(const void *left, const void *right)
 {
-    const struct value *a = left, *b = right;
+    const struct simulated_value *a = left, *b = right;
     int order = span_compare(a->environment->name, b->environment->name);
     order = order ? order : (int)(a->kind - b->kind);
     return order ? order : span_compare(a->key, b->key);
@@ -363,7 +369,7 @@ static void remove_duplicates(struct plan_simulation *s)
 {
     size_t n = s->values.n;
     if (n)
-        qsort(s->values.items, n, sizeof(struct value), compare_values);
+        qsort(s->values.items, n, sizeof(struct simulated_value), compare_values);
     s->values.n = 0;
     for (size_t i = 0; i < n; i++)
         if (!i || compare_values(&s->values.items[s->values.n - 1], &s->values.items[i]))
@@ -371,13 +377,13 @@ static void remove_duplicates(struct plan_simulation *s)
 }
 
 static void visit_objects(struct plan_simulation *s,
-                          void (*visit)(struct plan_simulation *, const struct object *),
+                          void (*visit)(struct plan_simulation *, const struct managed_object *),
                           bool with_environments)
 {
     const struct directory_objects *lists[] = { &s->run->desired, &s->run->current };
     for (size_t k = 0; k < 2; k++)
         for (size_t i = 0; i < lists[k]->n; i++) {
-            const struct object *x = &lists[k]->items[i];
+            const struct managed_object *x = &lists[k]->items[i];
             arena_reset(&s->scratch);
             if (x->kind->txn_kind && (x->file || x->change) &&
                 (with_environments || x->kind != KIND(ENVIRONMENT)))
@@ -401,9 +407,9 @@ void plan_simulation_open(struct plan_simulation *s, struct directory_command *r
 void plan_simulation_add_configs(struct plan_simulation *s, const struct directory_objects *configs)
 {
     for (size_t i = 0; i < configs->n; i++) {
-        const struct object *x = &configs->items[i];
+        const struct managed_object *x = &configs->items[i];
         struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
-        struct value v = { x->kind, find_environment(s, environment), key };
+        struct simulated_value v = { x->kind, find_environment(s, environment), key };
         VEC_PUSH(&s->values, &cli_heap, v);
         directory_objects_add(&s->outside, *x);
     }

@@ -26,13 +26,13 @@ struct environment_node {
 
 /* Something to validate between steps: a config, flag or shared rule as one environment sees it, or
  * that environment's chain of parents. */
-struct value {
+struct simulated_value {
     const struct object_kind *kind;
     struct environment_node *environment;
     struct span key;
 };
 
-struct evaluation {
+struct simulation_result {
     uint64_t faults;
     bool uncertain; /* the result depends on an object that was not read */
     /* The planned change to this value in its own environment (not in an ancestor), or NULL. */
@@ -50,10 +50,11 @@ struct plan_simulation {
      * is fetched from the cluster. */
     struct directory_objects outside;
     VEC(struct environment_node *) environments;
-    VEC(struct value) values; /* the values that some order of the changes could make invalid */
+    /* the values that some order of the changes could make invalid */
+    VEC(struct simulated_value) values;
 
-    /* Results of the last call of plan_simulation_evaluate_value: */
-    struct evaluation result;
+    /* Results of the last call of plan_simulation_validate_value: */
+    struct simulation_result result;
     /* The planned changes that could alter that evaluation, including those not simulated yet. */
     VEC(struct planned_change *) consulted;
     int steps; /* remaining budget for following flags' prerequisites */
@@ -66,4 +67,5 @@ void plan_simulation_add_configs(struct plan_simulation *s,
 void plan_simulation_close(struct plan_simulation *s);
 void plan_simulation_set_change_applied(struct plan_simulation *s, struct planned_change *c,
                                         bool applied);
-struct evaluation plan_simulation_evaluate_value(struct plan_simulation *s, const struct value *v);
+struct simulation_result plan_simulation_validate_value(struct plan_simulation *s,
+                                                        const struct simulated_value *v);

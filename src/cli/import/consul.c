@@ -98,7 +98,7 @@ const struct jdoc *migration_fetch_from_target(struct migration *m, enum migrati
         return doc;
     m->status = cli_error(status == EXIT_DONE ? EXIT_UNREACHABLE : status,
                           "import consul: nothing was changed, because %s cannot be read: %s", path,
-                          terminal_escape(arena_text(m->arena, answer)));
+                          terminal_escape_single_line(arena_text(m->arena, answer)));
     if (api == MOVE_CONSUL && span_is(answer, "ACL not found"))
         cli_error(m->status, "import consul: the member at --to does not know your login; run "
                              "confman login again, and check that it belongs to this cluster");
@@ -179,7 +179,7 @@ static bool has_datacenter(const struct migration *m, struct span name)
 
 static void warn_about_source(struct migration *m)
 {
-    const char *warning = import_warning_if_consul_token_hides_data(m->source);
+    const char *warning = import_warning_if_consul_acls_filter_data(m->source);
     const struct jdoc *self = import_try_get_from_consul(m->source, "/v1/agent/self");
     struct span name = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
     if (warning)
@@ -191,8 +191,8 @@ static void warn_about_source(struct migration *m)
                        SPAN_ARG(name), SPAN_ARG(name));
 }
 
-bool migration_parse_write_request(struct migration *m, const struct migration_write *w,
-                                   struct consul_call *out)
+bool migration_parse_planned_consul_write(struct migration *m, const struct migration_write *w,
+                                          struct consul_call *out)
 {
     struct http_request r = { .method = span_text(w->method), .body = w->body };
     struct http_answer refusal;
@@ -206,7 +206,7 @@ bool migration_parse_write_request(struct migration *m, const struct migration_w
 void migration_add_write_to_plan(struct migration *m, struct migration_write w)
 {
     struct consul_call call;
-    if (w.api != MOVE_CONSUL || migration_parse_write_request(m, &w, &call))
+    if (w.api != MOVE_CONSUL || migration_parse_planned_consul_write(m, &w, &call))
         VEC_PUSH(&m->writes, &cli_heap, w);
 }
 
@@ -225,7 +225,7 @@ static void plan_key(struct migration *m, const struct jdoc *entry)
     }
     /* Skip a key that the Consul API rejects, because even reading it would fail and stop the
      * import. */
-    if (!migration_parse_write_request(m, &w, &call))
+    if (!migration_parse_planned_consul_write(m, &w, &call))
         return;
     const struct jdoc *flags = jdoc_get_typed(entry, "Flags", JDOC_NUMBER);
     struct span value = jdoc_get_text(entry, "Value");
@@ -241,7 +241,7 @@ static void plan_key(struct migration *m, const struct jdoc *entry)
         return;
     buf_open(&b, &cli_heap);
     if (!flags || !base64_decode_standard_or_url(value, &b)) {
-        import_collector_set_error(m->source, key, "its entry has an unexpected form");
+        import_fail_with_error(m->source, key, "its entry has an unexpected form");
     } else {
         w.action = old ? "update" : "create";
         w.path = arena_format(m->arena, "%s?flags=%.*s", w.path, SPAN_ARG(flags->text));
@@ -273,12 +273,12 @@ static void plan_query(struct migration *m, const struct jdoc *query, const stru
     const char *id = migration_format_field_for_display(m, query, "ID");
     struct consul_call wanted, held;
     w.name = w.name[0] ? w.name : id;
-    if (!migration_parse_write_request(m, &w, &wanted))
+    if (!migration_parse_planned_consul_write(m, &w, &wanted))
         return;
     for (uint32_t i = 0; i < existing->n; i++) {
         struct migration_write old = w;
         old.body = jdoc_serialize(&existing->items[i], m->arena);
-        if (!migration_parse_write_request(m, &old, &held))
+        if (!migration_parse_planned_consul_write(m, &old, &held))
             return;
         if (span_equal(held.id, wanted.id)) {
             if (span_equal(held.definition, wanted.definition))
@@ -397,9 +397,9 @@ static int send_write(struct migration *m, const struct migration_write *w)
                                       : client_http(c, w->method, w->path, w->body, &answer);
     if (status == EXIT_DONE)
         return status;
-    return cli_error(
-        status, "import consul: stopped at the %s; a second run continues there",
-        terminal_escape(arena_format(m->arena, "%s %s: %.*s", w->kind, w->name, SPAN_ARG(answer))));
+    return cli_error(status, "import consul: stopped at the %s; a second run continues there",
+                     terminal_escape_single_line(arena_format(m->arena, "%s %s: %.*s", w->kind,
+                                                              w->name, SPAN_ARG(answer))));
 }
 
 static void print_report_as_json(const struct migration *m, bool dry_run)
@@ -453,7 +453,7 @@ static int carry_out(struct migration *m)
             return status;
         changes += w->action != NULL;
         if (w->action && !o->json)
-            printf("%s %s %s\n", w->action, w->kind, terminal_escape(w->name));
+            printf("%s %s %s\n", w->action, w->kind, terminal_escape_single_line(w->name));
     }
     if (o->json) {
         print_report_as_json(m, dry_run);
@@ -461,8 +461,8 @@ static int carry_out(struct migration *m)
     }
     json_object_foreach(m->left_out, name, why)
     {
-        printf("left out: %s\n",
-               terminal_escape(arena_format(m->arena, "%s: %s", name, json_string_value(why))));
+        printf("left out: %s\n", terminal_escape_single_line(arena_format(m->arena, "%s: %s", name,
+                                                                          json_string_value(why))));
     }
     printf("%s%zu changed, %zu left out\n", dry_run ? "dry run: " : "", changes,
            json_object_size(m->left_out));
@@ -513,17 +513,17 @@ static int plan_and_write(struct migration *m, const bool chosen[PARTS])
     const struct sink_error *fault = &m->source->fault;
     if (m->status == EXIT_DONE && fault->why[0])
         return cli_error(fault->refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import consul: %s",
-                         terminal_escape(fault->why));
+                         terminal_escape_single_line(fault->why));
     if (m->status != EXIT_DONE)
         return m->status;
     int status = carry_out(m);
     fflush(stdout); /* The warnings come last, so that a long report does not bury them. */
     for (size_t i = 0; i < m->warnings.n; i++)
-        cli_error(EXIT_DONE, "warning: %s", terminal_escape(m->warnings.items[i]));
+        cli_error(EXIT_DONE, "warning: %s", terminal_escape_single_line(m->warnings.items[i]));
     return status;
 }
 
-int import_migrate_from_consul(struct import_collector *source)
+int import_migrate_from_consul(struct import_session *source)
 {
     struct migration m = { .source = source, .arena = &source->arena, .rest.options = *source->o };
     struct options *consul = &m.consul.options;

@@ -337,9 +337,8 @@ static void plan_token(struct acls *x, struct token *t, const struct jdoc *token
     struct consul_token key;
     int64_t expires_ms = 0;
     if (!secret.len || span_is(secret, "<hidden>")) {
-        import_collector_set_error(
-            m->source, SPAN("the token"),
-            "it cannot read the secrets of tokens; it needs acl = \"write\"");
+        import_fail_with_error(m->source, SPAN("the token"),
+                               "it cannot read the secrets of tokens; it needs acl = \"write\"");
         return;
     }
     bool derived = consul_token_derive_from_secret(secret, cipher_hash, m->arena, &key);
@@ -465,9 +464,8 @@ void migration_add_acls_to_plan(struct migration *m)
             continue;
         }
         if (!accessor.len) {
-            import_collector_set_error(
-                m->source, SPAN("a legacy token"),
-                "it has no accessor yet; let Consul finish upgrading its ACLs");
+            import_fail_with_error(m->source, SPAN("a legacy token"),
+                                   "it has no accessor yet; let Consul finish upgrading its ACLs");
             break;
         }
         const struct jdoc *token = migration_fetch_from_source(

@@ -26,7 +26,7 @@ struct move_connection {
 };
 
 struct migration {
-    struct import_collector *source; /* after an error, every read returns JSON null */
+    struct import_session *source; /* after an error, every read returns JSON null */
     struct arena *arena;
     struct move_connection rest, consul;
     int status; /* exit status of the first failed request to the cluster */
@@ -57,8 +57,8 @@ bool migration_json_equal(const struct jdoc *a, const struct jdoc *b);
 void migration_add_write_to_plan(struct migration *m, struct migration_write w);
 /* Parses a planned Consul API write with the server's own parser. If that fails, excludes the item
  * from the import and returns false. */
-bool migration_parse_write_request(struct migration *m, const struct migration_write *w,
-                                   struct consul_call *out);
+bool migration_parse_planned_consul_write(struct migration *m, const struct migration_write *w,
+                                          struct consul_call *out);
 __attribute__((format(printf, 2, 3))) void migration_warn(struct migration *m, const char *format,
                                                           ...);
 /* True if confman maps this node name to an IP address, as it does with a member's name. Sets

@@ -289,7 +289,7 @@ static void plan_instance(struct migration *m, const struct jdoc *entry,
     struct consul_call call;
     if (obstacle)
         migration_skip_item(m, "instance", name, obstacle);
-    if (obstacle || !migration_parse_write_request(m, &w, &call))
+    if (obstacle || !migration_parse_planned_consul_write(m, &w, &call))
         return;
     migration_add_write_to_plan(m, w);
     for (size_t k = 0; k < call.entry->n_checks; k++)

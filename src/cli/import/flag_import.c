@@ -58,8 +58,8 @@ static size_t remove_named_flags(const json_t *problem, json_t *flags, json_t *g
         json_t *flag = name ? json_object_get(flags, name) : NULL;
         if (!flag)
             continue;
-        fprintf(stderr, "confman: flag import: %s is left out: %s\n", terminal_escape(name),
-                why ? why : "the server refuses it");
+        fprintf(stderr, "confman: flag import: %s is left out: %s\n",
+                terminal_escape_single_line(name), why ? why : "the server refuses it");
         json_object_set(gone, name, flag);
         json_object_del(flags, name);
         n++;

@@ -16,7 +16,7 @@ enum { NACOS_PAGE = 200, NACOS_CONFIGS_MAX = 500000 };
 enum { RETRY_FIRST_MS = 100, RETRY_LAST_MS = 30000 };
 
 struct http_source {
-    struct import_collector *h;
+    struct import_session *h;
     const char *header; /* HTTP header with the credentials, or NULL */
     int status;         /* HTTP status of the last response */
     /* True if the last response had the status 403. Unlike `status`, it stays set after an
@@ -38,14 +38,14 @@ static bool expect(struct http_source *s, const struct jdoc *v, enum jdoc_type t
 {
     return !s->h->fault.why[0] &&
            (v->type == type ||
-            import_collector_set_error(s->h, SPAN("the source"),
-                                       "its response has an unexpected form; is the URL right?"));
+            import_fail_with_error(s->h, SPAN("the source"),
+                                   "its response has an unexpected form; is the URL right?"));
 }
 
 static const char *text_of(struct http_source *s, const struct jdoc *v)
 {
     if (v->type == JDOC_STRING && v->text.len && memchr(v->text.data, 0, v->text.len))
-        import_collector_set_error(s->h, v->text, "a name must be UTF-8 without zero bytes");
+        import_fail_with_error(s->h, v->text, "a name must be UTF-8 without zero bytes");
     return expect(s, v, JDOC_STRING) ? arena_text(&s->h->arena, v->text) : "";
 }
 
@@ -74,7 +74,7 @@ static enum err fetch_patiently(struct fetch *f)
 /* Sends a request and parses the response. Returns JSON null for an empty response or a failure. */
 static const struct jdoc *request(struct http_source *s, const char *path, const char *form)
 {
-    struct import_collector *h = s->h;
+    struct import_session *h = s->h;
     size_t len = strlen(h->address);
     struct jdoc *doc = NULL;
     struct jdoc_fault fault;
@@ -92,7 +92,7 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
                        .body = &body };
     s->status = 0;
     if (s->header && strpbrk(s->header, "\r\n"))
-        import_collector_set_error(h, SPAN("the token"), "it has a line break");
+        import_fail_with_error(h, SPAN("the token"), "it has a line break");
     if (h->fault.why[0])
         return &null_value;
     buf_open(&body, &cli_heap);
@@ -104,8 +104,7 @@ static const struct jdoc *request(struct http_source *s, const char *path, const
                        f.status == 401 || f.status == 403 ? "; check the credentials" : "");
     else if (body.len && jdoc_read_large(arena_copy(&h->arena, buf_all(&body)), &h->arena, &doc,
                                          &fault) != ERR_OK)
-        import_collector_set_error(h, SPAN("the source"),
-                                   "its answer is not JSON, or is too large");
+        import_fail_with_error(h, SPAN("the source"), "its answer is not JSON, or is too large");
     buf_close(&body);
     s->forbidden = s->status == 403;
     return doc && !h->fault.why[0] ? doc : &null_value;
@@ -124,7 +123,7 @@ static bool was_missing(struct http_source *s)
 
 /* ---- Consul ---- */
 
-static struct http_source consul_source(struct import_collector *h)
+static struct http_source consul_source(struct import_session *h)
 {
     return (struct http_source){ .h = h,
                                  .header =
@@ -139,7 +138,7 @@ static const struct jdoc *try_request(struct http_source *s, const char *path)
     return answer;
 }
 
-const struct jdoc *import_try_get_from_consul(struct import_collector *h, const char *path)
+const struct jdoc *import_try_get_from_consul(struct import_session *h, const char *path)
 {
     struct http_source s = consul_source(h);
     return try_request(&s, path);
@@ -160,7 +159,7 @@ static bool reads_everything(const struct jdoc *holder)
 
 /* Checks the token's policies, because Consul silently omits what a token may not read. If ACLs are
  * off, Consul answers this request with 401. */
-const char *import_warning_if_consul_token_hides_data(struct import_collector *h)
+const char *import_warning_if_consul_acls_filter_data(struct import_session *h)
 {
     struct http_source s = consul_source(h);
     const struct jdoc *token = try_request(&s, "/v1/acl/token/self");
@@ -179,7 +178,7 @@ const char *import_warning_if_consul_token_hides_data(struct import_collector *h
                         h->password[0] ? "this token" : "a request without a token");
 }
 
-const struct jdoc *import_get_from_consul(struct import_collector *h, const char *path,
+const struct jdoc *import_get_from_consul(struct import_session *h, const char *path,
                                           enum jdoc_type type)
 {
     struct http_source s = consul_source(h);
@@ -195,10 +194,10 @@ const char *import_validate_consul_key(struct span key)
     return "its name has U+FFFD, which Consul lists in place of bytes that are not UTF-8";
 }
 
-void import_read_consul(struct import_collector *h)
+void import_read_consul(struct import_session *h)
 {
     struct http_source s = consul_source(h);
-    const char *warning = h->quiet ? NULL : import_warning_if_consul_token_hides_data(h);
+    const char *warning = h->quiet ? NULL : import_warning_if_consul_acls_filter_data(h);
     if (warning)
         cli_error(EXIT_DONE, "warning: %s", warning);
     const struct jdoc *all =
@@ -213,17 +212,17 @@ void import_read_consul(struct import_collector *h)
         const struct jdoc *session = field(&all->items[i], "Session");
         buf_reset(&value);
         if (session->type == JDOC_STRING && session->text.len)
-            import_collector_print_note(h, key, "is left out, because it is a lock");
+            import_print_note_about_config(h, key, "is left out, because it is a lock");
         else if (import_validate_consul_key(key))
-            import_collector_print_note(h, key,
-                                        arena_format(&h->arena, "is left out, because %s",
-                                                     import_validate_consul_key(key)));
+            import_print_note_about_config(h, key,
+                                           arena_format(&h->arena, "is left out, because %s",
+                                                        import_validate_consul_key(key)));
         else if (base64->type == JDOC_STRING &&
                  !base64_decode_standard_or_url(base64->text, &value))
-            import_collector_set_error(h, key, "its value is not base64");
+            import_fail_with_error(h, key, "its value is not base64");
         /* Import the key unless it is a Consul folder: an empty value whose key ends in a slash. */
         else if (value.len || (key.len && key.data[key.len - 1] != '/'))
-            import_collector_add_text(h, SPAN_NONE, key, buf_all(&value));
+            import_add_text_config(h, SPAN_NONE, key, buf_all(&value));
     }
     buf_close(&value);
 }
@@ -256,7 +255,7 @@ static const char *namespaces_path(struct http_source *s, const struct apollo_cl
 static void import_namespace(struct http_source *s, const struct apollo_cluster *p,
                              const struct jdoc *about)
 {
-    struct import_collector *h = s->h;
+    struct import_session *h = s->h;
     const char *name = text_of(s, field(about, "namespaceName"));
     bool is_file = strcmp(text_of(s, field(about, "format")), "properties") != 0;
     const char *clusters[] = { p->cluster, "default" };
@@ -271,7 +270,7 @@ static void import_namespace(struct http_source *s, const struct apollo_cluster 
         strcmp(name, "application") == 0 ? p->app : arena_format(&h->arena, "%s/%s", p->app, name);
     if (base != p->app && !json_object_get(p->noted, base)) {
         json_object_set_new_nocheck(p->noted, base, json_true());
-        import_collector_print_note(
+        import_print_note_about_config(
             h, span_text(base),
             is_file ? "is one text; Spring applications do not get its content as properties"
                     : arena_format(&h->arena,
@@ -284,8 +283,9 @@ static void import_namespace(struct http_source *s, const struct apollo_cluster 
         if (!is_file)
             config = ARENA_JOIN(&h->arena, config, SPAN("/"), values->items[i].name);
         for (size_t k = 0; k < json_array_size(p->environments); k++)
-            import_collector_add_jdoc(h, jsonr_string_to_span(json_array_get(p->environments, k)),
-                                      config, &values->items[i]);
+            import_add_parsed_json_config(h,
+                                          jsonr_string_to_span(json_array_get(p->environments, k)),
+                                          config, &values->items[i]);
     }
 }
 
@@ -385,7 +385,7 @@ static void import_app(struct apollo_import *a, const char *app)
  * configs. */
 static void skip_if_unauthorized(struct apollo_import *a, const char *app)
 {
-    struct import_collector *h = a->source.h;
+    struct import_session *h = a->source.h;
     struct sink_error fault = h->fault;
     h->fault.why[0] = 0;
     const struct jdoc *apps = request(&a->source, "/openapi/v1/apps/authorized", NULL);
@@ -396,13 +396,12 @@ static void skip_if_unauthorized(struct apollo_import *a, const char *app)
         h->fault = fault;
     } else if (option_flag(h->o, "replace") || option_flag(h->o, "follow") ||
                option_flag(h->o, "until-caught-up")) {
-        import_collector_set_error(
-            h, span_text(app),
-            "the token is not authorized for this application; authorize it, or "
-            "choose one application with --source-prefix APP/");
+        import_fail_with_error(h, span_text(app),
+                               "the token is not authorized for this application; authorize it, or "
+                               "choose one application with --source-prefix APP/");
     } else {
-        import_collector_print_note(h, span_text(app),
-                                    "is left out: the token is not authorized for it");
+        import_print_note_about_config(h, span_text(app),
+                                       "is left out: the token is not authorized for it");
         json_object_del(a->apps, app);
     }
 }
@@ -423,7 +422,7 @@ static void each_app(struct apollo_import *a, const struct jdoc *apps,
     }
 }
 
-void import_read_apollo(struct import_collector *h)
+void import_read_apollo(struct import_session *h)
 {
     const char *scheme = span_starts(span_text(h->password), SPAN("apollo_pat_")) ? "Bearer " : "";
     const char *header = arena_format(&h->arena, "Authorization: %s%s", scheme, h->password);
@@ -442,7 +441,7 @@ void import_read_apollo(struct import_collector *h)
 
 static void nacos_log_in(struct http_source *s)
 {
-    struct import_collector *h = s->h;
+    struct import_session *h = s->h;
     const char *form = arena_format(&h->arena, "username=%s&password=%s", escaped(s, h->user),
                                     escaped(s, h->password));
     const struct jdoc *answer = request(s, "/v1/auth/users/login", form);
@@ -478,7 +477,7 @@ static const char *nacos_import_config(struct http_source *s, const char *tenant
     const char *group = text_of(s, field(item, v3 ? "groupName" : "group"));
     const char *name = arena_format(&s->h->arena, "%s/%s", group, id);
     if (span_starts(span_text(id), SPAN("cipher-"))) {
-        import_collector_add_secret(s->h, SPAN_NONE, span_text(name));
+        import_add_secret_reference_config(s->h, SPAN_NONE, span_text(name));
         return name;
     }
     if (v3)
@@ -486,14 +485,14 @@ static const char *nacos_import_config(struct http_source *s, const char *tenant
                          escaped(s, id), escaped(s, group), tenant),
                      "data");
     if (expect(s, field(item, "content"), JDOC_STRING))
-        import_collector_add_jdoc(s->h, SPAN_NONE, span_text(name), field(item, "content"));
+        import_add_parsed_json_config(s->h, SPAN_NONE, span_text(name), field(item, "content"));
     return name;
 }
 
 /* Reads all configs from Nacos, page by page. A concurrent write to Nacos can shift the pages, so
  * that a config is missed. To detect that, the number of distinct names received is compared with
  * the total that Nacos reports. */
-void import_read_nacos(struct import_collector *h)
+void import_read_nacos(struct import_session *h)
 {
     struct http_source s = { .h = h };
     const char *tenant = escaped(&s, option_text(h->o, "source-namespace"));
@@ -515,7 +514,7 @@ void import_read_nacos(struct import_collector *h)
                                 json_true());
     }
     if (total > NACOS_CONFIGS_MAX)
-        import_collector_set_error(h, SPAN("the source"), "it has more than 500,000 configs");
+        import_fail_with_error(h, SPAN("the source"), "it has more than 500,000 configs");
     if (!h->fault.why[0] && (int64_t)json_object_size(names) != total)
         sink_set_error(&h->fault, false, "the list changed while it was read; try again");
     json_decref(names);

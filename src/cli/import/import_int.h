@@ -6,8 +6,8 @@
 
 enum { IMPORT_TIMEOUT_S = 60, IMPORT_BYTES_MAX = 256 << 20 };
 
-/* Collects everything that one pass over a source reads. */
-struct import_collector {
+/* An import session holds everything that one pass over a source reads. */
+struct import_session {
     const struct options *o;
     const char *address; /* the SOURCE argument, verbatim */
     struct sink_url url;
@@ -24,53 +24,53 @@ struct import_collector {
     struct sink_error fault; /* once an error is recorded, no more values are added */
 };
 
-/* Each collector_add_* function adds one config. If environment is SPAN_NONE, the source has no
+/* Each import_add_* function adds one config. If environment is SPAN_NONE, the source has no
  * environments and --environment names the target; otherwise --environment is a filter. "${" in
  * text is escaped, because it is the application's placeholder and not a confman reference. */
-void import_collector_add_text(struct import_collector *h, struct span environment,
-                               struct span name, struct span value);
-void import_collector_add_json(struct import_collector *h, struct span environment,
-                               struct span name, struct span json);
-void import_collector_add_jdoc(struct import_collector *h, struct span environment,
-                               struct span name, const struct jdoc *value);
-void import_collector_add_bytes(struct import_collector *h, struct span environment,
-                                struct span name, struct span base64);
+void import_add_text_config(struct import_session *h, struct span environment, struct span name,
+                            struct span value);
+void import_add_json_config(struct import_session *h, struct span environment, struct span name,
+                            struct span json);
+void import_add_parsed_json_config(struct import_session *h, struct span environment,
+                                   struct span name, const struct jdoc *value);
+void import_add_binary_config(struct import_session *h, struct span environment, struct span name,
+                              struct span base64);
 /* Handles a value that is encrypted at the source: adds a config that refers to a confman secret,
  * which the user must write separately. It is an error if two names map to the same secret path. */
-void import_collector_add_secret(struct import_collector *h, struct span environment,
-                                 struct span name);
-void import_collector_add_flag(struct import_collector *h, struct span environment,
-                               struct span name, struct span json);
+void import_add_secret_reference_config(struct import_session *h, struct span environment,
+                                        struct span name);
+void import_add_feature_flag(struct import_session *h, struct span environment, struct span name,
+                             struct span json);
 /* Returns a name for a message. A zero byte, which would end the text, is written as \x00. */
 const char *import_printable_name(struct arena *arena, struct span name);
 /* Prints a note about the named config to stderr, but only during the first pass over the
  * source. */
-void import_collector_print_note(struct import_collector *h, struct span name, const char *text);
+void import_print_note_about_config(struct import_session *h, struct span name, const char *text);
 /* Records the error; returns false. */
-bool import_collector_set_error(struct import_collector *h, struct span name, const char *why);
+bool import_fail_with_error(struct import_session *h, struct span name, const char *why);
 /* Encodes one environment's collected values as a JSON object. */
-void import_collector_encode_values(json_t *values, struct buf *out);
+void import_encode_values_as_json(json_t *values, struct buf *out);
 
 /* One reader for each kind of source system. A reader that cannot read the whole source records the
  * reason in h->fault. */
-void import_read_postgres(struct import_collector *h);
-void import_read_redis(struct import_collector *h);
-void import_read_consul(struct import_collector *h);
-void import_read_apollo(struct import_collector *h);
-void import_read_nacos(struct import_collector *h);
-void import_read_spring(struct import_collector *h);
+void import_read_postgres(struct import_session *h);
+void import_read_redis(struct import_session *h);
+void import_read_consul(struct import_session *h);
+void import_read_apollo(struct import_session *h);
+void import_read_nacos(struct import_session *h);
+void import_read_spring(struct import_session *h);
 
 /* Reads a JSON value of the given type from Consul. Returns JSON null after an error, or for a
  * prefix without keys. */
-const struct jdoc *import_get_from_consul(struct import_collector *h, const char *path,
+const struct jdoc *import_get_from_consul(struct import_session *h, const char *path,
                                           enum jdoc_type type);
 /* Reads a JSON object from Consul. An HTTP error status gives JSON null, and does not fail the
  * import. */
-const struct jdoc *import_try_get_from_consul(struct import_collector *h, const char *path);
+const struct jdoc *import_try_get_from_consul(struct import_session *h, const char *path);
 /* Returns an error message if the key contains U+FFFD, or else NULL. Consul lists that character in
  * place of invalid UTF-8, so the key's real name is unknown. */
 const char *import_validate_consul_key(struct span key);
 /* Returns a warning if Consul may hide data from the token, or else NULL. */
-const char *import_warning_if_consul_token_hides_data(struct import_collector *h);
+const char *import_warning_if_consul_acls_filter_data(struct import_session *h);
 /* Runs `confman import consul URL --to ADDRESS`. */
-int import_migrate_from_consul(struct import_collector *source);
+int import_migrate_from_consul(struct import_session *source);

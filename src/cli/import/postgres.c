@@ -19,35 +19,35 @@ static const char newest_configs[] =
 
 static void on_config_row(void *context, const struct span *columns, size_t n)
 {
-    struct import_collector *h = context;
+    struct import_session *h = context;
     if (n < 2 || n > 4) {
-        import_collector_set_error(h, SPAN("--source-query"),
-                                   "it must give key, value[, environment[, type]]");
+        import_fail_with_error(h, SPAN("--source-query"),
+                               "it must give key, value[, environment[, type]]");
         return;
     }
     struct span name = columns[0], value = columns[1];
     struct span environment = n > 2 ? columns[2] : SPAN_NONE, type = n > 3 ? columns[3] : SPAN_NONE;
     if (!value.data)
-        import_collector_add_json(h, environment, name, SPAN("null"));
+        import_add_json_config(h, environment, name, SPAN("null"));
     else if (!type.len || http_is_word(type, "string"))
-        import_collector_add_text(h, environment, name, value);
+        import_add_text_config(h, environment, name, value);
     else if (http_is_word(type, "bytes"))
-        import_collector_add_bytes(h, environment, name, value);
+        import_add_binary_config(h, environment, name, value);
     else if (http_is_word(type, "json") || http_is_word(type, "number") ||
              http_is_word(type, "boolean"))
-        import_collector_add_json(h, environment, name, value);
+        import_add_json_config(h, environment, name, value);
     else
-        import_collector_set_error(h, name,
-                                   "its type is none of string, number, boolean, json and bytes");
+        import_fail_with_error(h, name,
+                               "its type is none of string, number, boolean, json and bytes");
 }
 
 static void on_flag_row(void *context, const struct span *columns, size_t n)
 {
     (void)n;
-    import_collector_add_flag(context, columns[2], columns[0], columns[1]);
+    import_add_feature_flag(context, columns[2], columns[0], columns[1]);
 }
 
-static void read_flags(struct postgres *p, struct import_collector *h)
+static void read_flags(struct postgres *p, struct import_session *h)
 {
     struct postgres_query column = { .sql = "SELECT FROM pg_attribute WHERE attname = 'definition' "
                                             "AND attrelid = 'feature_flags'::regclass" };
@@ -60,7 +60,7 @@ static void read_flags(struct postgres *p, struct import_collector *h)
     (void)postgres_run_query(p, &q);
 }
 
-void import_read_postgres(struct import_collector *h)
+void import_read_postgres(struct import_session *h)
 {
     const struct options *o = h->o;
     const struct postgres_options options = { h->address, h->password, IMPORT_TIMEOUT_S, false };
@@ -76,8 +76,8 @@ void import_read_postgres(struct import_collector *h)
     if (postgres_run_query(p, &begin) && postgres_run_query(p, &q) && begin.rows &&
         !option_text(o, "source-query")) {
         if (option_text(o, "source-prefix") || option_text(o, "below"))
-            import_collector_print_note(h, SPAN("feature_flags"),
-                                        "is left out, because flags have no prefix");
+            import_print_note_about_config(h, SPAN("feature_flags"),
+                                           "is left out, because flags have no prefix");
         else
             read_flags(p, h);
     }

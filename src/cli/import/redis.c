@@ -6,7 +6,7 @@
 #include "cli/output.h"
 
 struct scan {
-    struct import_collector *h;
+    struct import_session *h;
     struct redis *redis;
     VEC(struct span) others; /* keys whose values are not strings */
 };
@@ -15,14 +15,14 @@ static void on_plain_key(void *context, struct span key, struct span value)
 {
     struct scan *s = context;
     if (value.data)
-        import_collector_add_text(s->h, SPAN_NONE, key, value);
+        import_add_text_config(s->h, SPAN_NONE, key, value);
     else
         VEC_PUSH(&s->others, &cli_heap, arena_copy(&s->h->arena, key));
 }
 
 static void on_cache_key(void *context, struct span key, struct span text)
 {
-    struct import_collector *h = context;
+    struct import_session *h = context;
     struct feed_change c;
     struct jdoc *doc;
     struct jdoc_fault fault;
@@ -34,27 +34,27 @@ static void on_cache_key(void *context, struct span key, struct span text)
         type = jdoc_member(doc, SPAN("type"));
     }
     if (!value)
-        import_collector_set_error(h, key, "it is not a JSON object with the member \"value\"");
+        import_fail_with_error(h, key, "it is not a JSON object with the member \"value\"");
     else if (type && type->type == JDOC_STRING && span_is(type->text, "bytes") &&
              value->type == JDOC_STRING)
-        import_collector_add_bytes(h, c.environment, c.key, value->text);
+        import_add_binary_config(h, c.environment, c.key, value->text);
     else
-        import_collector_add_jdoc(h, c.environment, c.key, value);
+        import_add_parsed_json_config(h, c.environment, c.key, value);
 }
 
 /* Imports each field of a hash as the config KEY/FIELD. A key deleted since the scan has no
  * fields. */
 static bool import_hash(struct scan *s, struct span key)
 {
-    struct import_collector *h = s->h;
+    struct import_session *h = s->h;
     struct resp_item head = { 0 }, item;
     struct buf name;
     RESP_COMMAND(redis_get_send_buffer(s->redis), SPAN("HGETALL"), key);
     bool good = redis_read_reply_item(s->redis, &head);
     if (head.type == RESP_ERROR && span_starts(head.text, SPAN("WRONGTYPE"))) {
         h->fault.why[0] = 0;
-        return import_collector_set_error(
-            h, key, "only strings and hashes are imported; see --source-prefix");
+        return import_fail_with_error(h, key,
+                                      "only strings and hashes are imported; see --source-prefix");
     }
     buf_open(&name, &cli_heap);
     buf_span(&name, key);
@@ -62,7 +62,7 @@ static bool import_hash(struct scan *s, struct span key)
     for (int64_t i = 0; good && i < head.n && (good = redis_read_reply_item(s->redis, &item));
          i++) {
         if (i % 2) {
-            import_collector_add_text(h, SPAN_NONE, buf_all(&name), item.text);
+            import_add_text_config(h, SPAN_NONE, buf_all(&name), item.text);
             name.len = key.len + 1;
         } else {
             buf_span(&name, item.text);
@@ -72,12 +72,12 @@ static bool import_hash(struct scan *s, struct span key)
     return good;
 }
 
-void import_read_redis(struct import_collector *h)
+void import_read_redis(struct import_session *h)
 {
     const struct options *o = h->o;
     struct scan s = { .h = h };
     if (option_text(o, "format") && strcmp(option_text(o, "format"), "cache") != 0)
-        import_collector_set_error(h, SPAN("--format"), "the only format for Redis is cache");
+        import_fail_with_error(h, SPAN("--format"), "the only format for Redis is cache");
     else
         s.redis = redis_open_url(&h->url, h->password, option_text(o, "source-cacert"),
                                  IMPORT_TIMEOUT_S, &cli_heap, &h->fault);
@@ -85,8 +85,8 @@ void import_read_redis(struct import_collector *h)
         return;
     h->fault.why[0] = 0; /* clears the error from a host that was tried earlier */
     if (redis_is_cluster(s.redis))
-        import_collector_set_error(h, SPAN("the source"),
-                                   "importing from Redis Cluster is not supported");
+        import_fail_with_error(h, SPAN("the source"),
+                               "importing from Redis Cluster is not supported");
     else if (option_text(o, "format"))
         (void)redis_scan(s.redis, SPAN("config:"), on_cache_key, h);
     else

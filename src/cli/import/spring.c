@@ -36,7 +36,7 @@ struct source_file {
 };
 
 struct repository {
-    struct import_collector *h;
+    struct import_session *h;
     const char *at, *folder; /* path and name of the folder being listed */
     int depth;
     VEC(struct source_file) files;
@@ -95,10 +95,10 @@ static void on_name(void *context, const char *name)
     if (name[0] == '.' || r->h->fault.why[0])
         return;
     if (r->depth > DEPTH_MAX || r->files.n == FILES_MAX) {
-        import_collector_set_error(r->h, span_text(f.path),
-                                   "at most 20,000 files, 8 folders deep, are read");
+        import_fail_with_error(r->h, span_text(f.path),
+                               "at most 20,000 files, 8 folders deep, are read");
     } else if (stat(arena_format(arena, "%s/%s", r->h->address, f.path), &about) != 0) {
-        import_collector_set_error(r->h, span_text(f.path), "it cannot be read");
+        import_fail_with_error(r->h, span_text(f.path), "it cannot be read");
     } else if (S_ISDIR(about.st_mode)) {
         r->at = arena_format(arena, "%s/", f.path);
         r->folder = arena_text(arena, span_text(name));
@@ -106,8 +106,8 @@ static void on_name(void *context, const char *name)
         r->at = at;
         r->folder = folder;
     } else if (f.extension == OTHER || !S_ISREG(about.st_mode)) {
-        import_collector_print_note(r->h, span_text(f.path),
-                                    "is left out: it is neither YAML nor properties");
+        import_print_note_about_config(r->h, span_text(f.path),
+                                       "is left out: it is neither YAML nor properties");
     } else {
         f.stem = arena_text(arena, span_of(name, (size_t)(dot - name)));
         object_at(r->stems, f.stem);
@@ -119,8 +119,8 @@ static void list_folder(struct repository *r)
 {
     r->depth++;
     if (file_list(arena_format(&r->h->arena, "%s/%s", r->h->address, r->at), on_name, r) != ERR_OK)
-        import_collector_set_error(r->h, SPAN("the source must be a folder, such as a git clone"),
-                                   file_why());
+        import_fail_with_error(r->h, SPAN("the source must be a folder, such as a git clone"),
+                               file_why());
     r->depth--;
 }
 
@@ -178,12 +178,12 @@ static void note_merged_folders(struct repository *r)
             arena_format(arena, "%s/%s", f->application, f->profile ? f->profile : BASE);
         const char *other = json_string_value(json_object_get(seen, id));
         if (other && strcmp(other, f->folder) != 0)
-            import_collector_print_note(
+            import_print_note_about_config(
                 r->h, span_text(f->path),
                 arena_format(arena,
                              "is merged with a file in %s/; if these folders are "
                              "profiles, name them with --source-profiles",
-                             terminal_escape(other)));
+                             terminal_escape_single_line(other)));
         json_object_set_new_nocheck(seen, id, json_string_nocheck(f->folder));
     }
     json_decref(seen);
@@ -398,7 +398,7 @@ static void note_directives(struct repository *r, const struct source_file *f, j
     {
         if (span_starts(span_text(name), SPAN("spring.profiles.")) ||
             span_starts(span_text(name), SPAN("spring.config.import")))
-            import_collector_print_note(
+            import_print_note_about_config(
                 r->h, span_text(f->path),
                 arena_format(&r->h->scratch,
                              "%s is passed to the application, but confman does "
@@ -433,7 +433,7 @@ static const char *add_to_profiles(struct repository *r, const struct source_fil
         if (!charge_document(r, one, document))
             return REPOSITORY_TOO_LARGE;
         if (strcmp(one, BASE) == 0)
-            import_collector_print_note(
+            import_print_note_about_config(
                 r->h, span_text(f->path),
                 "the values of the profile default will apply to all profiles");
         record_number(r, one, f, document);
@@ -455,11 +455,11 @@ static bool is_latin1(struct repository *r, const struct source_file *f, struct 
     bool marked = span_starts(bytes, SPAN("\xef\xbb\xbf")) ||
                   span_starts(bytes, SPAN("\xff\xfe")) || span_starts(bytes, SPAN("\xfe\xff"));
     if (marked)
-        import_collector_print_note(
+        import_print_note_about_config(
             r->h, span_text(f->path),
             "is read as Unicode because of its byte order mark, unlike in Spring");
     else if (utf8_valid(bytes))
-        import_collector_print_note(
+        import_print_note_about_config(
             r->h, span_text(f->path),
             "looks like UTF-8, but is read as ISO 8859-1, as in Spring; write "
             "other characters as \\uXXXX");
@@ -493,8 +493,8 @@ static const char *parse_file(struct repository *r, const struct source_file *f,
                     ? spring_parse_properties(text, SPRING_FILE_BYTES_MAX, documents, arena)
                     : spring_parse_yaml(text, SPRING_FILE_BYTES_MAX, documents, warnings, arena);
     for (size_t i = 0; !fault && i < json_array_size(warnings); i++)
-        import_collector_print_note(r->h, span_text(f->path),
-                                    json_string_value(json_array_get(warnings, i)));
+        import_print_note_about_config(r->h, span_text(f->path),
+                                       json_string_value(json_array_get(warnings, i)));
     json_decref(warnings);
     buf_close(&file);
     buf_close(&room);
@@ -503,7 +503,7 @@ static const char *parse_file(struct repository *r, const struct source_file *f,
 
 static void import_file(struct repository *r, const struct source_file *f)
 {
-    struct import_collector *h = r->h;
+    struct import_session *h = r->h;
     json_t *documents = json_array();
     const char *fault = parse_file(r, f, documents);
     for (size_t i = 0; i < json_array_size(documents) && !fault; i++) {
@@ -512,11 +512,12 @@ static void import_file(struct repository *r, const struct source_file *f)
             fault = arena_format(&h->scratch, "document %zu: %s", i + 1, fault);
     }
     if (fault)
-        import_collector_set_error(h, span_text(f->path), fault);
+        import_fail_with_error(h, span_text(f->path), fault);
     else if (option_flag(h->o, "dry-run"))
-        import_collector_print_note(h, span_text(f->path),
-                                    arena_format(&h->scratch, "application %s, profile %s",
-                                                 f->application, f->profile ? f->profile : BASE));
+        import_print_note_about_config(h, span_text(f->path),
+                                       arena_format(&h->scratch, "application %s, profile %s",
+                                                    f->application,
+                                                    f->profile ? f->profile : BASE));
     json_decref(documents);
     arena_reset(&h->scratch);
 }
@@ -526,7 +527,7 @@ static void import_file(struct repository *r, const struct source_file *f)
 /* Prints a note if a property has several spellings, such as max-size and maxSize. Spring uses the
  * spelling from the file with the highest precedence, but the import merges the files and loses
  * that order. All spellings are imported, because they may be distinct keys of a map. */
-static void note_spellings(struct import_collector *h, json_t *own)
+static void note_spellings(struct import_session *h, json_t *own)
 {
     const char *name;
     json_t *value, *seen = json_object();
@@ -539,12 +540,12 @@ static void note_spellings(struct import_collector *h, json_t *own)
                 uniform[len++] = (char)tolower((unsigned char)*at);
         const char *other = json_string_value(json_object_getn(seen, uniform, len));
         if (other && !span_equal(span_text(other), root_of(name)))
-            import_collector_print_note(
+            import_print_note_about_config(
                 h, root_of(name),
                 arena_format(&h->scratch,
                              "is also spelled %s; unlike with Spring's server, "
                              "neither overrides the other, so use one spelling",
-                             terminal_escape(other)));
+                             terminal_escape_single_line(other)));
         json_object_setn_new_nocheck(seen, uniform, len,
                                      json_stringn_nocheck(name, root_len(name)));
         arena_reset(&h->scratch);
@@ -554,13 +555,13 @@ static void note_spellings(struct import_collector *h, json_t *own)
 
 /* Adds a config whose value is a JSON object. Each value in `members` is a string that contains
  * JSON. */
-static void add_object(struct import_collector *h, const char *profile, const char *key,
+static void add_object(struct import_session *h, const char *profile, const char *key,
                        json_t *members)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
-    import_collector_encode_values(members, &b);
-    import_collector_add_json(h, span_text(profile), span_text(key), buf_all(&b));
+    import_encode_values_as_json(members, &b);
+    import_add_json_config(h, span_text(profile), span_text(key), buf_all(&b));
     buf_close(&b);
 }
 
@@ -568,7 +569,7 @@ static void add_object(struct import_collector *h, const char *profile, const ch
  * property whose name contains a slash cannot be stored that way, because /spring would serve the
  * slash as a dot. Such properties are stored together in one JSON object, at the key
  * "APPLICATION/". */
-static void add_configs(struct import_collector *h, const char *profile, const char *application,
+static void add_configs(struct import_session *h, const char *profile, const char *application,
                         json_t *own)
 {
     const char *name;
@@ -580,17 +581,16 @@ static void add_configs(struct import_collector *h, const char *profile, const c
         for (char *dot = key + strlen(application); (dot = strchr(dot, '.')) != NULL;)
             *dot = '/';
         if (cipher && (cipher != json || strchr(name, '/')))
-            import_collector_set_error(h, span_text(key),
-                                       "{cipher} inside a list or map cannot be imported");
+            import_fail_with_error(h, span_text(key),
+                                   "{cipher} inside a list or map cannot be imported");
         else if (strcmp(name, NUMBERS) == 0)
-            import_collector_set_error(h, span_text(key),
-                                       "this name is reserved; rename the property");
+            import_fail_with_error(h, span_text(key), "this name is reserved; rename the property");
         else if (cipher)
-            import_collector_add_secret(h, span_text(profile), span_text(key));
+            import_add_secret_reference_config(h, span_text(profile), span_text(key));
         else if (strchr(name, '/'))
             json_object_set_nocheck(slashed, name, value);
         else
-            import_collector_add_json(h, span_text(profile), span_text(key), span_text(json));
+            import_add_json_config(h, span_text(profile), span_text(key), span_text(json));
     }
     if (json_object_size(slashed))
         add_object(h, profile, arena_format(&h->arena, "%s/", application), slashed);
@@ -622,7 +622,7 @@ static void add_numbers(struct repository *r, const char *profile, const char *a
     json_decref(kept);
 }
 
-void import_read_spring(struct import_collector *h)
+void import_read_spring(struct import_session *h)
 {
     struct repository r = { .h = h,
                             .at = "",
@@ -655,7 +655,7 @@ void import_read_spring(struct import_collector *h)
         }
     }
     if (!h->fault.why[0] && json_object_size(r.values) > (json_object_get(r.values, BASE) ? 1 : 0))
-        import_collector_print_note(
+        import_print_note_about_config(
             h, SPAN(BASE),
             "Spring's clients read it with every profile, so a profile's guards "
             "should also list default, and cover application/");

@@ -31,7 +31,7 @@ enum { DRY = 1, REPLACE = 2, SHOW = 4 };
 
 static const struct kind {
     const char *name, *scheme, *example;
-    void (*read)(struct import_collector *h);
+    void (*read)(struct import_session *h);
 } kinds[] = {
     { "postgres", "postgres", "postgres://USER@HOST/DATABASE", import_read_postgres },
     { "redis", "redis", "redis://HOST:PORT", import_read_redis },
@@ -44,7 +44,7 @@ static const struct kind {
 struct import_state {
     const struct options *o;
     const struct kind *kind;
-    struct import_collector h;
+    struct import_session h;
     const char *below, *mark, *reason;
     bool mirrors;
     /* The configs and flags that this import keeps identical to the source, as a set of
@@ -148,7 +148,7 @@ static int send_unit(struct import_state *m, const char *id, unsigned how, int64
     path_query(&path, "confirm", option_flag(m->o, "confirm") ? "true" : NULL);
     path_query(&path, "force", option_flag(m->o, "force") ? "true" : NULL);
     buf_text(&body, flags ? "{\"flags\":" : "");
-    import_collector_encode_values(json_object_get(m->h.units, id), &body);
+    import_encode_values_as_json(json_object_get(m->h.units, id), &body);
     buf_text(&body, flags ? "}" : "");
     int status = how & SHOW ? cli_run_bulk_write(m->o, &path, buf_all(&body))
                             : cli_send_bulk_write(m->o, &path, buf_all(&body), false, &answer);
@@ -176,7 +176,8 @@ static int dry_run_unit(struct import_state *m, const char *id, int64_t *changed
     int status = send_unit(m, id, DRY | replace_mode(m), &all);
     *changed += all;
     if (status == EXIT_REFUSED)
-        cli_error(status, "that is about the environment %s", terminal_escape(environment_of(id)));
+        cli_error(status, "that is about the environment %s",
+                  terminal_escape_single_line(environment_of(id)));
     if (status != EXIT_DONE || !guarded || !all)
         return status;
     status = send_unit(m, id, DRY, &puts);
@@ -208,7 +209,7 @@ static int set_default_parent(struct import_state *m, const char *environment)
         if (!parent && !option_flag(m->o, "dry-run"))
             status = door_read(&plain, "PUT", &path, SPAN("{\"parent\":\"default\"}"), &answer);
         if (!parent || strcmp(parent, "default") != 0)
-            import_collector_print_note(
+            import_print_note_about_config(
                 &m->h, span_text(environment),
                 parent ? "keeps its parent; make sure that it inherits from default"
                        : "inherits from default, as a profile does");
@@ -233,7 +234,8 @@ static int import_unit(struct import_state *m, const char *id, int64_t *changed)
     if (status != EXIT_DONE)
         return status;
     if (!m->o->json)
-        printf("%s of %s:\n", has_flags(id) ? "flags" : "configs", terminal_escape(environment));
+        printf("%s of %s:\n", has_flags(id) ? "flags" : "configs",
+               terminal_escape_single_line(environment));
     return send_unit(m, id, SHOW | replace_mode(m) | (option_flag(m->o, "dry-run") ? DRY : 0),
                      changed);
 }
@@ -260,7 +262,7 @@ static int each_unit(struct import_state *m,
  * likely than a deliberate deletion of everything. */
 static int read_source(struct import_state *m)
 {
-    struct import_collector *h = &m->h;
+    struct import_session *h = &m->h;
     json_decref(h->units);
     h->units = json_object();
     h->secrets = json_object();
@@ -271,11 +273,11 @@ static int read_source(struct import_state *m)
     json_decref(h->secrets);
     h->secrets = NULL;
     if (!json_object_size(h->units))
-        import_collector_set_error(h, SPAN("the source"),
-                                   "it has nothing to import; nothing was changed");
+        import_fail_with_error(h, SPAN("the source"),
+                               "it has nothing to import; nothing was changed");
     if (h->fault.why[0])
         return cli_error(h->fault.refused ? EXIT_REFUSED : EXIT_UNREACHABLE, "import %s: %s",
-                         m->kind->name, terminal_escape(h->fault.why));
+                         m->kind->name, terminal_escape_single_line(h->fault.why));
     for (void *at = json_object_iter(m->owned); at; at = json_object_iter_next(m->owned, at))
         if (!json_object_get(h->units, json_object_iter_key(at)))
             json_object_set_new(h->units, json_object_iter_key(at), json_object());
@@ -356,7 +358,7 @@ static int run(struct import_state *m)
 
 /* ---- options ---- */
 
-static int read_credentials(struct import_collector *h, struct arena *arena)
+static int read_credentials(struct import_session *h, struct arena *arena)
 {
     const struct options *o = h->o;
     const char *user = option_text_if_declared(o, "source-user");
@@ -430,7 +432,7 @@ static int prepare(struct import_state *m, struct arena *arena)
     return status == EXIT_DONE ? read_credentials(&m->h, arena) : status;
 }
 
-void import_warn_that_partial_flag_is_ignored(const struct options *o)
+void import_warn_if_partial_option_is_set(const struct options *o)
 {
     if (option_flag(o, "partial"))
         cli_error(EXIT_DONE, "warning: --partial has no effect; an import is always complete");
@@ -439,7 +441,7 @@ void import_warn_that_partial_flag_is_ignored(const struct options *o)
 int import_from_external_system(const struct options *o, struct arena *arena)
 {
     struct import_state m = { .o = o, .h = { .o = o, .address = o->args[1] } };
-    import_warn_that_partial_flag_is_ignored(o);
+    import_warn_if_partial_option_is_set(o);
     int status = prepare(&m, arena);
     if (status != EXIT_DONE)
         return status;

@@ -194,7 +194,7 @@ void ca_prune_obsolete_issuers_and_serials(const struct ca_state *ca,
 /* Updates this region's CA record from the shared CA state `ca` and the other regions' records.
  * Returns true if the only thing that the current rotation step may still need from this region is
  * delivery to its sidecars. */
-bool ca_update_own_region_record(const struct ca_state *ca, struct ca_region_records *regions,
-                                 int64_t now_s);
+bool ca_update_local_region_rotation_state(const struct ca_state *ca,
+                                           struct ca_region_records *regions, int64_t now_s);
 /* True if a rotation is waiting for this region. */
 bool ca_rotation_is_waiting_for_region(const struct ca_state *a, const struct ca_region_record *r);

@@ -20,7 +20,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         a = (struct ca_state){ .signers[0].issuer = SPAN("shared") };
         ca_prune_obsolete_issuers_and_serials(&a, &region);
         region.version %= INT32_MAX;
-        ca_update_own_region_record(&a, &(struct ca_region_records){ &region, 1 }, 0);
+        ca_update_local_region_rotation_state(&a, &(struct ca_region_records){ &region, 1 }, 0);
         ca_encode_region_record(&region, &b);
         CHECK(ca_decode_region_record(buf_all(&b), &region));
         buf_reset(&b);

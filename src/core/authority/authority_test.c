@@ -65,7 +65,7 @@ static void give_issuer(struct ca_region_record *r, struct span shared, const ch
 static void update_other_region(const struct ca_state *a, int64_t now_s)
 {
     struct ca_region_record swapped[2] = { two[1], two[0] };
-    ca_update_own_region_record(a, &(struct ca_region_records){ swapped, 2 }, now_s);
+    ca_update_local_region_rotation_state(a, &(struct ca_region_records){ swapped, 2 }, now_s);
     two[1] = swapped[0];
 }
 
@@ -74,14 +74,14 @@ TEST(authority_region_signs_when_all_have_its_list)
     struct ca_state a = { .ttl_s = 100, .signers[0].issuer = SPAN("S") };
     memset(two, 0, sizeof(two));
     give_issuer(&two[0], SPAN("S"), "eu");
-    ca_update_own_region_record(&a, &regions, 1000);
+    ca_update_local_region_rotation_state(&a, &regions, 1000);
     EXPECT(two[0].version == 1000 && !ca_active_regional_issuer(&a, &regions, 5000));
     update_other_region(&a, 5000);
-    ca_update_own_region_record(&a, &regions, 5000);
+    ca_update_local_region_rotation_state(&a, &regions, 5000);
     EXPECT(two[0].version == 1000 && !ca_active_regional_issuer(&a, &regions, 5099));
     EXPECT(ca_active_regional_issuer(&a, &regions, 5100) == two[0].issuers);
     give_issuer(&two[1], SPAN("S"), "us");
-    ca_update_own_region_record(&a, &regions, 900); /* the clock was set back */
+    ca_update_local_region_rotation_state(&a, &regions, 900); /* the clock was set back */
     EXPECT(two[0].version == 1001);
     two[1] = (struct ca_region_record){ 0 }; /* a new region that knows no issuer yet */
     EXPECT(!ca_active_regional_issuer(&a, &regions, 5100));

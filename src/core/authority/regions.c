@@ -214,8 +214,8 @@ static void note_issuers(const struct ca_state *a, struct ca_region_records *all
     own->lists_mark = mark;
 }
 
-bool ca_update_own_region_record(const struct ca_state *ca, struct ca_region_records *regions,
-                                 int64_t now_s)
+bool ca_update_local_region_rotation_state(const struct ca_state *ca,
+                                           struct ca_region_records *regions, int64_t now_s)
 {
     struct ca_region_record *own = regions->items;
     CHECK(regions->n > 0);

@@ -346,7 +346,8 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
 
 static uint64_t id_hash(const struct catalog_key_parts *p)
 {
-    return catalog_hash(p->id, catalog_hash(p->agent, catalog_hash(p->ns, p->ns.len)) + p->id.len);
+    return catalog_stable_hash(
+        p->id, catalog_stable_hash(p->agent, catalog_stable_hash(p->ns, p->ns.len)) + p->id.len);
 }
 
 struct span catalog_find_newest_tombstone_key(const struct catalog *c,
@@ -469,7 +470,7 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
         bool of_member = a->member != NULL;
         catalog_instance_remove(c, i);
         if (of_member)
-            catalog_add_consul_server_instance(c, a);
+            catalog_add_builtin_consul_service(c, a);
     }
     touch_all(c, p, l.revision);
 }

@@ -423,7 +423,7 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
                           int64_t ms_ago, uint8_t via);
 /* Sets the time of the last heartbeat to assume for checks that have never received one. A new
  * leader calls this when it begins to expire checks. */
-void catalog_set_default_last_heartbeat_time(struct catalog *c, int64_t at_ms);
+void catalog_set_assumed_last_heartbeat_time(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
 int64_t catalog_next_ttl_expiry(const struct catalog *c);
 /* Returns the timer of a check whose TTL has expired. The caller must pass it to
@@ -470,8 +470,8 @@ void catalog_set_member_id(struct catalog *c, uint64_t member); /* sets this mem
 /* Returns the ID of the member that probes the instance; 0 means the leader. */
 uint64_t catalog_get_probing_member(const struct catalog *c, const struct catalog_instance *i);
 /* True if the latest assignment of probes moved the instance from another member to this member. */
-bool catalog_probe_just_moved_to_this_member(const struct catalog *c,
-                                             const struct catalog_instance *i);
+bool catalog_probe_was_reassigned_to_self(const struct catalog *c,
+                                          const struct catalog_instance *i);
 /* Schedules an early probe for each check of a newly assigned instance that is failing or whose
  * last probe may have been missed. */
 void catalog_schedule_reassigned_probes(struct catalog *c, const struct catalog_instance *i);
@@ -514,8 +514,8 @@ struct catalog_probe_report {
     int64_t revision; /* revision of the instance's registration */
     enum catalog_status status;
     struct span output;
-    /* The check's state (from catalog_check_state_to_integer) at the time of the probe. It is used
-     * to detect a result that is sent twice, so that the result counts only once. */
+    /* The check's state (from catalog_pack_check_status_and_counters) at the time of the probe. It
+     * is used to detect a result that is sent twice, so that the result counts only once. */
     uint32_t seen;
     bool silent; /* the probe failed without any response */
     /* True if this probe only tested the port of an instance whose heartbeat is overdue. */
@@ -523,7 +523,7 @@ struct catalog_probe_report {
 };
 /* Packs the check's status, its enum catalog_status_delay_reason and its result counters into one
  * number, so that two states can be compared. */
-uint32_t catalog_check_state_to_integer(const struct catalog_check *c);
+uint32_t catalog_pack_check_status_and_counters(const struct catalog_check *c);
 void catalog_encode_probe_report(const struct catalog_probe_report *report, struct buf *out);
 /* Decodes one result and advances *in. Returns false if the input is empty or malformed. */
 bool catalog_decode_probe_report(struct span *in, struct catalog_probe_report *report);
@@ -538,9 +538,9 @@ void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64
 /* True if this instance may be marked critical because one member's probe timed out, without a
  * second member's confirmation. Only a limited number of a service's instances may fail that way
  * (guard.c), and a true result uses up one of them. */
-bool catalog_mass_failure_guard_take_permit(struct catalog_mass_failure_guard *g,
-                                            const struct catalog_instance *i, int64_t now_ms,
-                                            int64_t wall_ms);
+bool catalog_mass_failure_guard_admit_failure(struct catalog_mass_failure_guard *g,
+                                              const struct catalog_instance *i, int64_t now_ms,
+                                              int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
  * instances are delayed at a time. */
 bool catalog_may_delay_flapping_recovery(const struct catalog_instance *i);
@@ -757,8 +757,8 @@ struct catalog_write {
 
 /* True if the write names a service, but its instance ID now belongs to a different service on that
  * host. The instance that the client means no longer exists then. */
-bool catalog_write_would_change_other_service(const struct catalog *c,
-                                              const struct catalog_write *w, struct arena *arena);
+bool catalog_write_has_service_name_mismatch(const struct catalog *c, const struct catalog_write *w,
+                                             struct arena *arena);
 /* Returns the instance that the write refers to, or NULL. For CATALOG_CHECK_REMOVE and
  * CATALOG_CHECK_UPDATE, sets *check_index to the check's index. */
 const struct catalog_instance *catalog_find_instance_for_write(const struct catalog *c,
@@ -798,4 +798,4 @@ void catalog_add_service_list_hash_updates(struct catalog *c, struct txn *out);
 /* Provisional writes can leave this member with a higher blocking-query index than the other
  * members. Adds writes to the empty transaction `out` that make the indexes equal again. Call it
  * periodically. */
-void catalog_build_blocking_index_sync_txn(struct catalog *c, struct txn *out);
+void catalog_build_txn_to_align_blocking_index(struct catalog *c, struct txn *out);

@@ -195,13 +195,13 @@ const struct kv_version *catalog_get_key_from_overlay_or_store(const struct cata
                                                                const struct kv *kv,
                                                                struct span key);
 /* Overrides a key's committed value with an uncommitted value (a shadow), and adds the shadow to
- * *list. The index does not change until catalog_overlay_reindex is called. */
+ * *list. The index does not change until catalog_reindex_overlay_keys is called. */
 struct catalog_overlay_entry *catalog_overlay_put(struct catalog *c,
                                                   const struct catalog_write_context *context,
                                                   struct catalog_overlay_entry **list,
                                                   struct span key, struct span value);
-void catalog_overlay_reindex(struct catalog *c, const struct kv *kv,
-                             const struct catalog_overlay_entry *list);
+void catalog_reindex_overlay_keys(struct catalog *c, const struct kv *kv,
+                                  const struct catalog_overlay_entry *list);
 /* Removes the uncommitted values in *list from the overlay. Pass a NULL kv if the index is empty or
  * about to be closed. */
 void catalog_overlay_remove(struct catalog *c, const struct kv *kv,
@@ -250,7 +250,7 @@ size_t catalog_find_instances_by_id(const struct catalog_agent *a, struct span i
 int64_t catalog_instance_earliest_expiry_ms(const struct catalog_instance *i,
                                             const struct catalog_record *r);
 /* This hash must be identical in every build, because it is stored and members must agree on it. */
-uint64_t catalog_hash(struct span s, uint64_t hash);
+uint64_t catalog_stable_hash(struct span s, uint64_t seed);
 void catalog_invalidate_service_list_hash(struct catalog *c, struct catalog_service *s);
 /* Removes a service that is about to be freed from the service list hash. */
 void catalog_remove_from_service_list_hash(struct catalog *c, struct catalog_service *s);
@@ -269,7 +269,7 @@ void catalog_reload_prober_list(struct catalog *c, const struct kv *kv);
 void catalog_reindex_cluster_members(struct catalog *c);
 /* Adds a cluster member's built-in "consul" instance to its agent, unless a client has registered
  * an instance with the same service name and ID there. */
-void catalog_add_consul_server_instance(struct catalog *c, struct catalog_agent *a);
+void catalog_add_builtin_consul_service(struct catalog *c, struct catalog_agent *a);
 void catalog_free_cluster_members(struct catalog *c);
 
 /* list.c */

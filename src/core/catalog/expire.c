@@ -122,12 +122,12 @@ void catalog_build_purge_tombstones_txn(const struct catalog_write_context *cont
 
 /* ---- the service list hash: the sum of one hash per service ---- */
 
-/* Computes the 64-bit FNV-1a hash of s, continuing from `hash`. */
-uint64_t catalog_hash(struct span s, uint64_t hash)
+/* Computes the 64-bit FNV-1a hash of s, continuing from `seed`. */
+uint64_t catalog_stable_hash(struct span s, uint64_t seed)
 {
     for (size_t i = 0; i < s.len; i++)
-        hash = (hash ^ s.data[i]) * UINT64_C(0x100000001b3);
-    return hash;
+        seed = (seed ^ s.data[i]) * UINT64_C(0x100000001b3);
+    return seed;
 }
 
 /* A set of hashes, allocated in an arena. */
@@ -160,7 +160,7 @@ static bool set_add(struct set *set, struct arena *arena, uint64_t hash)
  * are the built-in ones of cluster members, because those change without a write. */
 static uint64_t service_hash(struct catalog *c, const struct catalog_service *s)
 {
-    uint64_t name = catalog_hash(s->key, UINT64_C(0xcbf29ce484222325)), sum = name | 1;
+    uint64_t name = catalog_stable_hash(s->key, UINT64_C(0xcbf29ce484222325)), sum = name | 1;
     struct set set = { .n = 0 };
     bool any = false;
     c->looks++;
@@ -171,7 +171,7 @@ static uint64_t service_hash(struct catalog *c, const struct catalog_service *s)
             continue;
         t->seen = c->looks;
         for (uint32_t k = 0; k < t->n; k++) {
-            uint64_t hash = catalog_hash(t->items[k], name ^ 1) | 1;
+            uint64_t hash = catalog_stable_hash(t->items[k], name ^ 1) | 1;
             sum += set_add(&set, &c->spare, hash) ? hash : 0;
         }
     }

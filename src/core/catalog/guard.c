@@ -83,7 +83,7 @@ static void count_recent_failures(struct catalog_mass_failure_guard *g,
         bool lately = failed_since(one, wall_ms - BURST_MS, &arena);
         b->passed += lately || catalog_instance_status(one) < CATALOG_CRITICAL;
         if (lately)
-            VEC_PUSH(&b->out, g->alloc, catalog_hash(kv_key(one->record), 0));
+            VEC_PUSH(&b->out, g->alloc, catalog_stable_hash(kv_key(one->record), 0));
         arena_reset(&arena);
     }
     arena_close(&arena);
@@ -92,7 +92,7 @@ static void count_recent_failures(struct catalog_mass_failure_guard *g,
 static struct burst *burst_of(struct catalog_mass_failure_guard *g, const struct catalog_service *s,
                               int64_t wall_ms)
 {
-    uint64_t key = catalog_hash(s->key, catalog_hash(s->ns->name, 1));
+    uint64_t key = catalog_stable_hash(s->key, catalog_stable_hash(s->ns->name, 1));
     struct burst *b = map_get(&g->bursts, key);
     if (b)
         return b;
@@ -104,14 +104,14 @@ static struct burst *burst_of(struct catalog_mass_failure_guard *g, const struct
     return b;
 }
 
-bool catalog_mass_failure_guard_take_permit(struct catalog_mass_failure_guard *g,
-                                            const struct catalog_instance *i, int64_t now_ms,
-                                            int64_t wall_ms)
+bool catalog_mass_failure_guard_admit_failure(struct catalog_mass_failure_guard *g,
+                                              const struct catalog_instance *i, int64_t now_ms,
+                                              int64_t wall_ms)
 {
     if (!i->service)
         return true;
     struct burst *b = burst_of(g, i->service, wall_ms);
-    uint64_t who = catalog_hash(kv_key(i->record), 0);
+    uint64_t who = catalog_stable_hash(kv_key(i->record), 0);
     size_t most = b->passed / FAILURE_DIVISOR > 1 ? b->passed / FAILURE_DIVISOR : 1;
     b->last_ms = now_ms;
     for (size_t k = 0; k < b->out.n; k++)

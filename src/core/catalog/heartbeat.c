@@ -90,7 +90,7 @@ void catalog_timer_postpone(struct catalog *c, struct catalog_check_timer *t, in
 /* Returns a delay below limit_ms that differs from check to check. */
 static int64_t jitter_ms(const struct catalog_check_timer *t, uint32_t limit_ms)
 {
-    return (int64_t)((catalog_hash(kv_key(t->instance->record), t->hash) >> 16) % limit_ms);
+    return (int64_t)((catalog_stable_hash(kv_key(t->instance->record), t->hash) >> 16) % limit_ms);
 }
 
 /* Returns the time since the check's last scheduled probe. The schedule is based on the wall clock,
@@ -133,7 +133,7 @@ static void probe_soon(struct catalog *c, struct catalog_check_timer *t)
 static void set_probe_timer(struct catalog *c, struct catalog_check_timer *t,
                             const struct catalog_check *check)
 {
-    uint32_t state = catalog_check_state_to_integer(check) ^ (uint32_t)check->since_ms;
+    uint32_t state = catalog_pack_check_status_and_counters(check) ^ (uint32_t)check->since_ms;
     bool stored = state != t->state;
     t->state = state;
     if (check->second && check->second == c->self)
@@ -324,7 +324,7 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
         schedule(c, t, at_ms + t->ttl_ms);
 }
 
-void catalog_set_default_last_heartbeat_time(struct catalog *c, int64_t at_ms)
+void catalog_set_assumed_last_heartbeat_time(struct catalog *c, int64_t at_ms)
 {
     c->floor_ms = at_ms;
     c->expiring_ms = c->now_ms;

@@ -31,7 +31,7 @@ static struct catalog_instance *instance_of(struct catalog *c, const struct cata
     return (struct catalog_instance *)(uintptr_t)catalog_find_instance_by_key(c, &p);
 }
 
-void catalog_add_consul_server_instance(struct catalog *c, struct catalog_agent *a)
+void catalog_add_builtin_consul_service(struct catalog *c, struct catalog_agent *a)
 {
     if (instance_of(c, a))
         return;
@@ -54,7 +54,7 @@ static void index_member(struct catalog *c, struct catalog_member_node *m)
     if (!m->agent)
         return;
     a->member = &m->member;
-    catalog_add_consul_server_instance(c, a);
+    catalog_add_builtin_consul_service(c, a);
 }
 
 void catalog_reindex_cluster_members(struct catalog *c)

@@ -86,7 +86,7 @@ bool catalog_instance_is_provisional(const struct catalog_instance *i)
 
 static uint64_t mark_key(struct span ns, struct span service)
 {
-    return catalog_hash(service, catalog_hash(ns, ns.len));
+    return catalog_stable_hash(service, catalog_stable_hash(ns, ns.len));
 }
 
 /* Returns the blocking-query index (X-Consul-Index) of a response that has this revision and
@@ -240,7 +240,7 @@ static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
     return service.len ? catalog_service_revision_by_key(in, service) : in->floor;
 }
 
-void catalog_build_blocking_index_sync_txn(struct catalog *c, struct txn *out)
+void catalog_build_txn_to_align_blocking_index(struct catalog *c, struct txn *out)
 {
     const struct catalog_ns *lagging = NULL;
     if (!c->overlay.floors.n)
@@ -313,8 +313,8 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct kv_vers
         catalog_reindex_instance(c, kv, &p);
 }
 
-void catalog_overlay_reindex(struct catalog *c, const struct kv *kv,
-                             const struct catalog_overlay_entry *list)
+void catalog_reindex_overlay_keys(struct catalog *c, const struct kv *kv,
+                                  const struct catalog_overlay_entry *list)
 {
     for (; list; list = list->next)
         refresh(c, kv, list->version);
@@ -337,5 +337,5 @@ void catalog_overlay_remove(struct catalog *c, const struct kv *kv,
         VEC_PUSH(&c->overlay.retired, c->alloc, s->version);
         mem_free(c->alloc, s, sizeof(*s));
     }
-    catalog_overlay_reindex(c, kv, NULL);
+    catalog_reindex_overlay_keys(c, kv, NULL);
 }

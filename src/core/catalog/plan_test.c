@@ -435,7 +435,7 @@ TEST(catalog_deregisters_an_instance_whose_check_asks_for_it)
     EXPECT(!commit(&w, ERR_OK) && update_check(&w, "a", CATALOG_CRITICAL));
     w.x.now_ms += 90000;
     /* a new leader waits before it expires instances */
-    catalog_set_default_last_heartbeat_time(w.c, 0);
+    catalog_set_assumed_last_heartbeat_time(w.c, 0);
     EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &late) == ERR_OK && !late.n_ops);
     catalog_set_clock(w.c, INT64_C(2) * CATALOG_HIDE_MS_MIN);
     EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) &&

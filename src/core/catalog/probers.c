@@ -98,7 +98,7 @@ static uint64_t mix(uint64_t x)
 
 static uint64_t owner(const struct catalog_probers *p, const struct catalog_instance *i)
 {
-    uint64_t hash = catalog_hash(kv_key(i->record), 0), best = 0, id = 0;
+    uint64_t hash = catalog_stable_hash(kv_key(i->record), 0), best = 0, id = 0;
     for (size_t k = 0; k < p->n; k++) {
         uint64_t weight = mix(hash ^ mix(p->items[k].id));
         if (p->items[k].asks && (!id || weight > best)) {
@@ -114,8 +114,7 @@ uint64_t catalog_get_probing_member(const struct catalog *c, const struct catalo
     return owner(&c->probers, i);
 }
 
-bool catalog_probe_just_moved_to_this_member(const struct catalog *c,
-                                             const struct catalog_instance *i)
+bool catalog_probe_was_reassigned_to_self(const struct catalog *c, const struct catalog_instance *i)
 {
     return i->record && owner(&c->probers, i) == c->self && owner(&c->before, i) != c->self;
 }
@@ -161,7 +160,7 @@ bool catalog_is_prober(const struct catalog *c, uint64_t member)
 
 /* ---- results that members send to the leader ---- */
 
-uint32_t catalog_check_state_to_integer(const struct catalog_check *c)
+uint32_t catalog_pack_check_status_and_counters(const struct catalog_check *c)
 {
     return (uint32_t)c->status | (uint32_t)c->held << 2 | (uint32_t)(c->failed & 0x3fff) << 4 |
            (uint32_t)c->passed << 18;

@@ -94,7 +94,7 @@ TEST(catalog_probers_share)
     for (int i = 0; i < N; i++) {
         uint64_t now = catalog_get_probing_member(w.c, s->instances.items[i]);
         EXPECT(before[i] == 3 ? now != 3 : now == before[i]);
-        EXPECT(catalog_probe_just_moved_to_this_member(w.c, s->instances.items[i]) ==
+        EXPECT(catalog_probe_was_reassigned_to_self(w.c, s->instances.items[i]) ==
                (before[i] == 3 && now == 2));
         moved += before[i] == 3;
         more[now & 3] += before[i] == 3;
@@ -195,14 +195,14 @@ TEST(catalog_guard_lets_a_fifth_go)
     struct catalog_mass_failure_guard *g = catalog_mass_failure_guard_open(&w.heap);
     int out = 0;
     for (uint32_t i = 0; i < 20; i++)
-        out += catalog_mass_failure_guard_take_permit(g, s->instances.items[i], 1000, 9000000);
+        out += catalog_mass_failure_guard_admit_failure(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
     /* This instance was already allowed to fail. */
-    EXPECT(catalog_mass_failure_guard_take_permit(g, s->instances.items[0], 50000, 9000000));
+    EXPECT(catalog_mass_failure_guard_admit_failure(g, s->instances.items[0], 50000, 9000000));
     catalog_mass_failure_guard_tick(g, 110000);
-    EXPECT(!catalog_mass_failure_guard_take_permit(g, s->instances.items[10], 110000, 9000000));
+    EXPECT(!catalog_mass_failure_guard_admit_failure(g, s->instances.items[10], 110000, 9000000));
     catalog_mass_failure_guard_tick(g, 170001); /* a minute without timeouts */
-    EXPECT(catalog_mass_failure_guard_take_permit(g, s->instances.items[10], 170001, 9000000));
+    EXPECT(catalog_mass_failure_guard_admit_failure(g, s->instances.items[10], 170001, 9000000));
     catalog_mass_failure_guard_close(g);
     EXPECT(teardown(&w));
     for (int n = 1; n < 4; n++) { /* one instance may fail, but never the last */
@@ -211,7 +211,8 @@ TEST(catalog_guard_lets_a_fifth_go)
         g = catalog_mass_failure_guard_open(&w.heap);
         out = 0;
         for (int i = 0; i < n; i++)
-            out += catalog_mass_failure_guard_take_permit(g, s->instances.items[i], 1000, 9000000);
+            out +=
+                catalog_mass_failure_guard_admit_failure(g, s->instances.items[i], 1000, 9000000);
         EXPECT(out == (n > 1));
         catalog_mass_failure_guard_close(g);
         EXPECT(teardown(&w));

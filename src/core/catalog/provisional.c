@@ -61,8 +61,8 @@ static struct provisional_instance_writes *open_group(struct provisional *p,
     return g;
 }
 
-void provisional_apply_writes_to_catalog(struct provisional *p,
-                                         struct provisional_instance_writes *writes)
+void provisional_refresh_instance_overlay(struct provisional *p,
+                                          struct provisional_instance_writes *writes)
 {
     struct span name = span_of(writes->name, writes->size);
     if (writes->entries.n) {
@@ -103,18 +103,18 @@ void provisional_remove_entry(struct provisional *p, struct provisional_instance
 
 static uint64_t slot_of(const struct catalog_write *w)
 {
-    uint64_t slot = catalog_hash(w->op == CATALOG_CHECK_ADD ? w->check->id : w->check_id,
-                                 ((uint64_t)w->op * 2 + w->replace) << 32);
+    uint64_t slot = catalog_stable_hash(w->op == CATALOG_CHECK_ADD ? w->check->id : w->check_id,
+                                        ((uint64_t)w->op * 2 + w->replace) << 32);
     for (size_t i = 0; w->op == CATALOG_REGISTER && i < w->record->n_checks; i++)
-        slot = catalog_hash(w->record->checks[i].id, slot);
+        slot = catalog_stable_hash(w->record->checks[i].id, slot);
     return slot;
 }
 
-static uint64_t caller_of(const struct provisional_body *b)
+static uint64_t caller_of(const struct provisional_write *b)
 {
-    uint64_t hash = catalog_hash(b->author, b->author.len);
-    hash = catalog_hash(b->credential, hash + b->credential.len);
-    return catalog_hash(b->place.service, hash + b->place.service.len);
+    uint64_t hash = catalog_stable_hash(b->author, b->author.len);
+    hash = catalog_stable_hash(b->credential, hash + b->credential.len);
+    return catalog_stable_hash(b->place.service, hash + b->place.service.len);
 }
 
 static int64_t period_of(const struct catalog_write *w)
@@ -197,8 +197,8 @@ static bool is_known(struct provisional *p, struct provisional_instance_writes *
 enum err provisional_insert_entry(struct provisional *p, struct provisional_entry head,
                                   struct span body)
 {
-    struct provisional_body b;
-    if (!provisional_decode_entry_body(body, &p->scratch, &b))
+    struct provisional_write b;
+    if (!provisional_decode_write(body, &p->scratch, &b))
         return ERR_CORRUPT;
     struct provisional_instance_writes *g = provisional_find_instance_writes(p, &b.place);
     if (is_full(p, g, head.verdict))
@@ -230,16 +230,16 @@ enum err provisional_insert_entry(struct provisional *p, struct provisional_entr
     g->entries.items[at] = e;
     for (size_t younger = 0; younger < g->entries.n; younger++)
         supersede(p, g, g->entries.n - 1 - younger);
-    provisional_apply_writes_to_catalog(p, g);
+    provisional_refresh_instance_overlay(p, g);
     return ERR_OK;
 }
 
 static enum err add(struct provisional *p, struct provisional_entry head,
-                    const struct provisional_body *b)
+                    const struct provisional_write *b)
 {
     struct buf body;
     buf_open(&body, p->alloc);
-    provisional_encode_entry_body(b, &body);
+    provisional_encode_write(b, &body);
     head.id = prng_next(&p->prng);
     head.seen = provisional_get_committed_key_revision(
         p, provisional_build_store_key_for_op(b->write.op, &b->place, &p->scratch));
@@ -251,11 +251,11 @@ static enum err add(struct provisional *p, struct provisional_entry head,
 enum err provisional_add_write(struct provisional *p, const struct catalog_write *w,
                                const struct provisional_origin *o)
 {
-    struct provisional_body b = { .write = *w,
-                                  .place = catalog_key_parts_for_write(p->catalog, w, &p->scratch),
-                                  .author = o->author,
-                                  .credential = o->extended ? o->credential : SPAN_NONE,
-                                  .names_service = o->extended && w->service.len };
+    struct provisional_write b = { .write = *w,
+                                   .place = catalog_key_parts_for_write(p->catalog, w, &p->scratch),
+                                   .author = o->author,
+                                   .credential = o->extended ? o->credential : SPAN_NONE,
+                                   .names_service = o->extended && w->service.len };
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* truncate it, to save space in the journal */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
@@ -293,7 +293,7 @@ void provisional_on_heartbeat(struct provisional *p, const struct catalog_instan
     /* A heartbeat overrides the result of probing the instance's port. */
     for (size_t k = g->entries.n; k-- > 0;)
         if (g->entries.items[k]->verdict &&
-            provisional_get_entry_body(p, g->entries.items[k]).write.on)
+            provisional_get_write_of_entry(p, g->entries.items[k]).write.on)
             provisional_remove_entry(p, g, k);
 }
 
@@ -325,12 +325,12 @@ void provisional_record_leaderless_probe_result(struct provisional *p,
     size_t at;
     catalog_read_instance_record(i, &p->scratch, &r);
     const struct catalog_check *c = &r.checks[report->at];
-    struct provisional_body b = { .place = place_of(i),
-                                  .write = { .op = CATALOG_CHECK_UPDATE,
-                                             .check_id = c->id,
-                                             .status = report->status,
-                                             .text = report->output,
-                                             .on = report->look } };
+    struct provisional_write b = { .place = place_of(i),
+                                   .write = { .op = CATALOG_CHECK_UPDATE,
+                                              .check_id = c->id,
+                                              .status = report->status,
+                                              .text = report->output,
+                                              .on = report->look } };
     struct provisional_instance_writes *g = provisional_find_instance_writes(p, &b.place);
     const struct provisional_entry *old = find_verdict(g, slot_of(&b.write), &at);
     struct provisional_entry head = { .verdict = true, .accepted_ms = p->now.clock_ms };
@@ -354,7 +354,7 @@ void provisional_record_leaderless_probe_result(struct provisional *p,
 
 /* ---- all groups ---- */
 
-void provisional_show_pending_writes_in_catalog(struct provisional *p, bool has_leader)
+void provisional_refresh_overlay(struct provisional *p, bool has_leader)
 {
     VEC(struct provisional_instance_writes *) stale = { 0 };
     struct tree_path path;
@@ -370,7 +370,7 @@ void provisional_show_pending_writes_in_catalog(struct provisional *p, bool has_
             VEC_PUSH(&stale, p->alloc, g);
     }
     for (size_t i = 0; i < stale.n; i++) {
-        provisional_apply_writes_to_catalog(p, stale.items[i]);
+        provisional_refresh_instance_overlay(p, stale.items[i]);
         arena_reset(&p->scratch);
     }
     VEC_CLOSE(&stale, p->alloc);
@@ -414,7 +414,7 @@ void provisional_writes_close(struct provisional *p)
             (struct provisional_instance_writes *)p->groups.root;
         while (g->entries.n)
             provisional_remove_entry(p, g, g->entries.n - 1);
-        provisional_apply_writes_to_catalog(p, g);
+        provisional_refresh_instance_overlay(p, g);
     }
     map_close(&p->arrivals);
     buf_close(&p->round);
@@ -428,9 +428,9 @@ void provisional_set_store_and_clocks(struct provisional *p, struct provisional_
     arena_reset(&p->scratch);
 }
 
-void provisional_set_own_member_number(struct provisional *p, uint8_t place)
+void provisional_set_own_member_list_position(struct provisional *p, uint8_t position)
 {
-    p->catalog->overlay.place = place;
+    p->catalog->overlay.place = position;
 }
 
 const struct provisional_stats *provisional_get_stats(const struct provisional *p)

@@ -33,7 +33,7 @@ void provisional_writes_close(struct provisional *p);
 /* Sets the store and the clocks. Call it before any other function. */
 void provisional_set_store_and_clocks(struct provisional *p, struct provisional_context now);
 /* Sets this member's 1-based position in the member list. */
-void provisional_set_own_member_number(struct provisional *p, uint8_t member_number);
+void provisional_set_own_member_list_position(struct provisional *p, uint8_t position);
 
 struct provisional_stats {
     /* Count and size of the client writes; local probe results are not included. */
@@ -84,7 +84,7 @@ void provisional_on_kv_changes(struct provisional *p, const struct kv_change *ch
 void provisional_on_catalog_rebuild(struct provisional *p); /* call after catalog_begin_rebuild */
 /* Updates the catalog to show the pending writes. Drops all local probe results if there is a
  * leader. */
-void provisional_show_pending_writes_in_catalog(struct provisional *p, bool has_leader);
+void provisional_refresh_overlay(struct provisional *p, bool has_leader);
 
 /* ---- encoding of entries, for the journal and for other members ---- */
 
@@ -111,9 +111,9 @@ void provisional_record_ttl_update_time(struct provisional *p, const struct cata
                                         int64_t accepted_ms, struct buf *write_ages_out);
 /* Records the time at which a client's write defined or replaced checks or maintenance. w->record
  * may be NULL. */
-void provisional_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
-                                        const struct catalog_key_parts *key_parts,
-                                        int64_t accepted_ms);
+void provisional_record_health_check_edit_time(struct provisional *p, const struct catalog_write *w,
+                                               const struct catalog_key_parts *key_parts,
+                                               int64_t accepted_ms);
 /* Limits the next merge to the entries that exist now. Call it before requesting the merge's read
  * index, which then covers every revocation that preceded one of these entries. */
 void provisional_limit_next_merge(struct provisional *p);
@@ -121,8 +121,8 @@ void provisional_limit_next_merge(struct provisional *p);
  * `peer_request`. The request names the committed writes that may conflict with the batch, and asks
  * how long ago each was accepted. */
 void provisional_begin_merge(struct provisional *p, struct buf *peer_request);
-void provisional_answer_write_time_query(const struct provisional *p, struct span request,
-                                         struct buf *out);
+void provisional_answer_peer_write_time_query(const struct provisional *p, struct span request,
+                                              struct buf *out);
 /* since_ms is the time since the other member computed the ages in its response. */
 void provisional_apply_peer_write_times(struct provisional *p, struct span response,
                                         int64_t since_ms);
@@ -152,4 +152,5 @@ bool provisional_build_next_merge_txn(struct provisional *p,
                                       const struct provisional_authorizer *authorizer,
                                       struct arena *arena, struct provisional_merge *out);
 /* Removes the merged entries. Call it after the transaction was applied, or if it was empty. */
-void provisional_remove_merged_writes(struct provisional *p, struct span group, uint64_t newest);
+void provisional_remove_merged_writes(struct provisional *p, struct span instance_key,
+                                      uint64_t up_to_sequence);

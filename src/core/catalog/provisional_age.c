@@ -16,7 +16,7 @@
 
 static uint64_t version_id(struct span key, int64_t revision)
 {
-    return catalog_hash(key, (uint64_t)revision * UINT64_C(0x9e3779b97f4a7c15));
+    return catalog_stable_hash(key, (uint64_t)revision * UINT64_C(0x9e3779b97f4a7c15));
 }
 
 static struct provisional_write_time get_arrival(const struct provisional *p, uint64_t id)
@@ -52,13 +52,13 @@ enum { CHECK_DEFINED = CATALOG_CRITICAL + 1, CHECKS_REPLACED, MAINTENANCE_REPLAC
 
 static uint64_t event_id(const struct catalog_key_parts *at, struct span id, int event)
 {
-    uint64_t host = catalog_hash(at->agent, version_id(at->ns, -1 - event) + at->ns.len);
-    return catalog_hash(id, host + at->agent.len);
+    uint64_t host = catalog_stable_hash(at->agent, version_id(at->ns, -1 - event) + at->ns.len);
+    return catalog_stable_hash(id, host + at->agent.len);
 }
 
 bool provisional_health_status_is_superseded(const struct provisional *p,
                                              const struct provisional_entry *e,
-                                             const struct provisional_body *b)
+                                             const struct provisional_write *b)
 {
     int64_t newest_ms = e->accepted_ms;
     bool differs = false;
@@ -72,9 +72,9 @@ bool provisional_health_status_is_superseded(const struct provisional *p,
     return differs;
 }
 
-void provisional_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
-                                        const struct catalog_key_parts *key_parts,
-                                        int64_t accepted_ms)
+void provisional_record_health_check_edit_time(struct provisional *p, const struct catalog_write *w,
+                                               const struct catalog_key_parts *key_parts,
+                                               int64_t accepted_ms)
 {
     struct provisional_write_time a = { accepted_ms, true };
     if (w->op == CATALOG_CHECK_ADD)
@@ -96,7 +96,7 @@ void provisional_record_check_edit_time(struct provisional *p, const struct cata
  * A later definition of a check normally also cancels a pending write that adds the same check. The
  * exception is when an earlier pending registration of the instance will be merged (`registered`).
  * That registration may remove the later definition, so the check would be lost entirely. */
-static size_t list_overrides(const struct provisional_body *b, bool registered, uint64_t out[2])
+static size_t list_overrides(const struct provisional_write *b, bool registered, uint64_t out[2])
 {
     const struct catalog_write *w = &b->write;
     size_t n = 0;
@@ -111,9 +111,9 @@ static size_t list_overrides(const struct provisional_body *b, bool registered, 
     return n;
 }
 
-bool provisional_check_edit_is_superseded(const struct provisional *p,
-                                          const struct provisional_entry *e,
-                                          const struct provisional_body *b, bool registered)
+bool provisional_health_check_edit_is_obsolete(const struct provisional *p,
+                                               const struct provisional_entry *e,
+                                               const struct provisional_write *b, bool registered)
 {
     uint64_t ids[2];
     for (size_t i = list_overrides(b, registered, ids); i-- > 0;)
@@ -197,7 +197,7 @@ void provisional_begin_merge(struct provisional *p, struct buf *peer_request)
             continue;
         buf_sized(&p->round, span_of(g->name, g->size));
         for (size_t i = 0; i < g->entries.n; i++) {
-            struct provisional_body b = provisional_get_entry_body(p, g->entries.items[i]);
+            struct provisional_write b = provisional_get_write_of_entry(p, g->entries.items[i]);
             request_age(p, CATALOG_REGISTER, &b.place, peer_request);
             request_age(p, CATALOG_MAINTAIN, &b.place, peer_request);
             for (int s = 0; b.write.op == CATALOG_CHECK_UPDATE && s <= CATALOG_CRITICAL; s++)
@@ -216,8 +216,8 @@ void provisional_begin_merge(struct provisional *p, struct buf *peer_request)
     }
 }
 
-void provisional_answer_write_time_query(const struct provisional *p, struct span question,
-                                         struct buf *out)
+void provisional_answer_peer_write_time_query(const struct provisional *p, struct span question,
+                                              struct buf *out)
 {
     for (uint64_t id; span_u64(&question, &id);)
         write_age(p, id, out);
@@ -269,7 +269,7 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
     size_t done = SIZE_MAX;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
-        struct provisional_body b = provisional_get_entry_body(p, e);
+        struct provisional_write b = provisional_get_write_of_entry(p, e);
         if (!provisional_op_is_last_writer_wins(e->op) ||
             !span_equal(provisional_build_store_key_for_op(e->op, &b.place, &p->scratch),
                         kv_key(v)))
@@ -348,7 +348,7 @@ void provisional_on_kv_changes(struct provisional *p, const struct kv_change *ch
                                                     CATALOG_MAINTAIN, &at, &p->scratch),
                                                 0));
         if (g)
-            provisional_apply_writes_to_catalog(p, g);
+            provisional_refresh_instance_overlay(p, g);
         arena_reset(&p->scratch);
     }
 }

@@ -26,7 +26,7 @@ static void write_record(const struct catalog_write *w, struct buf *out)
     buf_close(&json);
 }
 
-void provisional_encode_entry_body(const struct provisional_body *b, struct buf *out)
+void provisional_encode_write(const struct provisional_write *b, struct buf *out)
 {
     const struct catalog_write *w = &b->write;
     bool of_check = w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_CHECK_UPDATE;
@@ -45,7 +45,7 @@ void provisional_encode_entry_body(const struct provisional_body *b, struct buf 
         write_record(w, out);
 }
 
-static bool read_record(struct decoder *t, struct provisional_body *b)
+static bool read_record(struct decoder *t, struct provisional_write *b)
 {
     struct catalog_record *r = ARENA_NEW(t->arena, struct catalog_record);
     struct catalog_health h = { .hidden = false };
@@ -69,8 +69,7 @@ static bool is_valid_key(const struct catalog_key_parts *at, struct arena *arena
            span_equal(back.id, at->id);
 }
 
-bool provisional_decode_entry_body(struct span in, struct arena *arena,
-                                   struct provisional_body *out)
+bool provisional_decode_write(struct span in, struct arena *arena, struct provisional_write *out)
 {
     struct decoder t = { .rest = in, .arena = arena };
     struct catalog_write *w = &out->write;
@@ -94,11 +93,11 @@ bool provisional_decode_entry_body(struct span in, struct arena *arena,
            is_valid_key(&out->place, arena);
 }
 
-struct provisional_body provisional_get_entry_body(struct provisional *p,
-                                                   const struct provisional_entry *e)
+struct provisional_write provisional_get_write_of_entry(struct provisional *p,
+                                                        const struct provisional_entry *e)
 {
-    struct provisional_body b;
-    CHECK(provisional_decode_entry_body(span_of(e->body, e->size), &p->scratch, &b));
+    struct provisional_write b;
+    CHECK(provisional_decode_write(span_of(e->body, e->size), &p->scratch, &b));
     return b;
 }
 

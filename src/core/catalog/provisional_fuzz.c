@@ -35,7 +35,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     provisional_encode_pending_writes(p, 0, SIZE_MAX, &saved);
     CHECK(provisional_load_entries(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
     provisional_apply_peer_write_times(p, span_of(data, size), 0);
-    provisional_answer_write_time_query(p, span_of(data, size), &saved);
+    provisional_answer_peer_write_time_query(p, span_of(data, size), &saved);
     buf_reset(&saved);
     provisional_limit_next_merge(p);
     provisional_begin_merge(p, &saved);

@@ -35,7 +35,8 @@ const struct kv_version *provisional_find_last_registration_version(struct provi
     return v;
 }
 
-bool provisional_history_has_check_edit(const struct provisional_history *h, struct span check_id)
+bool provisional_history_has_health_check_edit(const struct provisional_history *h,
+                                               struct span check_id)
 {
     for (const struct provisional_edit *x = h->edits; x; x = x->next)
         if (span_equal(x->check, check_id))
@@ -70,7 +71,7 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
 {
     for (size_t k = 0; k < a->n_checks; k++) {
         const struct catalog_check *c = &a->checks[k], *other = catalog_record_find_check(b, c->id);
-        if (provisional_history_has_check_edit(h, c->id) ||
+        if (provisional_history_has_health_check_edit(h, c->id) ||
             (other && is_same_definition(p, *c, *other)))
             continue;
         struct provisional_edit *edit = ARENA_NEW(&p->scratch, struct provisional_edit);

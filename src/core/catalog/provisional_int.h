@@ -26,14 +26,14 @@ struct provisional_entry {
     /* True if accepted_ms is only an estimate from the wall clock, because of a restart. */
     bool estimated;
     bool verdict;
-    bool names_service; /* as in struct provisional_body */
+    bool names_service; /* as in struct provisional_write */
     /* For a local probe result: consecutive failures that have not changed the status yet. */
     uint16_t failures;
     size_t size;
     uint8_t body[];
 };
 
-struct provisional_body {
+struct provisional_write {
     struct catalog_write write;
     struct catalog_key_parts place;
     struct span author, credential;
@@ -91,8 +91,8 @@ enum err provisional_insert_entry(struct provisional *p, struct provisional_entr
 void provisional_remove_entry(struct provisional *p, struct provisional_instance_writes *writes,
                               size_t index);
 /* Updates the catalog to show one instance's pending writes. Frees the group if it has none. */
-void provisional_apply_writes_to_catalog(struct provisional *p,
-                                         struct provisional_instance_writes *writes);
+void provisional_refresh_instance_overlay(struct provisional *p,
+                                          struct provisional_instance_writes *writes);
 /* Returns the store key that an operation writes, and on which it may conflict with a committed
  * write. */
 struct span provisional_build_store_key_for_op(enum catalog_op op,
@@ -105,11 +105,10 @@ int64_t provisional_get_committed_key_revision(const struct provisional *p, stru
 bool provisional_op_is_last_writer_wins(enum catalog_op op);
 
 /* provisional_codec.c */
-void provisional_encode_entry_body(const struct provisional_body *b, struct buf *out);
-bool provisional_decode_entry_body(struct span in, struct arena *arena,
-                                   struct provisional_body *out);
-struct provisional_body provisional_get_entry_body(struct provisional *p,
-                                                   const struct provisional_entry *e);
+void provisional_encode_write(const struct provisional_write *b, struct buf *out);
+bool provisional_decode_write(struct span in, struct arena *arena, struct provisional_write *out);
+struct provisional_write provisional_get_write_of_entry(struct provisional *p,
+                                                        const struct provisional_entry *e);
 
 /* provisional_age.c */
 struct provisional_write_time {
@@ -122,12 +121,12 @@ struct provisional_write_time provisional_get_write_accept_time(const struct pro
  * e. */
 bool provisional_health_status_is_superseded(const struct provisional *p,
                                              const struct provisional_entry *e,
-                                             const struct provisional_body *b);
+                                             const struct provisional_write *b);
 /* True if the pending write `e` is obsolete, because a later write has defined or replaced the same
  * check or maintenance setting. */
-bool provisional_check_edit_is_superseded(const struct provisional *p,
-                                          const struct provisional_entry *e,
-                                          const struct provisional_body *b, bool registered);
+bool provisional_health_check_edit_is_obsolete(const struct provisional *p,
+                                               const struct provisional_entry *e,
+                                               const struct provisional_write *b, bool registered);
 /* True if version v of a record only edits the checks of `before`, which may be NULL. */
 bool provisional_only_health_checks_changed(struct provisional *p, const struct kv_version *before,
                                             const struct kv_version *v);
@@ -155,7 +154,8 @@ provisional_read_instance_history(struct provisional *p, const struct provisiona
  * service. */
 struct catalog_key_parts
 provisional_find_committed_instance_key(struct provisional *p, struct catalog_key_parts key_parts);
-bool provisional_history_has_check_edit(const struct provisional_history *h, struct span check_id);
+bool provisional_history_has_health_check_edit(const struct provisional_history *h,
+                                               struct span check_id);
 /* Returns the newest version of an instance's record, at or before v, that changed more than its
  * checks. */
 const struct kv_version *provisional_find_last_registration_version(struct provisional *p,

@@ -110,12 +110,12 @@ static bool follows_lost_definition(const struct provisional_instance_writes *g,
  * by a later committed write. The later write may be to another key than the one that `e` writes.
  * For example, the instance may have been deregistered since. */
 static bool is_outdated(struct provisional *p, const struct provisional_instance_writes *g,
-                        const struct provisional_entry *e, const struct provisional_body *b,
+                        const struct provisional_entry *e, const struct provisional_write *b,
                         bool registered)
 {
     if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
         return false;
-    if (provisional_check_edit_is_superseded(p, e, b, registered))
+    if (provisional_health_check_edit_is_obsolete(p, e, b, registered))
         return true;
     struct provisional_history h = provisional_read_instance_history(p, e, &b->place);
     struct span record =
@@ -124,12 +124,12 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
         return h.deregistered && was_written_later(p, record, e);
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
-        return h.deregistered || provisional_history_has_check_edit(&h, id);
+        return h.deregistered || provisional_history_has_health_check_edit(&h, id);
     /* Drop a pending status update if its check has since been removed or redefined. Only the
      * registration's history shows that. The health key does not, because a redefined check gets
      * its initial status without a write to that key. */
     if ((h.deregistered && !registered) ||
-        (provisional_history_has_check_edit(&h, id) && follows_lost_definition(g, e)))
+        (provisional_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
         return true;
     const struct catalog_check *c = catalog_record_find_check(&h.record, id);
     return h.health_changed && c && c->since_ms > provisional_entry_wall_ms(p, e);
@@ -138,7 +138,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
 /* True if a pending check update is younger than both its check's TTL and one hour. After the TTL,
  * either a heartbeat has replaced the update or the check has expired. */
 static bool is_within_ttl(struct provisional *p, const struct provisional_instance_writes *g,
-                          const struct provisional_entry *e, const struct provisional_body *b)
+                          const struct provisional_entry *e, const struct provisional_write *b)
 {
     struct provisional_history h = provisional_read_instance_history(p, e, &b->place);
     const struct catalog_check *c = catalog_record_find_check(&h.record, b->write.check_id);
@@ -146,7 +146,7 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_instan
         if (g->entries.items[i]->op != CATALOG_CHECK_ADD)
             continue;
         const struct catalog_check *added =
-            provisional_get_entry_body(p, g->entries.items[i]).write.check;
+            provisional_get_write_of_entry(p, g->entries.items[i]).write.check;
         c = span_equal(added->id, b->write.check_id) ? added : c;
     }
     int64_t age_ms = p->now.clock_ms - e->accepted_ms;
@@ -158,7 +158,7 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_instan
  * registered again after `e` and its health key has changed, so that the status may have been
  * reset. is_outdated handles the other conflicts. */
 static bool is_stale_update(struct provisional *p, const struct provisional_instance_writes *g,
-                            const struct provisional_entry *e, const struct provisional_body *b,
+                            const struct provisional_entry *e, const struct provisional_write *b,
                             bool registered)
 {
     if (e->op != CATALOG_CHECK_UPDATE)
@@ -183,7 +183,7 @@ static bool decide(struct provisional *p, struct provisional_instance_writes *g,
     bool registered = false, waits = false, sure;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
-        struct provisional_body b = provisional_get_entry_body(p, e);
+        struct provisional_write b = provisional_get_write_of_entry(p, e);
         struct span key = provisional_build_store_key_for_op(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
         if (merging &&
@@ -223,7 +223,7 @@ bool provisional_is_ready_to_merge(const struct provisional *p,
 /* Checks that the author of the pending write `e` may still write `key`. Records the first refusal
  * in p->refused, upon which the merge drops that entry and replays the others again. */
 static void authorize(struct provisional *p, const struct provisional_entry *e,
-                      const struct provisional_body *b, struct span key)
+                      const struct provisional_write *b, struct span key)
 {
     if (!p->authorizer || p->refused.entry || e->verdict)
         return;
@@ -237,15 +237,15 @@ static void authorize(struct provisional *p, const struct provisional_entry *e,
 /* Authorizes the keys that `e` writes in the current state. They can differ from those that it
  * wrote when it was accepted, for example if its instance ID now belongs to another service. */
 static void authorize_txn(struct provisional *p, const struct provisional_entry *e,
-                          const struct provisional_body *b, const struct txn *t)
+                          const struct provisional_write *b, const struct txn *t)
 {
-    /* An entry without a body is a step of the merge itself, and not a client's write. */
+    /* An entry that holds no write is a step of the merge itself, and not from a client. */
     for (size_t i = 0; e->size && i < t->n_ops; i++)
         authorize(p, e, b, t->ops[i].type == KV_OP_PUT ? t->ops[i].put.key : t->ops[i].del.key);
 }
 
 /* True if the write names a service, but its instance ID now belongs to another one. */
-static bool is_for_other_service(const struct provisional *p, const struct provisional_body *b)
+static bool is_for_other_service(const struct provisional *p, const struct provisional_write *b)
 {
     const struct catalog_agent *a =
         b->names_service ? catalog_find_agent_in_ns(p->catalog, b->place.ns, b->place.agent) : NULL;
@@ -359,7 +359,7 @@ static enum err build_txn(const struct catalog_write_context *x, const struct pr
 }
 
 static void apply(struct provisional *p, struct provisional_instance_writes *g,
-                  struct provisional_entry *e, const struct provisional_body *b, bool merging)
+                  struct provisional_entry *e, const struct provisional_write *b, bool merging)
 {
     const struct catalog_write *w = &b->write;
     struct catalog_write_context x = scope_of(p, e, &b->place);
@@ -389,7 +389,7 @@ static void apply(struct provisional *p, struct provisional_instance_writes *g,
     }
     if (provisional_op_is_last_writer_wins(e->op) && (err == ERR_OK || e->op == CATALOG_DEREGISTER))
         rewrite_winner(p, g, &x, e, provisional_build_store_key_for_op(e->op, &b->place, x.arena));
-    catalog_overlay_reindex(p->catalog, x.kv, g->shadows);
+    catalog_reindex_overlay_keys(p->catalog, x.kv, g->shadows);
 }
 
 /* True if the instance ID was deregistered under another service name after the pending write `e`
@@ -408,7 +408,7 @@ static bool was_deregistered_later(struct provisional *p, const struct provision
 
 /* Applies a registration, and then the check edits and statuses that were committed later. */
 static void merge_registration(struct provisional *p, struct provisional_instance_writes *g,
-                               struct provisional_entry *e, const struct provisional_body *b,
+                               struct provisional_entry *e, const struct provisional_write *b,
                                const struct catalog_key_parts *committed)
 {
     if (was_deregistered_later(p, e, &b->place, committed)) {
@@ -416,7 +416,7 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
         return;
     }
     struct provisional_history h = provisional_read_instance_history(p, e, committed);
-    struct provisional_body later = { .place = b->place, .write.id = b->write.id };
+    struct provisional_write later = { .place = b->place, .write.id = b->write.id };
     apply(p, g, e, b, true);
     if (e->fate != PROVISIONAL_WINS || b->write.anew)
         return;
@@ -443,7 +443,7 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
  * name. The setting is stored under the old name (`committed`), so the conflict check of `e` did
  * not see it. If it was written after `e`, it is applied again under the new name. */
 static void restore_later_maintenance(struct provisional *p, struct provisional_instance_writes *g,
-                                      const struct provisional_entry *e, struct provisional_body b,
+                                      const struct provisional_entry *e, struct provisional_write b,
                                       const struct catalog_key_parts *committed)
 {
     struct provisional_entry step = { .op = CATALOG_MAINTAIN, .accepted_ms = e->accepted_ms };
@@ -460,7 +460,7 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
  * `e` committed in time, it would have ended the instance's maintenance, so that effect is still
  * applied. A maintenance that began after `e` is kept. */
 static void end_earlier_maintenance(struct provisional *p, struct provisional_instance_writes *g,
-                                    const struct provisional_entry *e, struct provisional_body b)
+                                    const struct provisional_entry *e, struct provisional_write b)
 {
     if (e->op != CATALOG_DEREGISTER &&
         !(e->op == CATALOG_REGISTER && b.write.replace && b.write.on))
@@ -481,13 +481,13 @@ static void end_earlier_maintenance(struct provisional *p, struct provisional_in
 static void hide(struct provisional *p, struct provisional_instance_writes *g,
                  const struct provisional_entry *e)
 {
-    struct provisional_body b = provisional_get_entry_body(p, e);
+    struct provisional_write b = provisional_get_write_of_entry(p, e);
     struct catalog_write_context x = scope_of(p, e, &b.place);
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     struct txn t;
     if (i && i->record && catalog_build_hide_instance_txn(&x, i, &t) == ERR_OK)
         apply_to_overlay(p, g, &x, &b.write, &t);
-    catalog_overlay_reindex(p->catalog, x.kv, g->shadows);
+    catalog_reindex_overlay_keys(p->catalog, x.kv, g->shadows);
 }
 
 /* True if the catalog shows a committed instance with this ID, under any service. */
@@ -509,7 +509,7 @@ void provisional_replay_writes_into_overlay(struct provisional *p,
     bool waits = decide(p, writes, only_winning_writes) && writes->waiting_ms != PROVISIONAL_NEVER;
     for (size_t k = 0; k < writes->entries.n; k++) {
         struct provisional_entry *e = writes->entries.items[k];
-        struct provisional_body b = provisional_get_entry_body(p, e);
+        struct provisional_write b = provisional_get_write_of_entry(p, e);
         /* Look up the instance's committed service name before replaying the first pending write,
          * because a replayed registration can change the name. */
         if (k == 0)
@@ -611,7 +611,7 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
     for (size_t i = 0; i < g->entries.n; i++) {
         const struct provisional_entry *e = g->entries.items[i];
         if (fits && e->fate == PROVISIONAL_WINS)
-            out->author = arena_copy(arena, provisional_get_entry_body(p, e).author);
+            out->author = arena_copy(arena, provisional_get_write_of_entry(p, e).author);
         else
             out->losers += !e->verdict;
     }
@@ -647,7 +647,7 @@ static void drop_refused_entry(struct provisional *p, struct provisional_instanc
     p->refused.entry = NULL;
     provisional_remove_entry(p, g, at);
     p->stats.merges++;
-    provisional_apply_writes_to_catalog(p, g);
+    provisional_refresh_instance_overlay(p, g);
 }
 
 enum merge_step { MERGE_PLANNED, MERGE_POSTPONED, MERGE_DROPPED_ENTRY };
@@ -676,7 +676,7 @@ static enum merge_step plan_batch_entries(struct provisional *p,
     if (begins_wait)
         g->waiting_ms = p->now.clock_ms;
     if (begins_wait || covered < all)
-        provisional_apply_writes_to_catalog(p, g);
+        provisional_refresh_instance_overlay(p, g);
     return waits ? MERGE_POSTPONED : MERGE_PLANNED;
 }
 
@@ -700,16 +700,17 @@ bool provisional_build_next_merge_txn(struct provisional *p,
     return false;
 }
 
-void provisional_remove_merged_writes(struct provisional *p, struct span group, uint64_t newest)
+void provisional_remove_merged_writes(struct provisional *p, struct span instance_key,
+                                      uint64_t up_to_sequence)
 {
     struct provisional_instance_writes *g =
-        (struct provisional_instance_writes *)tree_find(&p->groups, &group);
+        (struct provisional_instance_writes *)tree_find(&p->groups, &instance_key);
     if (!g)
         return;
     for (size_t i = g->entries.n; i-- > 0;)
-        if (g->entries.items[i]->number <= newest)
+        if (g->entries.items[i]->number <= up_to_sequence)
             provisional_remove_entry(p, g, i);
     g->waiting_ms = PROVISIONAL_NEVER;
     p->stats.merges++;
-    provisional_apply_writes_to_catalog(p, g);
+    provisional_refresh_instance_overlay(p, g);
 }

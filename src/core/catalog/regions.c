@@ -129,9 +129,9 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
     arena_close(&scratch);
 }
 
-size_t catalog_build_service_export_ops(const struct catalog *c, const struct kv *kv,
-                                        const struct catalog_chunk_id *service, struct arena *arena,
-                                        struct kv_op **out)
+size_t catalog_build_ops_to_export_to_regions(const struct catalog *c, const struct kv *kv,
+                                              const struct catalog_chunk_id *service,
+                                              struct arena *arena, struct kv_op **out)
 {
     const struct catalog_ns *ns =
         (const struct catalog_ns *)tree_find(&c->namespaces, &service->ns);

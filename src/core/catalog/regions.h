@@ -41,9 +41,9 @@ bool catalog_parse_exported_service_key(struct span key, struct catalog_chunk_id
 /* Builds the puts and deletes that publish a service to other regions, and returns their count.
  * They must be written in the order of *out. `service` names the service; service->number is
  * ignored. */
-size_t catalog_build_service_export_ops(const struct catalog *c, const struct kv *kv,
-                                        const struct catalog_chunk_id *service, struct arena *arena,
-                                        struct kv_op **out);
+size_t catalog_build_ops_to_export_to_regions(const struct catalog *c, const struct kv *kv,
+                                              const struct catalog_chunk_id *service,
+                                              struct arena *arena, struct kv_op **out);
 
 /* ---- mirrors ---- */
 

@@ -15,8 +15,8 @@ const struct catalog_instance *catalog_find_instance_for_write(const struct cata
     return w->id.len ? catalog_find_instance(agent, w->id) : agent->itself;
 }
 
-bool catalog_write_would_change_other_service(const struct catalog *c,
-                                              const struct catalog_write *w, struct arena *arena)
+bool catalog_write_has_service_name_mismatch(const struct catalog *c, const struct catalog_write *w,
+                                             struct arena *arena)
 {
     size_t at;
     if (!w->service.len || w->op == CATALOG_REGISTER || w->op == CATALOG_PUT)
@@ -74,7 +74,7 @@ static enum err plan_overwrite(const struct catalog_write_context *x, const stru
 enum err catalog_build_write_txn(const struct catalog_write_context *context,
                                  const struct catalog_write *w, struct txn *out)
 {
-    if (catalog_write_would_change_other_service(context->catalog, w, context->arena)) {
+    if (catalog_write_has_service_name_mismatch(context->catalog, w, context->arena)) {
         out->n_ops = out->n_compares = 0;
         return ERR_INSTANCE_NOT_FOUND;
     }

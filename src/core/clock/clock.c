@@ -7,7 +7,7 @@ bool clock_times_within_tolerance(int64_t a_ms, int64_t b_ms)
     return a_ms - b_ms <= CLOCK_TOLERANCE_MS && b_ms - a_ms <= CLOCK_TOLERANCE_MS;
 }
 
-static size_t count_agreeing(const struct clock_poll *poll, int64_t base_ms)
+static size_t count_agreeing(const struct clock_readings *poll, int64_t base_ms)
 {
     size_t count = 0;
     for (size_t i = 0; i < poll->n_bases; i++)
@@ -15,7 +15,7 @@ static size_t count_agreeing(const struct clock_poll *poll, int64_t base_ms)
     return count;
 }
 
-static bool remembers(const struct clock_verdict *v, const struct clock_poll *poll)
+static bool remembers(const struct clock_verdict *v, const struct clock_readings *poll)
 {
     return v->trusted_at_ms && poll->now_ms - v->trusted_at_ms < CLOCK_MEMORY_MS;
 }
@@ -23,7 +23,7 @@ static bool remembers(const struct clock_verdict *v, const struct clock_poll *po
 /* True if a majority of voters agrees on a time that differs from our clock. If our own clock has
  * jumped, we count as agreeing with the time that it would show without the jump. That lets a
  * cluster of two members reach a majority. */
-static bool find_majority(struct clock_verdict *v, const struct clock_poll *poll, size_t needed)
+static bool find_majority(struct clock_verdict *v, const struct clock_readings *poll, size_t needed)
 {
     for (size_t i = 0; i < poll->n_bases; i++) {
         int64_t base_ms = poll->bases_ms[i];
@@ -38,7 +38,7 @@ static bool find_majority(struct clock_verdict *v, const struct clock_poll *poll
     return false;
 }
 
-void clock_update_trust_from_peer_clocks(struct clock_verdict *v, const struct clock_poll *poll)
+void clock_check_against_peer_majority(struct clock_verdict *v, const struct clock_readings *poll)
 {
     CHECK(poll->n_bases < poll->electorate);
     size_t needed = poll->electorate / 2 + 1, with_us = count_agreeing(poll, poll->own_base_ms);

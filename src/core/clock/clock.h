@@ -26,7 +26,7 @@ enum clock_state {
     CLOCK_OUTVOTED, /* a majority agrees on another time */
 };
 
-struct clock_poll {
+struct clock_readings {
     int64_t now_ms; /* monotonic */
     int64_t own_base_ms;
     /* For each other voter that has answered: its wall clock minus our monotonic clock. */
@@ -46,4 +46,4 @@ struct clock_verdict {
 };
 
 bool clock_times_within_tolerance(int64_t a_ms, int64_t b_ms);
-void clock_update_trust_from_peer_clocks(struct clock_verdict *v, const struct clock_poll *poll);
+void clock_check_against_peer_majority(struct clock_verdict *v, const struct clock_readings *poll);

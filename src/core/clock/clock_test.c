@@ -6,8 +6,8 @@ enum { RIGHT = 1000000, FAR = RIGHT + 3600000, OTHER = RIGHT - 3600000 };
 static enum clock_state vote(struct clock_verdict *v, int64_t now_ms, int64_t own_ms,
                              const int64_t *bases_ms, size_t count, size_t electorate)
 {
-    clock_update_trust_from_peer_clocks(
-        v, &(struct clock_poll){ now_ms, own_ms, bases_ms, count, electorate });
+    clock_check_against_peer_majority(
+        v, &(struct clock_readings){ now_ms, own_ms, bases_ms, count, electorate });
     return v->state;
 }
 

@@ -17,7 +17,7 @@ static const char *const places[] = {
     [BATCH_HEAD] = "head/", [BATCH_OPEN] = "open/", [BATCH_DONE_KEYS] = "done/"
 };
 
-/* Builds a store key for batch `id`: "head/ID" for its main record, "open/ID/STEP" for a pending
+/* Builds a store key for batch `id`: "head/ID" for its metadata, "open/ID/STEP" for a pending
  * step, or "done/ID/STEP" for a completed step. To get a prefix, omit the step by passing a
  * negative `step`, and the ID by passing 0. */
 static struct span key_of(enum batch_key_kind place, int64_t id, int64_t step, struct arena *arena)
@@ -58,7 +58,7 @@ struct span batch_state_name(enum batch_state state)
     return span_text(names[state]);
 }
 
-/* Parses a batch's main record (its head). Returns false if the record is invalid. */
+/* Parses a batch's metadata (its head). Returns false if it is invalid. */
 static bool read_head(const struct kv_version *v, struct arena *arena, struct batch *out)
 {
     struct jdoc *head;
@@ -226,8 +226,8 @@ static void build_txn(struct arena *arena, struct kv_compare compare, const stru
     *out = (struct kv_txn){ .compares = one, .n_compares = 1, .success = ops, .n_success = n };
 }
 
-void batch_build_txn_to_store_main_record(const struct batch *b, struct arena *arena,
-                                          struct kv_txn *out)
+void batch_build_txn_to_store_metadata(const struct batch *b, struct arena *arena,
+                                       struct kv_txn *out)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     struct span key = key_of(BATCH_HEAD, b->id, -1, arena);
@@ -241,7 +241,7 @@ void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct
 {
     struct kv_range heads = batch_key_range(BATCH_HEAD, 0, arena);
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, 2);
-    batch_build_txn_to_store_main_record(b, arena, out);
+    batch_build_txn_to_store_metadata(b, arena, out);
     compares[0] = out->compares[0];
     compares[1] = fence_build_range_unchanged_compare(kv, heads.key, heads.range_end);
     out->compares = compares;

@@ -58,7 +58,7 @@ static bool store(struct batch *b, bool deletes)
                          .kind = SPAN("import"),
                          .log = SPAN("why"),
                          .changes = MANY };
-    batch_build_txn_to_store_main_record(b, &arena, &txn);
+    batch_build_txn_to_store_metadata(b, &arena, &txn);
     bool good = write(&txn, "ann");
     int64_t revision = kv_revision(kv);
     for (size_t at = 0; good && at < MANY;) {

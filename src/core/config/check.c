@@ -195,7 +195,7 @@ static const struct schema *get_schema(struct validator *c, const struct kv_vers
 
 static bool check_config(struct validator *c, struct config *config)
 {
-    struct rule_iterator walk = { .key = config->key };
+    struct key_prefix_iterator walk = { .key = config->key };
     enum err e = config_validate_mesh(&c->resolving, c->consent->forced || c->consent->judged,
                                       config->full, config->value, c->faults, c->arena);
     c->err = c->err == ERR_OK ? e : c->err;
@@ -203,7 +203,7 @@ static bool check_config(struct validator *c, struct config *config)
         return true;
     if (!check_references(c, config))
         return true; /* keep validating, so that errors in other configs are reported too */
-    while (c->schemas && config_rule_iterator_next(&walk)) {
+    while (c->schemas && config_key_prefix_iterator_next(&walk)) {
         const struct kv_version *v = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         if (v && !check_schema_match(c, config, walk.name, get_schema(c, v)))
             return false;
@@ -329,7 +329,7 @@ static void add_guard_error(struct validator *c, const struct guard_iterator *w,
 /* Returns the error message for a write that needs a rollout, with advice that fits the write. */
 static const char *rollout_advice(const struct validator *c, const struct impact_value *v)
 {
-    struct found any;
+    struct typed_value any;
     bool written;
     bool puts_flag =
         span_starts(v->cause, keys_prefix(KEYS_FLAG)) &&
@@ -387,7 +387,7 @@ static void enforce_guard(struct validator *c, const struct guard_iterator *w)
         guard_count_deletion(&c->deleted, w, !guard_is_visible_to_caller(&c->impact, w), c->arena);
 }
 
-static bool is_invalid(struct validator *c, const struct schema *schema, struct found value)
+static bool is_invalid(struct validator *c, const struct schema *schema, struct typed_value value)
 {
     struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
     struct jdoc *tree = impact_parse_value(&c->impact, value, c->scratch);
@@ -404,7 +404,7 @@ static bool is_invalid(struct validator *c, const struct schema *schema, struct 
 
 /* True if a stored config, resolved in the environment, violates the schema. */
 static bool violates(struct validator *c, const struct schema *schema, enum impact_side side,
-                     struct span source, struct span environment, struct found value)
+                     struct span source, struct span environment, struct typed_value value)
 {
     return impact_resolve_config(&c->impact, side, source, environment, &value, c->scratch) &&
            is_invalid(c, schema, value);
@@ -422,7 +422,7 @@ static bool was_invalid(struct validator *c, const struct impact_value *v,
         return violates(c, schema, IMPACT_BEFORE, source, e->name, v->stored[IMPACT_BEFORE]);
     source = v->source[IMPACT_AFTER];
     const struct kv_version *old = kv_get(c->kv, source, 0);
-    struct found value = old ? (struct found){ kv_value(old), old->type } : (struct found){ 0 };
+    struct typed_value value = { old ? kv_value(old) : SPAN_NONE, old ? old->type : 0 };
     config_split_key(source, &owner, &name);
     return old && (violates(c, schema, IMPACT_BEFORE, source, owner, value) ||
                    (parent.len && violates(c, schema, IMPACT_BEFORE, source, parent, value)));
@@ -474,19 +474,19 @@ static void enforce_schema(struct validator *c, const struct impact_value *v, st
 static void enforce_schemas(struct validator *c, const struct impact_value *v)
 {
     struct span source = v->source[IMPACT_AFTER];
-    struct rule_iterator walk = { .key = v->name };
+    struct key_prefix_iterator walk = { .key = v->name };
     if (v->kind != LINK_CONFIG || !source.len || c->faults->more ||
         (!v->change && span_equal(source, v->source[IMPACT_BEFORE])))
         return;
     if (span_equal(source, v->cause) && ((v->direct && !c->consent->judged) ||
                                          !resolve_has_references(v->stored[IMPACT_AFTER].value)))
         return; /* check_config has already validated this value as part of the write */
-    while (!c->impact.over && config_rule_iterator_next(&walk)) {
+    while (!c->impact.over && config_key_prefix_iterator_next(&walk)) {
         const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         impact_charge_work_budget(&c->impact, IMPACT_LOOKUP_COST);
         if (!rule || batch_has_checked(c, rule, source))
             continue;
-        if (schema_is_by_caller_with_limited_read(&c->impact, rule) &&
+        if (schema_author_is_caller_without_full_read(&c->impact, rule) &&
             schema_validation_would_leak_value(&c->impact, v, c->scratch))
             refuse_schema_author(c, v);
         else if (v->change)
@@ -525,7 +525,7 @@ static const struct rollout_set *other_rollouts(struct validator *c)
         const struct rollout_plan *p = &all->items[i]->plan;
         bool ends = false;
         for (const struct rollout_change *x = p->changes; x < p->changes + p->n_changes; x++) {
-            struct found value;
+            struct typed_value value;
             bool written;
             bool puts =
                 config_lookup_after_txn(c->kv, c->impact.txn, NULL, x->key, 0, &written, &value);
@@ -577,7 +577,7 @@ static void add_staged_error(struct validator *c, enum err e, const struct rollo
 static void on_staged_config(void *context, const struct staged_config *x)
 {
     struct validator *c = context;
-    struct rule_iterator walk = { .key = x->value->name };
+    struct key_prefix_iterator walk = { .key = x->value->name };
     enum err before = x->err[IMPACT_BEFORE], after = x->err[IMPACT_AFTER];
     if (c->err != ERR_OK || after == ERR_NOT_FOUND)
         return;
@@ -587,12 +587,12 @@ static void on_staged_config(void *context, const struct staged_config *x)
             add_staged_error(c, ERR_ROLLOUT_OVERLAPS, x->rollout, "a reference would not resolve");
         return;
     }
-    while (c->schemas && c->err == ERR_OK && config_rule_iterator_next(&walk)) {
+    while (c->schemas && c->err == ERR_OK && config_key_prefix_iterator_next(&walk)) {
         const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         const struct schema *schema = rule ? get_schema(c, rule) : NULL;
         if (!schema)
             continue;
-        if (x->hidden && schema_is_by_caller_with_limited_read(&c->impact, rule))
+        if (x->hidden && schema_author_is_caller_without_full_read(&c->impact, rule))
             refuse_schema_author(c, x->value);
         else if (is_invalid(c, schema, x->read[IMPACT_AFTER]) &&
                  (before != ERR_OK || !is_invalid(c, schema, x->read[IMPACT_BEFORE])))
@@ -621,7 +621,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         struct guard_iterator w = { .impact = &all, .value = v, .arena = c->scratch };
         bool guarded = find_review_guard(&w);
         const struct rollout *r =
-            guarded ? impact_find_rollout_of_new_dependency(&all, v, c->scratch) : NULL;
+            guarded ? impact_find_rollout_of_newly_used_key(&all, v, c->scratch) : NULL;
         const struct rollout *hidden = NULL;
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
             hidden = impact_find_conflicting_rollout(&c->impact, &all, v, c->scratch);
@@ -636,11 +636,11 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         arena_reset(c->scratch);
     }
     if (c->guards)
-        impact_visit_changes_for_rollout_clients(&all, on_staged_reader, c);
+        impact_visit_staged_only_changes(&all, on_staged_reader, c);
     const struct rollout *user = impact_find_rollout_broken_by_write(&all, c->scratch);
     if (user && !c->consent->forced)
         add_staged_error(c, ERR_ROLLOUT_OVERLAPS, user, "a flag's shared rule would fail");
-    impact_visit_write_and_rollout_dependents(&c->impact, &all, on_staged_config, c);
+    impact_visit_dependents_shared_with_rollout(&c->impact, &all, on_staged_config, c);
 }
 
 static bool must_check_rollouts(const struct validator *c)
@@ -821,7 +821,7 @@ static void check_variants(struct validator *c, const struct kv_put *put)
         return;
     if (!c->variants)
         c->variants = variant_checker_open(c->world, c->kv, c->resolving.txn, &c->kept);
-    if (variant_checker_find_undefined_variant(c->variants, put, c->scratch, c->arena, &f))
+    if (variant_checker_put_uses_undefined_variant(c->variants, put, c->scratch, c->arena, &f))
         add_error(c, ERR_FLAG_INVALID, &f);
 }
 
@@ -929,26 +929,26 @@ enum err config_check_guards(const struct config_callbacks *cb,
 
 /* ---- incremental checks ---- */
 
-struct review {
+struct config_validator {
     struct validator checking;
     const struct kv_txn *all;
     size_t at;
 };
 
-struct review *config_validator_open(const struct config_callbacks *cb,
-                                     const struct config_write_options *options,
-                                     const struct kv_txn *txn, struct arena *arena,
-                                     struct config_errors *errors)
+struct config_validator *config_validator_open(const struct config_callbacks *cb,
+                                               const struct config_write_options *options,
+                                               const struct kv_txn *txn, struct arena *arena,
+                                               struct config_errors *errors)
 {
-    struct review *r = ARENA_NEW(arena, struct review);
+    struct config_validator *r = ARENA_NEW(arena, struct config_validator);
     r->checking =
         (struct validator){ .world = cb, .consent = options, .arena = arena, .faults = errors };
     r->all = txn;
     return r;
 }
 
-enum err config_validator_check_next_changes(struct review *r, const struct kv *kv, size_t budget,
-                                             bool *more)
+enum err config_validator_check_next_changes(struct config_validator *r, const struct kv *kv,
+                                             size_t budget, bool *more)
 {
     struct validator *c = &r->checking;
     struct arena scratch;
@@ -970,7 +970,7 @@ enum err config_validator_check_next_changes(struct review *r, const struct kv *
     return c->err == ERR_OK || *more ? ERR_OK : c->err;
 }
 
-void config_validator_close(struct review *r)
+void config_validator_close(struct config_validator *r)
 {
     CHECK(r->at <= r->all->n_success); /* nothing to free: the arena owns the memory */
 }

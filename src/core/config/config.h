@@ -76,9 +76,8 @@ size_t environment_load_ancestry(const struct kv *kv, struct span name, int64_t 
                                  struct arena *arena, struct span *out);
 /* True if the records of these environments can still be read at `revision`; false if they have
  * been compacted. */
-bool environment_ancestry_readable_at_revision(const struct kv *kv, int64_t revision,
-                                               struct arena *arena, const struct span *chain,
-                                               size_t n);
+bool environment_ancestry_is_not_compacted(const struct kv *kv, int64_t revision,
+                                           struct arena *arena, const struct span *chain, size_t n);
 /* Fills out with the environment and its current ancestors, nearest first, and returns their
  * number. core/flagset needs this signature. */
 size_t environment_load_current_ancestry(const struct kv *kv, struct span name, struct arena *arena,
@@ -590,9 +589,9 @@ struct batch {
     /* True if the request did not set now=true, which bypasses rollouts. Batches stored before
      * cluster version 11 do not record that setting, and have false here. */
     bool without_now;
-    const struct kv_version *head; /* the batch's main record in the store */
+    const struct kv_version *head; /* the batch's metadata in the store */
 };
-/* A batch has three kinds of keys: its main record (the head), its pending steps and its completed
+/* A batch has three kinds of keys: its metadata (the head), its pending steps and its completed
  * steps. batch_key_range returns the keys of one kind for one batch. With BATCH_HEAD and id 0, it
  * returns the heads of all batches. */
 enum batch_key_kind { BATCH_HEAD, BATCH_OPEN, BATCH_DONE_KEYS };
@@ -624,17 +623,17 @@ void fence_key_add_put_to_txn(struct kv_txn *txn, struct arena *arena);
 int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena);
 struct span batch_state_name(enum batch_state state);
 
-/* Builds the transaction that stores b as the batch's main record. It succeeds only if the stored
- * record is still b->head, or is absent if b->head is NULL. */
-void batch_build_txn_to_store_main_record(const struct batch *b, struct arena *arena,
-                                          struct kv_txn *out);
-/* Like batch_build_txn_to_store_main_record, but the transaction also fails if another batch starts
+/* Builds the transaction that stores b as the batch's metadata. It succeeds only if the stored
+ * metadata is still b->head, or is absent if b->head is NULL. */
+void batch_build_txn_to_store_metadata(const struct batch *b, struct arena *arena,
+                                       struct kv_txn *out);
+/* Like batch_build_txn_to_store_metadata, but the transaction also fails if another batch starts
  * or changes its state first. The caller's check with batch_find_id_with_overlapping_keys would
  * then be outdated. */
 void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct arena *arena,
                               struct kv_txn *out);
 /* Builds the transaction that stores the leading items as the batch's next step, and returns how
- * many items it used. The transaction fails if the batch's main record is no longer at
+ * many items it used. The transaction fails if the batch's metadata is no longer at
  * `revision`. */
 size_t batch_build_txn_to_store_step(const struct batch *b, int64_t revision, int64_t step,
                                      const struct change *items, size_t n, struct arena *arena,
@@ -725,7 +724,7 @@ void change_set_write_impact_json(struct jsonw *w, const struct change_set *c, c
 
 /* True if a raw (key-value API) write touches a config, flag or environment. The check is cheap for
  * writes to other keys: it costs one comparison. */
-bool guard_raw_write_touches_guardable_key(const struct kv *kv, const struct request *r);
+bool guard_raw_write_touches_config_flag_or_env(const struct kv *kv, const struct request *r);
 /*
  * True if a raw (key-value API) write touches a config, flag or environment, and some guard has
  * "refuse_raw" set.

@@ -47,12 +47,12 @@ enum { CONFIG_RULE_COMPARES = 2 };
 
 /* Iterates over the names of the schemas or guards that can apply to a config key: the key itself,
  * then each prefix that ends with a slash, longest first, and finally the empty name.
- * config_rule_iterator_next returns false at the end. */
-struct rule_iterator {
-    struct span key, name; /* name is set by config_rule_iterator_next */
+ * config_key_prefix_iterator_next returns false at the end. */
+struct key_prefix_iterator {
+    struct span key, name; /* name is set by config_key_prefix_iterator_next */
     bool begun, over;
 };
-bool config_rule_iterator_next(struct rule_iterator *iterator);
+bool config_key_prefix_iterator_next(struct key_prefix_iterator *iterator);
 /* Returns the rule with this name, or NULL. kind is KEYS_SCHEMA or KEYS_GUARD. */
 const struct kv_version *config_rule_find(const struct kv *kv, enum keys_prefix_id kind,
                                           struct span name, struct arena *arena);
@@ -154,7 +154,7 @@ enum {
     /* Resolving one reference is charged to the work budget as this many bytes. */
     RESOLVE_REFERENCE_COST = 4096,
 };
-struct found {
+struct typed_value {
     struct span value;
     uint8_t type;
 };
@@ -163,7 +163,7 @@ struct found {
  * that is NULL. */
 bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, struct read_set *seen,
                              struct span key, int64_t revision, bool *written_by_txn,
-                             struct found *out);
+                             struct typed_value *out);
 
 /* ---- links.c ---- */
 
@@ -218,9 +218,9 @@ struct variant_checker *variant_checker_open(const struct config_callbacks *call
 void variant_checker_close(struct variant_checker *c);
 /* True if, after this put of a flag or of shared rules, a targeting rule would return a variant
  * that its flag does not define. The error's message is allocated in `arena`. */
-bool variant_checker_find_undefined_variant(struct variant_checker *c, const struct kv_put *put,
-                                            struct arena *scratch, struct arena *arena,
-                                            struct config_error *out);
+bool variant_checker_put_uses_undefined_variant(struct variant_checker *c, const struct kv_put *put,
+                                                struct arena *scratch, struct arena *arena,
+                                                struct config_error *out);
 
 /* ---- referrers.c ---- */
 
@@ -356,16 +356,16 @@ void import_keep_stored_value_if_equal(const struct import *import, const struct
 
 /* An incremental validator that checks a large transaction against schemas, guards and references.
  * The transaction must be sorted by key and contain only puts and deletes. */
-struct review;
-struct review *config_validator_open(const struct config_callbacks *cb,
-                                     const struct config_write_options *options,
-                                     const struct kv_txn *txn, struct arena *arena,
-                                     struct config_errors *errors);
+struct config_validator;
+struct config_validator *config_validator_open(const struct config_callbacks *cb,
+                                               const struct config_write_options *options,
+                                               const struct kv_txn *txn, struct arena *arena,
+                                               struct config_errors *errors);
 /* Validates `budget` more changes and sets *more if any remain. Each call has the same limits as a
  * single request. */
-enum err config_validator_check_next_changes(struct review *r, const struct kv *kv, size_t budget,
-                                             bool *more) MUST_CHECK;
-void config_validator_close(struct review *r);
+enum err config_validator_check_next_changes(struct config_validator *r, const struct kv *kv,
+                                             size_t budget, bool *more) MUST_CHECK;
+void config_validator_close(struct config_validator *r);
 
 /* mesh.c: validates a service mesh config; other configs always pass. Errors: ERR_SCHEMA_VIOLATED,
  * ERR_ROUTE_NOWHERE. */

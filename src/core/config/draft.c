@@ -395,8 +395,8 @@ static bool validate_proposal(const struct change_set *c, const struct kv *kv, s
 
 static void check_share(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
-    if (!c->n_faults &&
-        user_key_quota_is_exhausted(c->world, kv, keys_prefix(KEYS_DRAFT), DRAFT_KEYS_MAX, arena))
+    if (!c->n_faults && user_has_reached_fair_share_of_keys(c->world, kv, keys_prefix(KEYS_DRAFT),
+                                                            DRAFT_KEYS_MAX, arena))
         add_error(c, ERR_DRAFTS,
                   "the remaining room for drafts and comments is kept for other users: delete some "
                   "of your drafts, or have an approver delete them");
@@ -406,8 +406,8 @@ static void check_share_of_events(struct change_set *c, const struct draft *d, c
                                   struct arena *arena)
 {
     check_share(c, kv, arena);
-    if (!c->n_faults && user_key_quota_is_exhausted(c->world, kv, draft_key(arena, d->id, "/"),
-                                                    DRAFT_EVENTS_MAX, arena))
+    if (!c->n_faults && user_has_reached_fair_share_of_keys(
+                            c->world, kv, draft_key(arena, d->id, "/"), DRAFT_EVENTS_MAX, arena))
         add_error(c, ERR_DRAFT_STATE,
                   "its remaining comments and reviews are kept for other users");
 }
@@ -660,7 +660,7 @@ static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
 static bool caller_is_ordinary_author(const struct change_set *c, const struct draft *d,
                                       const struct kv *kv)
 {
-    struct span user = user_quota_get_username(c->world);
+    struct span user = user_name_for_fair_share_limit(c->world);
     return user.len && span_equal(user, kv_author(kv, d->record));
 }
 
@@ -734,7 +734,7 @@ static void check_author_may_delete(struct change_set *c, struct draft *d, const
 static void check_earlier_rejections(struct change_set *c, const struct draft *d,
                                      const struct kv *kv)
 {
-    struct span user = user_quota_get_username(c->world);
+    struct span user = user_name_for_fair_share_limit(c->world);
     for (size_t i = 0; i < d->n_events && !c->n_faults; i++) {
         const struct draft_event *v = &d->events[i];
         if (span_is(v->type, "reject") && v->edit != kv_version(d->record) &&
@@ -748,7 +748,7 @@ static void check_earlier_rejections(struct change_set *c, const struct draft *d
 /* Today's values do not show which guards a closed draft reached, so any guard protects it. */
 static void check_final_reviews(struct change_set *c, const struct draft *d, const struct kv *kv)
 {
-    struct span user = user_quota_get_username(c->world), author = kv_author(kv, d->record);
+    struct span user = user_name_for_fair_share_limit(c->world), author = kv_author(kv, d->record);
     for (size_t i = 0; i < d->n_events && !c->n_faults; i++) {
         const struct draft_event *v = &d->events[i];
         bool approved = d->state == DRAFT_PUBLISHED && span_is(v->type, "approve");
@@ -764,7 +764,7 @@ static void check_may_delete(struct change_set *c, struct draft *d, const struct
                              struct arena *arena)
 {
     add_error_if_failed(c, draft_authorize_edit(c, kv, d, arena));
-    if (c->n_faults || !user_quota_get_username(c->world).len)
+    if (c->n_faults || !user_name_for_fair_share_limit(c->world).len)
         return;
     draft_load_events(kv, d, arena);
     if (caller_is_ordinary_author(c, d, kv))

@@ -25,7 +25,7 @@ struct dependency {
     struct span environment, name;
     const struct impact_value *reader; /* the guarded value that has this dependency */
     struct span source; /* the store key that holds the value; empty if there is none */
-    struct found value;
+    struct typed_value value;
     bool written; /* true if the draft or rollout itself writes this value */
     /* True if only Spring clients have this dependency, and only after the change. It is a config
      * in an ancestor environment, from which they get a property that the change removes from the
@@ -98,7 +98,7 @@ static void on_reference(void *context, const struct reference *r)
      * client's own environment. If that environment has no parent, every reference resolves either
      * there or in "default". */
     bool alone = reader->environment->levels[c->side] == 1;
-    if (alone || impact_is_spring_app_root_key(reader->name))
+    if (alone || impact_key_holds_spring_app_properties(reader->name))
         add_target(c, LINK_CONFIG, reader->environment->name, r->key);
     if (alone)
         add_target(c, LINK_CONFIG, SPAN("default"), r->key);
@@ -158,7 +158,7 @@ static void look_up(struct closure *c, struct dependency *d)
             d->source = arena_copy(m->arena, key);
     }
     if (!d->source.len) {
-        d->value = (struct found){ SPAN_NONE, 0 };
+        d->value = (struct typed_value){ SPAN_NONE, 0 };
         d->written = false;
     }
 }
@@ -602,7 +602,7 @@ static bool write_changes(const struct staged_search *s, const struct kv_txn *st
         environment_ancestry_after_txn(m->kv, m->txn, d->environment, 0, scratch, chain);
     for (size_t i = 0; i < levels; i++) {
         struct span key = config_build_store_key(scratch, chain[i], d->name);
-        struct found value;
+        struct typed_value value;
         bool is_staged, written = false;
         bool found = config_lookup_after_txn(m->kv, staged, NULL, key, 0, &is_staged, &value);
         if (!is_staged)
@@ -645,8 +645,8 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
     s->write->over = m.over;
 }
 
-void impact_visit_changes_for_rollout_clients(struct impact *write_impact,
-                                              staged_reader_callback *visit, void *context)
+void impact_visit_staged_only_changes(struct impact *write_impact, staged_reader_callback *visit,
+                                      void *context)
 {
     struct staged_search s = { .write = write_impact, .visit = visit, .context = context };
     struct arena arena;

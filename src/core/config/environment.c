@@ -99,7 +99,7 @@ struct span environment_parse_parent(struct span record, struct arena *arena)
 static struct span parent_after(const struct kv *kv, const struct kv_txn *txn, struct span name,
                                 int64_t revision, struct arena *arena)
 {
-    struct found record;
+    struct typed_value record;
     bool fresh;
     return config_lookup_after_txn(kv, txn, NULL, environment_record_key(arena, name), revision,
                                    &fresh, &record)
@@ -131,9 +131,8 @@ size_t environment_ancestry_after_txn(const struct kv *kv, const struct kv_txn *
     return n;
 }
 
-bool environment_ancestry_readable_at_revision(const struct kv *kv, int64_t revision,
-                                               struct arena *arena, const struct span *chain,
-                                               size_t n)
+bool environment_ancestry_is_not_compacted(const struct kv *kv, int64_t revision,
+                                           struct arena *arena, const struct span *chain, size_t n)
 {
     const struct kv_version *v;
     bool known = true;
@@ -200,7 +199,7 @@ static struct span *names_after(const struct kv *kv, const struct kv_txn *txn, s
      * list is then already long enough to show that the limit is exceeded. */
     size_t room = r.n + ENVIRONMENTS_MAX + 1;
     struct span *names = ARENA_ARRAY(arena, struct span, room);
-    struct found any;
+    struct typed_value any;
     bool written;
     *n = 0;
     for (size_t i = 0; i < r.n; i++)

@@ -18,7 +18,7 @@ struct batch_planner {
     size_t n_given; /* number of items in the file */
     size_t bytes;
     struct kv_txn all; /* all changes as one transaction, used only for validation */
-    struct review *review;
+    struct config_validator *review;
     int64_t undone_revision; /* revision of the batch step being undone */
     const struct kv *kv;     /* valid only during the current step */
     enum err err;

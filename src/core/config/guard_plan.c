@@ -391,7 +391,7 @@ static const char *merge_value(struct merged_plan *all, const struct impact_valu
 
 /* ---- guards with "rollout": true ---- */
 
-bool guard_wave_is_canary_sized(const struct rollout_wave *w)
+bool guard_wave_is_small_enough_for_canary(const struct rollout_wave *w)
 {
     return !rollout_wave_targets_all_clients(w) &&
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
@@ -426,7 +426,8 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
      * label, so check the size of that one. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
-    if (!p->n_waves || (first < p->n_waves && guard_wave_is_canary_sized(&p->waves[first])))
+    if (!p->n_waves ||
+        (first < p->n_waves && guard_wave_is_small_enough_for_canary(&p->waves[first])))
         return NULL;
     return arena_format(all->arena,
                         "%s requires a rollout in stages, which the waves of %s do not ensure: "

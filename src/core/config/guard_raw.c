@@ -109,7 +109,7 @@ static void add_request(struct raw_write *w, const struct request *r)
         add_txn(w, &r->txn);
 }
 
-bool guard_raw_write_touches_guardable_key(const struct kv *kv, const struct request *r)
+bool guard_raw_write_touches_config_flag_or_env(const struct kv *kv, const struct request *r)
 {
     struct raw_write w = { .kv = kv };
     add_request(&w, r);
@@ -119,7 +119,8 @@ bool guard_raw_write_touches_guardable_key(const struct kv *kv, const struct req
 bool guard_raw_write_needs_check(const struct links *references, const struct kv *kv,
                                  const struct request *r)
 {
-    return guard_raw_write_touches_guardable_key(kv, r) && links_guard_may_refuse_raw(references);
+    return guard_raw_write_touches_config_flag_or_env(kv, r) &&
+           links_guard_may_refuse_raw(references);
 }
 
 /* Combines the writes from all branches of an etcd transaction into one list, sorted by key, with
@@ -166,8 +167,8 @@ static enum guard_raw_verdict check_value(struct impact *m, const struct impact_
         if (!w.guard.refuse_raw)
             continue;
         bool may =
-            keys_reserved_range_granting_permission(KEYS_OVERRIDE, impact_value_key(v, m->arena),
-                                                    SPAN_NONE, UINT32_MAX, &from, &to) &&
+            keys_map_permission_to_reserved_range(KEYS_OVERRIDE, impact_value_key(v, m->arena),
+                                                  SPAN_NONE, UINT32_MAX, &from, &to) &&
             may_override(m->world, from.key, SPAN_NONE);
         return may ? GUARD_RAW_OVERRIDDEN : GUARD_RAW_REFUSED;
     }
@@ -206,7 +207,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
         verdict = one > verdict ? one : verdict;
     }
     if (verdict != GUARD_RAW_REFUSED)
-        impact_visit_changes_for_rollout_clients(&m, on_staged_reader, &verdict);
+        impact_visit_staged_only_changes(&m, on_staged_reader, &verdict);
     /* If the write is too complex to analyze, allow it only if the caller may override all guards.
      * This decision does not depend on stored values, so it needs no compares. */
     if (w.over || m.over)

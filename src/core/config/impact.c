@@ -42,7 +42,7 @@ static struct impact_environment *environment_of(struct impact *m, struct span n
     map_set(&m->environments_by_name, hash, e);
     struct span key = environment_record_key(m->arena, name);
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
-        struct found record;
+        struct typed_value record;
         bool written;
         bool there =
             config_lookup_after_txn(m->kv, txn_of(m, side), NULL, key, 0, &written, &record);
@@ -94,7 +94,7 @@ static bool inherits(struct impact *m, struct impact_environment *e,
 const struct fval *impact_get_env_shared_rules(struct impact *m, struct impact_environment *e,
                                                enum impact_side side)
 {
-    struct found text;
+    struct typed_value text;
     bool written;
     char why[FLAG_WHY_MAX];
     if (e->rules[side])
@@ -111,19 +111,20 @@ const struct fval *impact_get_env_shared_rules(struct impact *m, struct impact_e
 }
 
 bool impact_find_shared_rule(struct impact *m, struct impact_environment *environment,
-                             enum impact_side side, struct span name, struct found *out)
+                             enum impact_side side, struct span name, struct typed_value *out)
 {
     const struct fval *rules = impact_get_env_shared_rules(m, environment, side);
     int64_t at = rules ? shared_rules_find(environment->rules[side], name) : -1;
     if (at >= 0)
-        *out = (struct found){ rules->members[at].raw, KV_JSON };
+        *out = (struct typed_value){ rules->members[at].raw, KV_JSON };
     return at >= 0;
 }
 
 /* ---- one value ---- */
 
 static bool find_in_level(struct impact *m, const struct impact_value *v, enum impact_side side,
-                          struct impact_environment *level, struct span key, struct found *out)
+                          struct impact_environment *level, struct span key,
+                          struct typed_value *out)
 {
     bool written;
     level->read = true;
@@ -144,7 +145,7 @@ static void look_up(struct impact *m, struct impact_value *v, enum impact_side s
 }
 
 bool impact_resolve_config(struct impact *m, enum impact_side side, struct span source,
-                           struct span environment, struct found *value, struct arena *arena)
+                           struct span environment, struct typed_value *value, struct arena *arena)
 {
     struct config_callbacks anybody = { .provides = m->world->provides,
                                         .context = m->world->context };
@@ -168,7 +169,7 @@ static size_t count_values(const struct jdoc *v)
     return n;
 }
 
-struct jdoc *impact_parse_value(struct impact *m, struct found value, struct arena *arena)
+struct jdoc *impact_parse_value(struct impact *m, struct typed_value value, struct arena *arena)
 {
     enum { BYTE_COST = 8, VALUE_COST = 128 };
     struct jdoc *tree;
@@ -180,14 +181,14 @@ struct jdoc *impact_parse_value(struct impact *m, struct found value, struct are
     return parsed ? tree : NULL;
 }
 
-static bool is_same(struct found a, struct found b)
+static bool is_same(struct typed_value a, struct typed_value b)
 {
     return a.type == b.type && span_equal(a.value, b.value);
 }
 
 static bool config_differs(struct impact *m, struct impact_value *v)
 {
-    struct found read[2] = { v->stored[IMPACT_BEFORE], v->stored[IMPACT_AFTER] };
+    struct typed_value read[2] = { v->stored[IMPACT_BEFORE], v->stored[IMPACT_AFTER] };
     impact_charge_work_budget(m,
                               (read[IMPACT_BEFORE].value.len + read[IMPACT_AFTER].value.len) / 16);
     bool edited = !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]), resolved = true;
@@ -202,7 +203,7 @@ static bool config_differs(struct impact *m, struct impact_value *v)
 
 static enum impact_change compare_sides(struct impact *m, struct impact_value *v)
 {
-    struct found before = v->stored[IMPACT_BEFORE], after = v->stored[IMPACT_AFTER];
+    struct typed_value before = v->stored[IMPACT_BEFORE], after = v->stored[IMPACT_AFTER];
     if (!v->source[IMPACT_BEFORE].len || !v->source[IMPACT_AFTER].len)
         return v->source[IMPACT_BEFORE].len || v->source[IMPACT_AFTER].len ? IMPACT_CHANGED
                                                                            : IMPACT_NONE;
@@ -284,7 +285,8 @@ static void visit_dependent(const struct follower *f, enum reference_kind kind,
     struct impact_value *v = impact_find_or_add_value(f->m, kind, e, name, f->target->cause);
     f->m->structural = true;
     if (!v || v == f->target ||
-        (!comes_from(v, key) && !e->spring_view_of && !impact_is_spring_app_root_key(name)))
+        (!comes_from(v, key) && !e->spring_view_of &&
+         !impact_key_holds_spring_app_properties(name)))
         return;
     struct impact_dependency *d = ARENA_NEW(f->m->arena, struct impact_dependency);
     if (!comes_from(v, key)) {
@@ -556,7 +558,7 @@ void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_
         if (span_starts(key, records))
             environment_of(m, span_from(key, records.len));
     }
-    impact_add_spring_profile_views(m);
+    impact_begin_spring_client_analysis(m);
     for (size_t i = first_op; i < end_op && !m->over; i++) {
         struct span key = written_key(&m->txn->success[i]);
         if (impact_analysis_applies_to_key(key))
@@ -568,7 +570,7 @@ void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_
         v->queued = false;
         follow(m, v);
     }
-    impact_merge_spring_profile_changes(m);
+    impact_finish_spring_client_analysis(m);
     arena_close(&m->scratch);
     map_close(&m->by_name);
     map_close(&m->environments_by_name);

@@ -68,7 +68,7 @@ struct impact_value {
      */
     struct span source[2];
     /* The value before and after the transaction, with its references unresolved. */
-    struct found stored[2];
+    struct typed_value stored[2];
     struct span cause; /* a key written by the transaction that affects this value */
     /* The changed values that this value referred to before the transaction. */
     const struct impact_dependency *dependencies;
@@ -125,7 +125,7 @@ struct impact {
     /* Cache for impact_find_spring_fallback_envs: the last old and new value that it compared, and
      * the result. */
     struct {
-        struct found read[2];
+        struct typed_value read[2];
         bool hides_less;
     } compared;
     size_t n, work;
@@ -142,7 +142,7 @@ bool impact_analysis_applies_to_key(struct span key);
 void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_t end_op);
 /* Parses a config's value, and charges the parsing to the work budget. Returns NULL if the value
  * cannot be parsed. */
-struct jdoc *impact_parse_value(struct impact *m, struct found value, struct arena *arena);
+struct jdoc *impact_parse_value(struct impact *m, struct typed_value value, struct arena *arena);
 /* Adds to the work done, and sets m->over if the total exceeds IMPACT_WORK_MAX. */
 void impact_charge_work_budget(struct impact *m, size_t work);
 #define IMPACT_OVER_MESSAGE                                                                        \
@@ -158,7 +158,7 @@ void impact_mark_changes_affecting_value(struct impact_value *v, const struct ch
                                          bool *change_affects_value);
 /* Resolves a config regardless of the caller's permissions. Secrets stay unresolved. */
 bool impact_resolve_config(struct impact *m, enum impact_side side, struct span source,
-                           struct span environment, struct found *value, struct arena *arena);
+                           struct span environment, struct typed_value *value, struct arena *arena);
 /* Returns the store key of a config or flag, or that of the environment's shared rules. */
 struct span impact_build_store_key(enum reference_kind kind, struct span environment,
                                    struct span name, struct arena *arena);
@@ -168,7 +168,7 @@ const struct fval *impact_get_env_shared_rules(struct impact *m, struct impact_e
                                                enum impact_side side);
 /* Finds a shared rule that the environment itself defines. */
 bool impact_find_shared_rule(struct impact *m, struct impact_environment *environment,
-                             enum impact_side side, struct span name, struct found *out);
+                             enum impact_side side, struct span name, struct typed_value *out);
 /* Returns the store key that the value would have in its own environment. */
 struct span impact_value_key(const struct impact_value *v, struct arena *arena);
 bool impact_caller_may_read_key(const struct impact *m, struct span key);
@@ -188,18 +188,18 @@ struct impact_value *impact_find_or_add_value(struct impact *m, enum reference_k
 
 /* ---- impact_spring.c: the first and last steps of impact_find_values_affected_by_txn ---- */
 
-void impact_add_spring_profile_views(struct impact *m);
-void impact_merge_spring_profile_changes(struct impact *m);
+void impact_begin_spring_client_analysis(struct impact *m);
+void impact_finish_spring_client_analysis(struct impact *m);
 /* True if the config name ends with a slash, as in "shop/". Such a config holds an object of Spring
  * properties for a whole application. A Spring client gets it from every ancestor environment, not
  * only the nearest, with the references resolved in the client's environment. */
-bool impact_is_spring_app_root_key(struct span name);
+bool impact_key_holds_spring_app_properties(struct span name);
 /* Resolves a config's references as for a Spring client. This differs from impact_resolve_config
  * for an environment without a record: here it falls back to the configs of "default". */
 bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side side,
                                              struct span source,
                                              const struct impact_environment *reader,
-                                             struct found *value, struct arena *arena);
+                                             struct typed_value *value, struct arena *arena);
 /* If the write removes a property from `v`, Spring clients get that property from a config that `v`
  * overrides. Stores in `out` the environments that can hold such a config, and returns their
  * number. */
@@ -215,7 +215,7 @@ struct staged_config {
     const struct impact_value *value; /* identifies the config by its name and environment */
     const struct rollout *rollout;    /* a running rollout whose new values these clients get */
     enum err err[2];                  /* ERR_NOT_FOUND if the config is missing */
-    struct found read[2];
+    struct typed_value read[2];
     /* True if the write affects the config, and resolving it reads a key that the caller may not
      * read. */
     bool hidden;
@@ -227,9 +227,9 @@ typedef void staged_config_callback(void *context, const struct staged_config *x
  * `write_impact` and `worst_case_impact` are two impact analyses of the same write. `write_impact`
  * is the normal one, and this function records its work and the keys that it reads there.
  * `worst_case_impact` must have been computed with `ignore_values` and `rollouts` set. */
-void impact_visit_write_and_rollout_dependents(struct impact *write_impact,
-                                               struct impact *worst_case_impact,
-                                               staged_config_callback *visit, void *context);
+void impact_visit_dependents_shared_with_rollout(struct impact *write_impact,
+                                                 struct impact *worst_case_impact,
+                                                 staged_config_callback *visit, void *context);
 /* Returns a running rollout that the write would break, because one of the rollout's flags would
  * lose a shared rule or no longer compile. Returns NULL if there is none. */
 const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_case,
@@ -239,7 +239,8 @@ const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_c
 
 /* True if the caller wrote the stored schema and cannot read all configs. Such a caller could use
  * the schema to guess values that it may not read (schema_access.c). */
-bool schema_is_by_caller_with_limited_read(const struct impact *m, const struct kv_version *schema);
+bool schema_author_is_caller_without_full_read(const struct impact *m,
+                                               const struct kv_version *schema);
 /* True if validating `v` against a schema could reveal something about a config that the caller may
  * not read, such as one that `v` refers to. */
 bool schema_validation_would_leak_value(struct impact *m, const struct impact_value *v,
@@ -346,8 +347,8 @@ typedef void staged_reader_callback(void *context, const struct rollout *r, stru
  * rollout, for example because the rollout's new value refers to a written key. A value may be
  * visited twice. `write_impact` must have been computed with `ignore_values` and `rollouts` set.
  * Check write_impact->over afterwards. */
-void impact_visit_changes_for_rollout_clients(struct impact *write_impact,
-                                              staged_reader_callback *visit, void *context);
+void impact_visit_staged_only_changes(struct impact *write_impact, staged_reader_callback *visit,
+                                      void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
  * affects. */
 bool impact_may_affect_rollout_values(struct impact *write);
@@ -376,7 +377,7 @@ bool impact_adds_dependency_on_leased_key(struct impact *m, const struct impact_
 /* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
  * adding a reference to it. Returns that rollout from m->rollouts, or NULL. `m` must have been
  * computed with `ignore_values` set. */
-const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
+const struct rollout *impact_find_rollout_of_newly_used_key(struct impact *m,
                                                             const struct impact_value *v,
                                                             struct arena *arena);
 /* Returns a running rollout that conflicts with the write over the value `v`, or NULL. There are
@@ -396,7 +397,7 @@ const struct rollout *impact_find_conflicting_rollout(struct impact *write,
 /* A guard with "rollout": true requires a small first wave. Unless the plan has gates, it also
  * requires a wait (bake time) of at least this many seconds per wave. */
 enum { GUARD_BAKE_MIN_S = 10 /* the time that the health gate needs by default */ };
-bool guard_wave_is_canary_sized(const struct rollout_wave *w);
+bool guard_wave_is_small_enough_for_canary(const struct rollout_wave *w);
 /* Merges into *plan the rollout plans that the guards of all affected values prescribe. If any
  * guard prescribes a plan, sets *is_mandated and enforces the minimum for "rollout": true. Also
  * adds missing guarded environments to the plan's list. Returns an error message, or NULL. */

@@ -11,7 +11,7 @@ struct search {
     struct read_set read; /* the stored keys that the value depends on */
 };
 
-static bool read_key(struct search *s, struct span key, struct found *value)
+static bool read_key(struct search *s, struct span key, struct typed_value *value)
 {
     bool written;
     impact_charge_work_budget(s->m, IMPACT_LOOKUP_COST + s->read.n);
@@ -25,7 +25,7 @@ static void read_flag(struct search *s, struct span name, struct read_set *names
     struct impact_environment *const *chain = s->environment->chain[s->side];
     size_t levels = s->environment->levels[s->side];
     struct arena *arena = names->arena;
-    struct found flag, rules;
+    struct typed_value flag, rules;
     bool found = false;
     for (size_t i = 0; i < levels && !found; i++)
         found = read_key(s, flagset_key(arena, chain[i]->name, name), &flag);
@@ -47,14 +47,14 @@ static void read_flag(struct search *s, struct span name, struct read_set *names
  * environment. */
 static void read_spring_source(struct search *s, struct span key, struct arena *arena)
 {
-    struct found value;
+    struct typed_value value;
     struct span environment, name;
     if (!key.len || !read_key(s, key, &value))
         return;
     config_split_key(key, &environment, &name);
     s->m->seen = &s->read;
-    struct found copy = value;
-    if (s->environment->levels[s->side] == 1 || impact_is_spring_app_root_key(name))
+    struct typed_value copy = value;
+    if (s->environment->levels[s->side] == 1 || impact_key_holds_spring_app_properties(name))
         (void)impact_resolve_config_for_spring_client(s->m, s->side, key, s->environment, &copy,
                                                       arena);
     (void)impact_resolve_config(s->m, s->side, key, environment, &value, arena);
@@ -63,7 +63,7 @@ static void read_spring_source(struct search *s, struct span key, struct arena *
 
 static void read_config(struct search *s, const struct impact_value *v, struct arena *arena)
 {
-    struct found value;
+    struct typed_value value;
     bool found = false;
     for (size_t i = 0; i < v->environment->levels[s->side] && !found; i++)
         found = read_key(
@@ -92,7 +92,7 @@ static struct read_set keys_of(struct impact *m, const struct impact_value *v,
 {
     struct search s = { m, side, v->environment, { .arena = arena } };
     struct read_set names = { .arena = arena };
-    struct found value;
+    struct typed_value value;
     CHECK(m->ignore_values && !m->seen);
     for (size_t i = 0; i < v->environment->levels[side]; i++)
         (void)read_key(&s, environment_record_key(arena, v->environment->chain[side][i]->name),
@@ -133,7 +133,7 @@ static bool has_key(struct read_set keys, struct span key)
     return false;
 }
 
-const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
+const struct rollout *impact_find_rollout_of_newly_used_key(struct impact *m,
                                                             const struct impact_value *v,
                                                             struct arena *arena)
 {
@@ -157,7 +157,7 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
     for (size_t i = 0; i < before.n; i++) {
         struct span key = before.items[i].key;
         const struct rollout *r = rollout_find_by_changed_key(m->rollouts, key);
-        struct found value;
+        struct typed_value value;
         bool written;
         if (!r)
             continue;
@@ -196,7 +196,7 @@ static bool replaces_copied_value(struct impact *write, struct span key, struct 
         if (x->kind != LINK_CONFIG || !span_equal(x->name, name) ||
             !span_equal(x->environment->name, owner))
             continue;
-        struct found before = x->stored[IMPACT_BEFORE], after = x->stored[IMPACT_AFTER];
+        struct typed_value before = x->stored[IMPACT_BEFORE], after = x->stored[IMPACT_AFTER];
         return x->source[IMPACT_BEFORE].len && span_equal(before.value, copy) &&
                (!x->source[IMPACT_AFTER].len || before.type != after.type ||
                 !span_equal(after.value, copy));
@@ -238,7 +238,7 @@ const struct rollout *impact_find_conflicting_rollout(struct impact *write,
                                                       struct arena *arena)
 {
     const struct rollout *r = find_dropped_rollout(worst_case, v, arena);
-    struct found flag;
+    struct typed_value flag;
     bool written;
     if (!r || changes_stored_value(write, v))
         return find_pinning_rollout(write, worst_case, v, arena);

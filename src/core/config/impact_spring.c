@@ -14,7 +14,7 @@
 static bool is_declared(struct impact *m, enum impact_side side, struct span name,
                         struct arena *arena)
 {
-    struct found record;
+    struct typed_value record;
     bool written;
     return config_lookup_after_txn(m->kv, side == IMPACT_AFTER ? m->txn : NULL, NULL,
                                    environment_record_key(arena, name), 0, &written, &record);
@@ -57,7 +57,7 @@ static bool on_guarded_environment(void *context, struct span name)
     return !m->over;
 }
 
-void impact_add_spring_profile_views(struct impact *m)
+void impact_begin_spring_client_analysis(struct impact *m)
 {
     struct links *own = m->world->links ? NULL : links_open_for_guards(m->kv, m->arena->alloc);
     links_for_each_guarded_environment(own ? own : m->world->links, on_guarded_environment, m);
@@ -73,7 +73,7 @@ static bool is_property(const struct impact_value *v)
     return v->kind == LINK_CONFIG && v->name.len && memchr(v->name.data, '/', v->name.len);
 }
 
-bool impact_is_spring_app_root_key(struct span name)
+bool impact_key_holds_spring_app_properties(struct span name)
 {
     return name.len && name.data[name.len - 1] == '/';
 }
@@ -81,7 +81,7 @@ bool impact_is_spring_app_root_key(struct span name)
 bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side side,
                                              struct span source,
                                              const struct impact_environment *reader,
-                                             struct found *value, struct arena *arena)
+                                             struct typed_value *value, struct arena *arena)
 {
     struct span chain[] = { reader->name, BASE };
     struct config_callbacks anybody = { .provides = m->world->provides,
@@ -170,11 +170,11 @@ static bool exposes_difference(const struct jdoc *a, const struct jdoc *b,
 
 /* Returns the value of `v` before or after the transaction. If `reader` is not NULL, references are
  * resolved as for a Spring client in that environment, where possible. */
-static struct found read_value(struct impact *m, const struct impact_value *v,
-                               enum impact_side side, const struct impact_environment *reader,
-                               struct arena *arena)
+static struct typed_value read_value(struct impact *m, const struct impact_value *v,
+                                     enum impact_side side, const struct impact_environment *reader,
+                                     struct arena *arena)
 {
-    struct found value = v->stored[side];
+    struct typed_value value = v->stored[side];
     if (reader &&
         !impact_resolve_config_for_spring_client(m, side, v->source[side], reader, &value, arena))
         return v->stored[side];
@@ -182,7 +182,8 @@ static struct found read_value(struct impact *m, const struct impact_value *v,
 }
 
 /* Parses a config of the type JSON, number or boolean. Any other value becomes a JSON string. */
-static const struct jdoc *parse_value(struct impact *m, struct found value, struct arena *arena)
+static const struct jdoc *parse_value(struct impact *m, struct typed_value value,
+                                      struct arena *arena)
 {
     struct jdoc *tree = impact_parse_value(m, value, arena);
     bool typed = value.type == KV_JSON || value.type == KV_NUMBER || value.type == KV_BOOLEAN;
@@ -219,7 +220,7 @@ static const struct jdoc *parse_if_sent(struct impact *m, const struct impact_va
          * environment that stores it. */
         return NULL;
     if (value->type == JDOC_OBJECT)
-        return impact_is_spring_app_root_key(v->name) ? value : NULL;
+        return impact_key_holds_spring_app_properties(v->name) ? value : NULL;
     return resolve_has_references(v->stored[side].value) ? NULL : value;
 }
 
@@ -262,7 +263,7 @@ static void check_override(struct impact *m, const struct impact_environment *e,
     if (!v || v->change || v->direct || (!is_json(hidden) && !is_json(v)))
         return;
     struct impact_value override = *v;
-    bool resolves_here = e->spring_view_of || impact_is_spring_app_root_key(v->name);
+    bool resolves_here = e->spring_view_of || impact_key_holds_spring_app_properties(v->name);
     mark_changed(m, v, hidden);
     if (v->spring && !shows_through(m, hidden, &override, hidden->environment) &&
         !(resolves_here &&
@@ -391,12 +392,12 @@ static bool hides_less(struct impact *m, const struct impact_value *v, struct ar
         return true;
     if (!is_json(v))
         return false;
-    struct found *read = m->compared.read;
+    struct typed_value *read = m->compared.read;
     /* Reuse the last result if the old and new values are the same as in the last call. That is
      * common, because many environments can inherit one edited config. */
     bool cached = true;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
-        struct found value = read_value(m, v, side, v->environment, arena);
+        struct typed_value value = read_value(m, v, side, v->environment, arena);
         impact_charge_work_budget(m, value.value.len / 16);
         if (value.type == read[side].type && span_equal(value.value, read[side].value))
             continue;
@@ -425,7 +426,7 @@ size_t impact_find_spring_fallback_envs(struct impact *m, const struct impact_va
         struct span level = e->chain[IMPACT_AFTER][i]->name,
                     key = config_build_store_key(arena, level, v->name);
         if (overridden && !span_equal(key, v->source[IMPACT_BEFORE]) &&
-            (span_equal(level, BASE) || impact_is_spring_app_root_key(v->name)))
+            (span_equal(level, BASE) || impact_key_holds_spring_app_properties(v->name)))
             out[n++] = level;
         overridden = overridden || span_equal(key, v->source[IMPACT_AFTER]);
     }
@@ -450,7 +451,7 @@ static void remove_views(struct impact *m)
             e = &(*e)->next;
 }
 
-void impact_merge_spring_profile_changes(struct impact *m)
+void impact_finish_spring_client_analysis(struct impact *m)
 {
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
         struct impact_environment *real = v->environment->spring_view_of;

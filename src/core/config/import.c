@@ -27,7 +27,7 @@ static const struct jdoc *bytes_in(const struct import *m, const struct jdoc *v)
 /* True if the object only wraps a value in a single "$bytes" or "$json" field. */
 static bool is_wrapped(const struct import *m, const struct jdoc *v)
 {
-    return !m->no_bytes && export_json_value_looks_like_binary(v);
+    return !m->no_bytes && export_json_collides_with_bytes_wrapper(v);
 }
 
 static const struct jdoc *tree_of(struct span text, struct arena *arena)

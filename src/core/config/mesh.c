@@ -36,7 +36,7 @@ static bool speaks_tcp(const struct resolve_context *scope, struct mesh_name nam
     struct span key = mesh_format_name(MESH_CONFIGS MESH_TRAFFIC, name, arena);
     const struct kv_version *v = kv_get(scope->kv, key, 0);
     struct span text = v ? kv_value(v) : SPAN("{}");
-    struct mesh_reader r = { .arena = arena };
+    struct mesh_config_parser r = { .arena = arena };
     struct mesh_traffic t;
     for (size_t i = 0; i < scope->txn->n_success; i++) {
         const struct kv_op *op = &scope->txn->success[i];
@@ -57,7 +57,7 @@ enum err config_validate_mesh(const struct resolve_context *scope, bool forced, 
         return ERR_OK;
     struct mesh_validator j = { scope->world, errors, arena, span_from(key, strlen(MESH_CONFIGS)),
                                 ERR_OK };
-    struct mesh_reader r = { .arena = &scratch, .fault = add_error, .context = &j };
+    struct mesh_config_parser r = { .arena = &scratch, .fault = add_error, .context = &j };
     r.before_9 = scope->world->mesh_before_9;
     if (!forced && scope->world->registered)
         r.registered = registered;

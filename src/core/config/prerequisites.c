@@ -316,7 +316,7 @@ static struct span staged_definition(struct prerequisite_checker *c, struct span
             ? rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), key)
             : NULL;
     struct kv_txn txn;
-    struct found found;
+    struct typed_value found;
     bool written;
     return r && rollout_build_final_write_txn(r, c->kv, &c->scratch, &txn) &&
                    config_lookup_after_txn(c->kv, &txn, NULL, key, 0, &written, &found)
@@ -516,9 +516,9 @@ static bool raw_write_is_denied(struct prerequisite_checker *c, const struct req
            (r->type == REQUEST_TXN && raw_txn_is_denied(c, &r->txn));
 }
 
-void flag_add_env_parents_unchanged_compare(const struct config_callbacks *callbacks,
-                                            const struct kv *kv, const struct request *r,
-                                            struct request_fence *fence, struct arena *arena)
+void flag_require_env_parents_unchanged(const struct config_callbacks *callbacks,
+                                        const struct kv *kv, const struct request *r,
+                                        struct request_fence *fence, struct arena *arena)
 {
     struct prerequisite_checker c = { .world = callbacks, .kv = kv, .arena = arena };
     struct kv_compare *compare = ARENA_NEW(arena, struct kv_compare);

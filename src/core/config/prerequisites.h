@@ -26,6 +26,6 @@ size_t prerequisite_build_compares(const struct prerequisite_checker *c, struct 
 /* Adds a compare to `fence` that makes the raw write `r` fail if an environment's parent changes
  * before the write commits. The permission check on the written flags' dependencies holds only for
  * the current parents. Does nothing if `fence` already has compares. */
-void flag_add_env_parents_unchanged_compare(const struct config_callbacks *callbacks,
-                                            const struct kv *kv, const struct request *r,
-                                            struct request_fence *fence, struct arena *arena);
+void flag_require_env_parents_unchanged(const struct config_callbacks *callbacks,
+                                        const struct kv *kv, const struct request *r,
+                                        struct request_fence *fence, struct arena *arena);

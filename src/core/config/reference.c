@@ -189,7 +189,7 @@ bool read_set_build_compares(const struct read_set *s, const struct config_callb
 
 struct visited_config {
     struct span environment, full;
-    struct found found;
+    struct typed_value found;
     uint64_t hash;
 };
 

@@ -81,7 +81,7 @@ static bool defines_target(const struct deleted_target *t, struct span environme
 {
     struct dangling_refs_search *m = t->m;
     struct span key = key_of(t->kind, environment, m->name, m->scratch);
-    struct found found;
+    struct typed_value found;
     bool fresh, there = config_lookup_after_txn(m->kv, txn, NULL, key, 0, &fresh, &found);
     return there && (t->kind != LINK_RULE || rule_in(m, found.value, m->name));
 }
@@ -102,7 +102,7 @@ static const struct environment_presence *presence_in(struct deleted_target *t,
 
 static bool written_too(const struct dangling_refs_search *m, struct span key)
 {
-    struct found any;
+    struct typed_value any;
     bool fresh;
     (void)config_lookup_after_txn(m->kv, m->txn, NULL, key, 0, &fresh, &any);
     return fresh;
@@ -114,7 +114,7 @@ static bool is_overridden(const struct deleted_target *t, enum reference_kind ki
                           struct span name)
 {
     for (size_t i = 0; i < t->at; i++) {
-        struct found any;
+        struct typed_value any;
         bool fresh;
         struct span key = key_of(kind, t->chain[i], name, t->m->scratch);
         if (kind != LINK_RULE &&

@@ -20,8 +20,8 @@ struct frame {
     struct span *first_secret; /* set only by report_hidden_secret, which receives the reference */
 };
 
-static bool expand_value(struct resolve_context *r, const struct frame *at, struct found in,
-                         struct found *out);
+static bool expand_value(struct resolve_context *r, const struct frame *at, struct typed_value in,
+                         struct typed_value *out);
 
 bool resolve_has_references(struct span value)
 {
@@ -115,7 +115,7 @@ static size_t search_start(const struct kv_txn *txn, struct span key)
 
 /* Looks up the key's value after the transaction. Returns false if the transaction does not touch
  * it. */
-static bool in_txn(const struct kv_txn *txn, struct span key, bool *there, struct found *out)
+static bool in_txn(const struct kv_txn *txn, struct span key, bool *there, struct typed_value *out)
 {
     size_t from = txn ? search_start(txn, key) : 0, end = txn ? txn->n_success : 0;
     if (end > KV_OPS_MAX)
@@ -128,7 +128,7 @@ static bool in_txn(const struct kv_txn *txn, struct span key, bool *there, struc
         }
         if (op->type == KV_OP_PUT && span_equal(op->put.key, key)) {
             *there = true;
-            *out = (struct found){ op->put.value, op->put.type };
+            *out = (struct typed_value){ op->put.value, op->put.type };
             return true;
         }
     }
@@ -136,7 +136,8 @@ static bool in_txn(const struct kv_txn *txn, struct span key, bool *there, struc
 }
 
 bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, struct read_set *seen,
-                             struct span key, int64_t revision, bool *fresh, struct found *out)
+                             struct span key, int64_t revision, bool *fresh,
+                             struct typed_value *out)
 {
     bool there;
     *fresh = in_txn(txn, key, &there, out);
@@ -145,7 +146,7 @@ bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, stru
     const struct kv_version *v;
     there = kv_get_from_retained_history(kv, key, revision, &v) == ERR_OK && v;
     if (there)
-        *out = (struct found){ kv_value(v), v->type };
+        *out = (struct typed_value){ kv_value(v), v->type };
     if (seen)
         read_set_add(seen, key, v ? v->mod_revision : 0);
     return there;
@@ -168,10 +169,10 @@ static const char *why_missing(struct span environment)
 
 static bool resolve_config(struct resolve_context *r, const struct frame *at,
                            struct span environment, struct span key, struct span reference,
-                           struct found *out)
+                           struct typed_value *out)
 {
     struct span parents[ENVIRONMENT_LEVELS_MAX], full = SPAN_NONE;
-    struct found found;
+    struct typed_value found;
     bool there = false, fresh = false;
     /* Compares addresses: a reference that names this environment means its own chain. */
     bool given = r->chain && environment.data == r->chain[0].data;
@@ -179,7 +180,7 @@ static bool resolve_config(struct resolve_context *r, const struct frame *at,
     size_t n = given ? r->levels
                      : environment_ancestry_after_txn(r->kv, r->txn, environment, r->revision,
                                                       r->arena, parents);
-    bool known = environment_ancestry_readable_at_revision(r->kv, r->revision, r->arena, chain, n);
+    bool known = environment_ancestry_is_not_compacted(r->kv, r->revision, r->arena, chain, n);
     for (size_t i = 0; i < n && !there && known; i++) {
         const struct kv_version *v;
         full = config_build_store_key(r->arena, chain[i], key);
@@ -189,7 +190,7 @@ static bool resolve_config(struct resolve_context *r, const struct frame *at,
         there = config_lookup_after_txn(r->kv, r->txn, r->seen, full, r->revision, &fresh, &found);
         const struct kv_version *served = rollout_select_key_version_for_client(r->view, full, v);
         if (served != v && (there = served != NULL))
-            found = (struct found){ kv_value(served), served->type };
+            found = (struct typed_value){ kv_value(served), served->type };
     }
     if (!known)
         return fail_reference(r, ERR_COMPACTED, "is not known any more as it was at that revision",
@@ -216,7 +217,7 @@ static bool resolve_config(struct resolve_context *r, const struct frame *at,
 /* ---- secrets ---- */
 
 static bool extract_field(struct resolve_context *r, struct span data, struct span member,
-                          struct span reference, struct arena *scratch, struct found *out)
+                          struct span reference, struct arena *scratch, struct typed_value *out)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
@@ -236,8 +237,8 @@ static bool extract_field(struct resolve_context *r, struct span data, struct sp
         jsonw_open(&w, &b);
         config_write_json(&w, v);
     }
-    *out = (struct found){ arena_copy(r->arena, buf_all(&b)),
-                           v->type == JDOC_STRING ? KV_STRING : KV_JSON };
+    *out = (struct typed_value){ arena_copy(r->arena, buf_all(&b)),
+                                 v->type == JDOC_STRING ? KV_STRING : KV_JSON };
     mem_wipe(b.data, b.len);
     buf_close(&b);
     return true;
@@ -245,13 +246,14 @@ static bool extract_field(struct resolve_context *r, struct span data, struct sp
 
 /* Resolves a secret reference. Without "#member" it yields the whole secret. */
 static bool resolve_secret(struct resolve_context *r, const struct reference *ref,
-                           struct found *out)
+                           struct typed_value *out)
 {
     struct span data, reference = ref->text;
     if (!r->secrets) { /* leave the reference unresolved */
         if (ref->secret && r->on_secret)
             r->on_secret(r->on_secret_context, ref->name_space, ref->key);
-        *out = (struct found){ ARENA_JOIN(r->arena, SPAN("${"), reference, SPAN("}")), KV_STRING };
+        *out = (struct typed_value){ ARENA_JOIN(r->arena, SPAN("${"), reference, SPAN("}")),
+                                     KV_STRING };
         return true;
     }
     const char *why = NULL;
@@ -274,7 +276,8 @@ static bool resolve_secret(struct resolve_context *r, const struct reference *re
 
 /* "${vault:path#field}" and "${env:NAME}" are treated as secrets. On a member without such a
  * provider, "vault" and "env" are ordinary environment names. */
-static bool resolve_external(struct resolve_context *r, struct reference *ref, struct found *out)
+static bool resolve_external(struct resolve_context *r, struct reference *ref,
+                             struct typed_value *out)
 {
     const uint8_t *hash = memrchr(ref->key.data, '#', ref->key.len);
     if (hash) {
@@ -291,7 +294,7 @@ static bool resolve_external(struct resolve_context *r, struct reference *ref, s
 /* ---- text ---- */
 
 static bool resolve_target(struct resolve_context *r, const struct frame *at, struct span text,
-                           struct found *out)
+                           struct typed_value *out)
 {
     struct reference ref;
     bool good = reference_read(text, &ref);
@@ -320,11 +323,11 @@ static bool resolve_target(struct resolve_context *r, const struct frame *at, st
 
 /* A search for a secret continues past references that fail, within the limits. */
 static bool resolve_reference(struct resolve_context *r, const struct frame *at, struct span text,
-                              struct found *out)
+                              struct typed_value *out)
 {
     if (resolve_target(r, at, text, out))
         return true;
-    *out = (struct found){ SPAN(""), KV_STRING };
+    *out = (struct typed_value){ SPAN(""), KV_STRING };
     return at->first_secret && r->err != ERR_REFERENCE_LIMIT;
 }
 
@@ -363,7 +366,7 @@ static bool expand_text(struct resolve_context *r, const struct frame *at, struc
         size_t n = dollar ? (size_t)(dollar - text.data) : text.len;
         bool escaped = dollar && n && dollar[-1] == '$';
         struct span reference = SPAN_NONE;
-        struct found found;
+        struct typed_value found;
         if (!append_output(r, out, text.data, n - escaped, SPAN_NONE))
             return false;
         text = span_from(text, n);
@@ -396,7 +399,7 @@ static bool expand_string(struct resolve_context *r, const struct frame *at, str
                           struct jsonw *w)
 {
     struct buf b;
-    struct found found;
+    struct typed_value found;
     if (is_single_reference(text)) {
         struct span reference = span_of(text.data + 2, text.len - 3);
         if (!resolve_reference(r, at, reference, &found) ||
@@ -466,8 +469,8 @@ static bool expand_document(struct resolve_context *r, const struct frame *at, s
     return good;
 }
 
-static bool expand_value(struct resolve_context *r, const struct frame *at, struct found in,
-                         struct found *out)
+static bool expand_value(struct resolve_context *r, const struct frame *at, struct typed_value in,
+                         struct typed_value *out)
 {
     struct buf b;
     bool text = in.type == KV_STRING || (in.type == KV_BYTES && utf8_valid(in.value)), good = false;
@@ -487,7 +490,7 @@ static bool expand_value(struct resolve_context *r, const struct frame *at, stru
 
 /* An error names only the reference that failed. If another one leads to a secret, this adds it to
  * the detail, so that clients do not pass the unresolved text to a program as a password. */
-static void report_hidden_secret(struct resolve_context *r, struct frame at, struct found in)
+static void report_hidden_secret(struct resolve_context *r, struct frame at, struct typed_value in)
 {
     struct span secret = SPAN_NONE;
     struct resolve_context search = *r;
@@ -508,7 +511,7 @@ enum err resolve(struct resolve_context *r, struct span key, struct span environ
                  struct span value, uint8_t type, struct span *out)
 {
     struct frame at = { .key = key, .environment = environment };
-    struct found found = { value, type };
+    struct typed_value found = { value, type };
     r->err = ERR_OK;
     r->template_hash = 0;
     r->needs_secret = false;
@@ -516,7 +519,7 @@ enum err resolve(struct resolve_context *r, struct span key, struct span environ
     CHECK(good == (r->err == ERR_OK));
     bool secret_failed = !good && r->needs_secret && strstr(r->detail, "${secret:");
     if (!good && r->secrets && !secret_failed && r->err != ERR_REFERENCE_LIMIT)
-        report_hidden_secret(r, at, (struct found){ value, type });
+        report_hidden_secret(r, at, (struct typed_value){ value, type });
     *out = found.value;
     return r->err;
 }

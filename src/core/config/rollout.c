@@ -296,8 +296,8 @@ static size_t count_leading_waves(const struct rollout_plan *p)
 static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
 {
     size_t flags_from = count_leading_waves(p);
-    if ((p->n_waves && !guard_wave_is_canary_sized(p->waves)) ||
-        (flags_from < p->n_waves && !guard_wave_is_canary_sized(&p->waves[flags_from])))
+    if ((p->n_waves && !guard_wave_is_small_enough_for_canary(p->waves)) ||
+        (flags_from < p->n_waves && !guard_wave_is_small_enough_for_canary(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
     /* With "reporters", a wave's hash range is sized by counting only those users' clients, so it
@@ -349,13 +349,13 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
 static void check_free_slot(const struct config_callbacks *world, struct change_outcome *out)
 {
     const struct rollout_set *active = rollout_active_set(world->rollouts);
-    struct span user = user_quota_get_username(world);
+    struct span user = user_name_for_fair_share_limit(world);
     size_t own = 0;
     for (size_t i = 0; i < active->n && user.len; i++)
         own += span_equal(active->items[i]->author, user);
     if (active->n == ROLLOUTS_MAX)
         outcome_set_error(out, ERR_ROLLOUTS, NULL);
-    else if (user_quota_is_exhausted(own, active->n, ROLLOUTS_MAX))
+    else if (user_has_reached_fair_share(own, active->n, ROLLOUTS_MAX))
         outcome_set_error(
             out, ERR_ROLLOUTS,
             "the remaining slots are kept for other users: finish or abort one of your rollouts");
@@ -513,14 +513,14 @@ static const char *check_mixes(const struct rollout_start *s, const struct kv *k
     struct rollout_state largest = { .n_waves = p->n_waves - 1 };
     struct span *mixes = arena_zero(arena, p->n_changes * sizeof(*mixes));
     size_t bytes = 0;
-    for (size_t i = 0; i < p->n_changes && rollout_current_wave_targets_flag_users(p, &largest);
+    for (size_t i = 0; i < p->n_changes && rollout_current_wave_selects_end_users(p, &largest);
          i++) {
         const struct change *x = &s->set->items[i];
         struct span mix;
         if (!p->changes[i].flag)
             continue;
-        const char *why = rollout_blend_old_and_new_flag_by_wave(p, &largest, kv_value(x->before),
-                                                                 x->value, arena, &mix);
+        const char *why = rollout_build_percentage_split_flag(p, &largest, kv_value(x->before),
+                                                              x->value, arena, &mix);
         if (why)
             return key_error_message(x->key, why, arena);
         mixes[i] = mix;
@@ -702,7 +702,7 @@ static const char *add_mixes(const struct rollout *r, const struct rollout_state
         struct span key = r->plan.changes[i].key, mix;
         if (!r->plan.changes[i].flag)
             continue;
-        const char *why = rollout_blend_old_and_new_flag_by_wave(
+        const char *why = rollout_build_percentage_split_flag(
             &r->plan, next, kv_value(kv_get(kv, key, 0)), kv_value(staged_value(r, key, kv, arena)),
             arena, &mix);
         if (why)
@@ -745,7 +745,7 @@ const char *rollout_build_step_txn(const struct rollout *r, const struct rollout
     if (done)
         return build_final_txn(r, c, kv, arena, out);
     *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0 };
-    return opens && rollout_current_wave_targets_flag_users(&r->plan, next)
+    return opens && rollout_current_wave_selects_end_users(&r->plan, next)
                ? add_mixes(r, next, kv, arena, out)
                : NULL;
 }

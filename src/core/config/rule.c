@@ -2,7 +2,7 @@
 #include "base/check.h"
 #include "core/config/config_int.h"
 
-bool config_rule_iterator_next(struct rule_iterator *iterator)
+bool config_key_prefix_iterator_next(struct key_prefix_iterator *iterator)
 {
     if (!iterator->begun) {
         iterator->begun = true;

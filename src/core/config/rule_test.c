@@ -15,10 +15,10 @@ TEST(rule_walks_names_from_the_key_to_the_empty_one)
     struct alloc heap;
     alloc_heap(&heap);
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
-        struct rule_iterator w = { .key = span_text(table[i].key) };
+        struct key_prefix_iterator w = { .key = span_text(table[i].key) };
         struct buf b;
         buf_open(&b, &heap);
-        while (config_rule_iterator_next(&w)) {
+        while (config_key_prefix_iterator_next(&w)) {
             buf_u8(&b, '[');
             buf_span(&b, w.name);
             buf_u8(&b, ']');

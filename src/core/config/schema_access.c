@@ -3,7 +3,8 @@
  * before validation, unless the user may read the value. */
 #include "core/config/impact.h"
 
-bool schema_is_by_caller_with_limited_read(const struct impact *m, const struct kv_version *schema)
+bool schema_author_is_caller_without_full_read(const struct impact *m,
+                                               const struct kv_version *schema)
 {
     /* Ask whether the caller may read all configs. As a side effect, `permits` stores the caller's
      * name in r.author. */
@@ -42,7 +43,7 @@ bool schema_validation_would_leak_value(struct impact *m, const struct impact_va
                                      .txn = side == IMPACT_AFTER ? m->txn : NULL,
                                      .on_lookup = on_lookup,
                                      .on_lookup_context = &s };
-        struct found value = v->stored[side];
+        struct typed_value value = v->stored[side];
         if (!v->source[side].len)
             continue;
         on_lookup(&s, v->source[side]);

@@ -4,7 +4,7 @@
 #include "core/config/share.h"
 #include "base/check.h"
 
-struct span user_quota_get_username(const struct config_callbacks *callbacks)
+struct span user_name_for_fair_share_limit(const struct config_callbacks *callbacks)
 {
     struct request admin = { .type = REQUEST_COMPACT }, who = { .type = REQUEST_TXN };
     if (!callbacks->permits || callbacks->permits(callbacks->context, &admin) == ERR_OK)
@@ -12,18 +12,19 @@ struct span user_quota_get_username(const struct config_callbacks *callbacks)
     return callbacks->permits(callbacks->context, &who) == ERR_OK ? who.author : SPAN_NONE;
 }
 
-bool user_quota_is_exhausted(size_t user_count, size_t total_count, size_t limit)
+bool user_has_reached_fair_share(size_t user_count, size_t total_count, size_t cluster_limit)
 {
-    return user_count + total_count >= limit;
+    return user_count + total_count >= cluster_limit;
 }
 
-bool user_key_quota_is_exhausted(const struct config_callbacks *callbacks, const struct kv *kv,
-                                 struct span prefix, size_t limit, struct arena *arena)
+bool user_has_reached_fair_share_of_keys(const struct config_callbacks *callbacks,
+                                         const struct kv *kv, struct span prefix,
+                                         size_t cluster_limit, struct arena *arena)
 {
-    struct span user = user_quota_get_username(callbacks);
+    struct span user = user_name_for_fair_share_limit(callbacks);
     struct kv_range all = { .key = prefix,
                             .range_end = kv_prefix_end(prefix, arena),
-                            .limit = (int64_t)limit };
+                            .limit = (int64_t)cluster_limit };
     struct kv_range_result found;
     size_t own = 0;
     if (!user.len)
@@ -32,5 +33,5 @@ bool user_key_quota_is_exhausted(const struct config_callbacks *callbacks, const
     CHECK(e == ERR_OK);
     for (size_t i = 0; i < found.n; i++)
         own += span_equal(kv_author(kv, found.items[i]), user);
-    return user_quota_is_exhausted(own, found.n, limit);
+    return user_has_reached_fair_share(own, found.n, cluster_limit);
 }

@@ -21,7 +21,7 @@ struct search {
 static void on_lookup(void *context, struct span key)
 {
     struct search *s = context;
-    struct found value;
+    struct typed_value value;
     bool written, exists = kv_get(s->write->kv, key, 0) != NULL;
     impact_charge_work_budget(s->write, IMPACT_LOOKUP_COST);
     for (size_t i = 0; i < s->rollouts->n; i++)
@@ -37,7 +37,7 @@ static void on_lookup(void *context, struct span key)
 /* Resolves a config for a client that gets the new values of the rollouts in the bit set `in`.
  * Returns ERR_NOT_FOUND if the config does not exist. */
 static enum err read_config(struct search *s, const struct impact_value *v, enum impact_side side,
-                            uint64_t in, struct found *out)
+                            uint64_t in, struct typed_value *out)
 {
     struct impact *m = s->write;
     struct config_callbacks anybody = { .provides = m->world->provides,
@@ -64,7 +64,7 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
         if (served == stored ? !found : !served)
             continue;
         if (served != stored)
-            *out = (struct found){ kv_value(served), served->type };
+            *out = (struct typed_value){ kv_value(served), served->type };
         enum err e = resolve(&r, key, v->environment->name, out->value, out->type, &out->value);
         impact_charge_work_budget(m, resolve_reset_limits(&r));
         return e;
@@ -108,9 +108,9 @@ static void visit_values(struct search *s, const struct impact *m)
             visit_subsets(s, v, 0, 0);
 }
 
-void impact_visit_write_and_rollout_dependents(struct impact *write_impact,
-                                               struct impact *worst_case_impact,
-                                               staged_config_callback *visit, void *context)
+void impact_visit_dependents_shared_with_rollout(struct impact *write_impact,
+                                                 struct impact *worst_case_impact,
+                                                 staged_config_callback *visit, void *context)
 {
     struct search s = { .write = write_impact,
                         .rollouts = worst_case_impact->rollouts,
@@ -228,7 +228,7 @@ static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span m
     rollout_parse_key_environment_and_name(key, &owner, &name);
     for (size_t i = 0; i < s->environment->levels[s->side]; i++) {
         struct span at = flagset_key(s->arena, s->environment->chain[s->side][i]->name, name);
-        struct found stored;
+        struct typed_value stored;
         bool written;
         impact_charge_work_budget(s->impact, IMPACT_LOOKUP_COST);
         if (config_lookup_after_txn(s->impact->kv, txn, NULL, at, 0, &written, &stored))

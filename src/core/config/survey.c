@@ -37,7 +37,7 @@ static bool may_read(struct surveyor *s, const struct kv_range *range)
 }
 
 /* Returns true if the value violates the schema, and then completes *f. */
-static bool find_violation(struct surveyor *s, struct found value, struct config_error *f)
+static bool find_violation(struct surveyor *s, struct typed_value value, struct config_error *f)
 {
     struct jdoc_fault fault = { .why = "it is too large" };
     struct jdoc *tree;
@@ -76,7 +76,7 @@ static void survey_value(struct surveyor *s, const struct kv_version *v, struct 
         .world = s->world, .kv = s->kv, .arena = &s->scratch, .view = s->view
     };
     struct config_error f = { .environment = environment, .key = key };
-    struct found value = { kv_value(v), v->type };
+    struct typed_value value = { kv_value(v), v->type };
     s->over = s->over || s->visits++ == SURVEY_VALUES_MAX || s->bytes > SURVEY_BYTES_MAX ||
               s->work > IMPACT_WORK_MAX;
     if (s->over)

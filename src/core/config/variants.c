@@ -50,7 +50,7 @@ static struct fval field_of(struct span json, const char *name, struct arena *ar
 
 static bool lookup(const struct kv *kv, const struct kv_txn *txn, struct span key, struct span *out)
 {
-    struct found found = { .value = SPAN_NONE };
+    struct typed_value found = { .value = SPAN_NONE };
     bool written;
     bool there = config_lookup_after_txn(kv, txn, NULL, key, 0, &written, &found);
     *out = found.value;
@@ -313,9 +313,9 @@ bool flag_uses_undefined_variant(const struct kv *kv, struct span environment,
     return broken;
 }
 
-bool variant_checker_find_undefined_variant(struct variant_checker *c, const struct kv_put *put,
-                                            struct arena *scratch, struct arena *arena,
-                                            struct config_error *out)
+bool variant_checker_put_uses_undefined_variant(struct variant_checker *c, const struct kv_put *put,
+                                                struct arena *scratch, struct arena *arena,
+                                                struct config_error *out)
 {
     enum reference_kind kind;
     struct span environment, name, missing;

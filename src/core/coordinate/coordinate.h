@@ -82,7 +82,7 @@ void consul_kv_entry_from_kv_version(const struct kv *kv, const struct kv_versio
 /* True if a deleted key has left metadata behind: flags, a lock, or a lock delay without a lease.
  * consul_kv_plan_txn ignores all of it except the delay, and consul_kv_plan_lock_release cleans it
  * up. */
-bool consul_kv_deleted_key_left_metadata(const struct kv *kv, struct span key, struct arena *arena);
+bool consul_kv_key_has_orphaned_metadata(const struct kv *kv, struct span key, struct arena *arena);
 
 /* ---- transactions ---- */
 

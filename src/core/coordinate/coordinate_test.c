@@ -258,10 +258,10 @@ TEST(coordinate_lock_delay_survives_a_delete)
                              (uint64_t)entry("k").modified),
                      "");
         EXPECT(!kv_get(w.kv, SPAN("confman/kv/k"), 0));
-        EXPECT(consul_kv_deleted_key_left_metadata(w.kv, SPAN("k"), &w.arena));
+        EXPECT(consul_kv_key_has_orphaned_metadata(w.kv, SPAN("k"), &w.arena));
         EXPECT(release_k(9) == w.now_ms + 5000);
         write_ops(w.plan.ops, w.plan.n_ops);
-        EXPECT(!consul_kv_deleted_key_left_metadata(w.kv, SPAN("k"), &w.arena));
+        EXPECT(!consul_kv_key_has_orphaned_metadata(w.kv, SPAN("k"), &w.arena));
         w.now_ms += 4999;
         EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
                      "failed to lock key \"k\", lock is already held");

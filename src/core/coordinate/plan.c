@@ -42,7 +42,7 @@ struct slot {
     /* True to store the key's metadata without the key's lease, so that the lock delay survives
      * when the key expires. */
     bool outlives;
-    bool orphaned; /* see consul_kv_deleted_key_left_metadata */
+    bool orphaned; /* see consul_kv_key_has_orphaned_metadata */
 };
 
 struct plan {
@@ -154,7 +154,7 @@ static struct slot *slot_of(struct plan *p, struct span key)
     s->entry.key = key;
     consul_kv_meta_get(p->kv, key, p->arena, &s->about);
     s->locked_by = s->about.session;
-    if (!s->there && consul_kv_deleted_key_left_metadata(p->kv, key, p->arena)) {
+    if (!s->there && consul_kv_key_has_orphaned_metadata(p->kv, key, p->arena)) {
         s->about = (struct consul_kv_meta){ .free_ms = s->about.free_ms };
         s->orphaned = true;
     }

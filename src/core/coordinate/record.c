@@ -153,7 +153,7 @@ bool consul_kv_get_entry(const struct kv *kv, struct span key, struct arena *are
     return v != NULL;
 }
 
-bool consul_kv_deleted_key_left_metadata(const struct kv *kv, struct span key, struct arena *arena)
+bool consul_kv_key_has_orphaned_metadata(const struct kv *kv, struct span key, struct arena *arena)
 {
     struct consul_kv_meta about;
     consul_kv_meta_get(kv, key, arena, &about);

@@ -136,7 +136,7 @@ bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out)
            (!in.len || span_sized(&in, FIELD_MAX, &out->ca_fingerprint));
 }
 
-void enroll_encode_admitted_member(const struct enroll_admission *a, struct buf *out)
+void enroll_encode_pending_join(const struct enroll_pending_join *a, struct buf *out)
 {
     buf_u8(out, FORMAT);
     buf_sized(out, a->name);
@@ -148,7 +148,7 @@ void enroll_encode_admitted_member(const struct enroll_admission *a, struct buf 
     write_regions(out, a->region, a->founder);
 }
 
-bool enroll_decode_admitted_member(struct span in, struct enroll_admission *out)
+bool enroll_decode_pending_join(struct span in, struct enroll_pending_join *out)
 {
     return read_format(&in) && span_sized(&in, ENROLL_NAME_MAX, &out->name) &&
            span_sized(&in, ENROLL_ID_DIGITS, &out->token_id) &&

@@ -1,5 +1,5 @@
 /* enroll: the formats with which machines join a cluster: the join token, and the stored records of
- * the cluster CA, tokens, admissions and member certificates. See
+ * the cluster CA, tokens, pending joins and member certificates. See
  * docs/internals/formats/enrollment.md. Decoded spans point into the input. Pure. */
 #pragma once
 #include <stdbool.h>
@@ -20,7 +20,7 @@ enum {
     ENROLL_TOKEN_TTL_MAX_S = 30 * 86400,
     /* How long a machine may take to start its server after joining. Expired tokens stay listed for
      * the same time. */
-    ENROLL_ADMISSION_TTL_S = 7 * 86400,
+    ENROLL_PENDING_JOIN_TTL_S = 7 * 86400,
 };
 
 /* The files in --managed-tls-dir. The member's file has its key and its certificate chain, so that
@@ -79,7 +79,7 @@ void enroll_encode_stored_token(const struct enroll_stored_token *t, struct buf 
 bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out);
 
 /* A machine that was admitted with a join token and has not started its server yet. */
-struct enroll_admission {
+struct enroll_pending_join {
     struct span name, token_id;
     struct span request_hash; /* SHA-256 of the machine's CSR, used to recognize a retry */
     uint64_t replaces;        /* ID of the member that the machine replaces, or 0 */
@@ -87,8 +87,8 @@ struct enroll_admission {
     uint64_t cluster;         /* the id of the cluster that admitted the machine */
     struct span region, founder; /* copied from the token if the machine starts a new region */
 };
-void enroll_encode_admitted_member(const struct enroll_admission *a, struct buf *out);
-bool enroll_decode_admitted_member(struct span in, struct enroll_admission *out);
+void enroll_encode_pending_join(const struct enroll_pending_join *a, struct buf *out);
+bool enroll_decode_pending_join(struct span in, struct enroll_pending_join *out);
 
 /* The certificate that a member presents. */
 struct enroll_certificate {

@@ -28,15 +28,15 @@ TEST(enroll_records_allow_appended_fields_and_no_missing_ones)
 {
     struct alloc heap;
     struct buf b;
-    struct enroll_admission out,
+    struct enroll_pending_join out,
         in = { SPAN("n2"), SPAN("0123456789ab"), SPAN("hash"), 7, 99, 5, SPAN("us"), SPAN("eu") };
     alloc_heap(&heap);
     buf_open(&b, &heap);
-    enroll_encode_admitted_member(&in, &b);
+    enroll_encode_pending_join(&in, &b);
     for (size_t len = 0; len < b.len; len++)
-        EXPECT(!enroll_decode_admitted_member(span_of(b.data, len), &out));
+        EXPECT(!enroll_decode_pending_join(span_of(b.data, len), &out));
     buf_u8(&b, 1);
-    EXPECT(enroll_decode_admitted_member(buf_all(&b), &out) && span_is(out.name, "n2") &&
+    EXPECT(enroll_decode_pending_join(buf_all(&b), &out) && span_is(out.name, "n2") &&
            out.replaces == 7 && out.until_s == 99 && out.cluster == 5);
     EXPECT(span_is(out.region, "us") && span_is(out.founder, "eu"));
     buf_close(&b);

@@ -385,8 +385,8 @@ bool geo_is_rtt_learning_enabled(const struct geo *g)
     return g->learn_line != 0;
 }
 
-bool geo_add_rtt_measured_client_network(struct geo *g, const struct geo_network *network,
-                                         const struct span *regions_nearest_first, size_t count)
+bool geo_add_network_from_measured_rtts(struct geo *g, const struct geo_network *network,
+                                        const struct span *regions_nearest_first, size_t count)
 {
     const struct list *all = g->rules.items[0].list;
     struct span names[GEO_REGIONS_MAX];

@@ -37,8 +37,8 @@ bool geo_is_rtt_learning_enabled(const struct geo *g);
  * geo_add_network_from_geoip_database. `regions_nearest_first` is sorted nearest first and may have
  * duplicates. The network is ignored unless at least two of them are on the map's "default"
  * line. */
-bool geo_add_rtt_measured_client_network(struct geo *g, const struct geo_network *network,
-                                         const struct span *regions_nearest_first, size_t count);
+bool geo_add_network_from_measured_rtts(struct geo *g, const struct geo_network *network,
+                                        const struct span *regions_nearest_first, size_t count);
 /* Adds a network from the GeoIP database, with two-letter codes or "". Returns false if there are
  * too many networks. */
 bool geo_add_network_from_geoip_database(struct geo *g, const struct geo_network *network,

@@ -125,26 +125,26 @@ struct journal_entry journal_get_entry(const struct journal *j, size_t i)
     return out;
 }
 
-const char *journal_kind_name(uint8_t event)
+const char *journal_event_object_type_name(uint8_t event)
 {
     CHECK(event > 0 && event < JOURNAL_WHAT_END);
     return names[event].kind;
 }
 
-const char *journal_action_name(uint8_t event)
+const char *journal_event_action_name(uint8_t event)
 {
     CHECK(event > 0 && event < JOURNAL_WHAT_END);
     return names[event].action;
 }
 
-void journal_set_member_change_author(struct journal *j, int64_t at_ms, struct span author)
+void journal_set_membership_change_requester(struct journal *j, int64_t at_ms, struct span author)
 {
     j->expected_ms = at_ms;
     buf_reset(&j->expected);
     buf_span(&j->expected, truncate_text(author));
 }
 
-struct span journal_get_member_change_author(const struct journal *j, int64_t *at_ms)
+struct span journal_get_membership_change_requester(const struct journal *j, int64_t *at_ms)
 {
     *at_ms = j->expected_ms;
     return buf_all(&j->expected);
@@ -179,7 +179,7 @@ enum err journal_load(struct journal *j, struct span *in)
     if (!span_u64(in, &j->cluster) || !span_varint(in, &expected_ms) || expected_ms > INT64_MAX ||
         !read_text(in, &who) || !span_varint(in, &n) || n > JOURNAL_LINES_MAX)
         return ERR_CORRUPT;
-    journal_set_member_change_author(j, (int64_t)expected_ms, who);
+    journal_set_membership_change_requester(j, (int64_t)expected_ms, who);
     for (uint64_t i = 0; i < n; i++) {
         if (!read_line(in, &line))
             return ERR_CORRUPT;

@@ -45,13 +45,13 @@ size_t journal_count(const struct journal *j);
 /* Returns journal entry i, where 0 is the oldest. Its spans are valid until the next
  * journal_add. */
 struct journal_entry journal_get_entry(const struct journal *j, size_t i);
-const char *journal_kind_name(uint8_t event);   /* for example "user" */
-const char *journal_action_name(uint8_t event); /* for example "added" */
+const char *journal_event_object_type_name(uint8_t event); /* for example "user" */
+const char *journal_event_action_name(uint8_t event);      /* for example "added" */
 
 /* Records who requested the next membership change. The Raft entry that makes the change does not
  * name a user, so the journal takes the name from here. */
-void journal_set_member_change_author(struct journal *j, int64_t at_ms, struct span author);
-struct span journal_get_member_change_author(const struct journal *j, int64_t *at_ms);
+void journal_set_membership_change_requester(struct journal *j, int64_t at_ms, struct span author);
+struct span journal_get_membership_change_requester(const struct journal *j, int64_t *at_ms);
 
 /* Returns the id of the cluster that this state belongs to, or 0 if it is not recorded yet. */
 uint64_t journal_get_cluster_id(const struct journal *j);

@@ -19,8 +19,8 @@ static bool equal(const struct journal *a, const struct journal *b)
     int64_t at_a, at_b;
     bool same = journal_count(a) == journal_count(b) &&
                 journal_get_cluster_id(a) == journal_get_cluster_id(b) &&
-                span_equal(journal_get_member_change_author(a, &at_a),
-                           journal_get_member_change_author(b, &at_b)) &&
+                span_equal(journal_get_membership_change_requester(a, &at_a),
+                           journal_get_membership_change_requester(b, &at_b)) &&
                 at_a == at_b;
     for (size_t i = 0; same && i < journal_count(a); i++) {
         struct journal_entry x = journal_get_entry(a, i), y = journal_get_entry(b, i);

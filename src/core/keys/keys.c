@@ -60,7 +60,7 @@ static const struct keys_row *row_of(struct span key)
     return i < 0 ? NULL : &keys_rows[i];
 }
 
-bool keys_has_access_rule(struct span key, enum keys_access_rule rule, unsigned level)
+bool keys_access_rule_applies_to_key(struct span key, enum keys_access_rule rule, unsigned level)
 {
     const struct keys_row *row = row_of(key);
     return row && row->who == rule && level >= row->since;
@@ -103,9 +103,9 @@ static bool replace_prefix(struct span key, struct span from, struct span to,
     return true;
 }
 
-bool keys_reserved_range_granting_permission(enum keys_prefix_id right, struct span key,
-                                             struct span end, unsigned level,
-                                             struct keys_buffer *from, struct keys_buffer *to)
+bool keys_map_permission_to_reserved_range(enum keys_prefix_id right, struct span key,
+                                           struct span end, unsigned level,
+                                           struct keys_buffer *from, struct keys_buffer *to)
 {
     const struct keys_row *row = row_of(key);
     CHECK(keys_rows[right].who == KEYS_WHO_RIGHT);
@@ -115,7 +115,7 @@ bool keys_reserved_range_granting_permission(enum keys_prefix_id right, struct s
            (!end.len || replace_prefix(end, row->prefix, keys_prefix(right), to));
 }
 
-bool keys_changed_key_from_change_log_key(struct span key, struct keys_buffer *out)
+bool keys_get_subject_of_change_log_key(struct span key, struct keys_buffer *out)
 {
     const struct keys_row *row = row_of(key);
     return row && row->who == KEYS_WHO_REASONS &&
@@ -124,8 +124,8 @@ bool keys_changed_key_from_change_log_key(struct span key, struct keys_buffer *o
 
 bool keys_is_draft_state_key(struct span draft, struct span key)
 {
-    return keys_has_access_rule(draft, KEYS_WHO_PROPOSALS, UINT32_MAX) && span_starts(key, draft) &&
-           span_is(span_from(key, draft.len), "/state");
+    return keys_access_rule_applies_to_key(draft, KEYS_WHO_PROPOSALS, UINT32_MAX) &&
+           span_starts(key, draft) && span_is(span_from(key, draft.len), "/state");
 }
 
 /* ---- histories ---- */

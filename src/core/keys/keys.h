@@ -71,7 +71,8 @@ struct span keys_prefix_end(enum keys_prefix_id name);
 /* Returns the index in keys_rows of the longest reserved prefix that matches the key, or -1. */
 int keys_find_reserved_prefix(struct span key);
 /* True if the access rule `rule` applies to the key at the given cluster version. */
-bool keys_has_access_rule(struct span key, enum keys_access_rule rule, unsigned cluster_version);
+bool keys_access_rule_applies_to_key(struct span key, enum keys_access_rule rule,
+                                     unsigned cluster_version);
 
 /* Returns the strictest protection of any key in [key, end), whether it exists or not. As in etcd's
  * API, an empty `end` means `key` alone, and "\0" means all keys from `key` on. */
@@ -89,13 +90,13 @@ struct keys_buffer {
  * reserved prefix, such as "confman/put/". Sets `from` and `to` to the reserved range that grants
  * `permission` on [key, end), or on `key` alone if `end` is empty. `permission` must be a row of
  * keys.def with KEYS_WHO_RIGHT. Returns false if the permission does not apply to these keys. */
-bool keys_reserved_range_granting_permission(enum keys_prefix_id permission, struct span key,
-                                             struct span end, unsigned cluster_version,
-                                             struct keys_buffer *from, struct keys_buffer *to);
+bool keys_map_permission_to_reserved_range(enum keys_prefix_id permission, struct span key,
+                                           struct span end, unsigned cluster_version,
+                                           struct keys_buffer *from, struct keys_buffer *to);
 
 /* If the key stores the reason (change log) for a change to another key, computes that other key.
  * Otherwise returns false. */
-bool keys_changed_key_from_change_log_key(struct span key, struct keys_buffer *out);
+bool keys_get_subject_of_change_log_key(struct span key, struct keys_buffer *out);
 
 /* True if `key` holds the state of the draft `draft`, so that writing it marks the draft as
  * applied. */

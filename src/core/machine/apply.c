@@ -577,7 +577,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
     if (reply->err == ERR_OK && may_be_long &&
         machine_bulk_delete_begin(m, index, term, command, &c.request))
         return ERR_OK;
-    struct journaling_before before = journaling_capture_state_before_apply(m);
+    struct journaling_prior_state before = journaling_capture_state_before_apply(m);
     if (reply->err == ERR_OK) {
         reply->err = handlers[c.number](&a);
         if (reply->err == ERR_OK && a.group)

@@ -3,9 +3,9 @@
 #include "base/check.h"
 #include "base/format.h"
 
-struct journaling_before journaling_capture_state_before_apply(const struct machine *m)
+struct journaling_prior_state journaling_capture_state_before_apply(const struct machine *m)
 {
-    return (struct journaling_before){ .alarms = m->alarms.n, .level = m->level };
+    return (struct journaling_prior_state){ .alarms = m->alarms.n, .level = m->level };
 }
 
 /* Formats a permission: "write app" for a key, "write app*" for a prefix, else "write app to b". */
@@ -80,7 +80,7 @@ static void describe_auth(const struct request *r, struct journal_entry *out, st
 }
 
 static void describe_other(const struct machine *m, const struct request *r,
-                           struct journaling_before before, struct journal_entry *out,
+                           struct journaling_prior_state before, struct journal_entry *out,
                            struct arena *arena)
 {
     if (r->type == REQUEST_ALARM && m->alarms.n != before.alarms) {
@@ -115,8 +115,8 @@ static void describe_event(struct machine *m, const struct request *r, struct jo
 }
 
 void journaling_record_applied_command(struct machine *m, const struct command *c,
-                                       struct journaling_before before, struct auth_changes changes,
-                                       struct arena *arena)
+                                       struct journaling_prior_state before,
+                                       struct auth_changes changes, struct arena *arena)
 {
     const struct request *r = &c->request;
     struct journal_entry line = { .at_ms = c->now_ms,

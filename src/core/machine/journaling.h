@@ -4,14 +4,14 @@
 
 /* Values saved before a command is applied. Comparing them with the state afterwards shows whether
  * a successful command changed anything. */
-struct journaling_before {
+struct journaling_prior_state {
     size_t alarms;
     uint8_t level;
 };
-struct journaling_before journaling_capture_state_before_apply(const struct machine *m);
+struct journaling_prior_state journaling_capture_state_before_apply(const struct machine *m);
 /* Writes the journal entries for a command that was applied successfully. If the request gave the
  * desired state of a user or role (request.goal), `changes` lists the individual changes that this
  * took. */
 void journaling_record_applied_command(struct machine *m, const struct command *c,
-                                       struct journaling_before before, struct auth_changes changes,
-                                       struct arena *arena);
+                                       struct journaling_prior_state before,
+                                       struct auth_changes changes, struct arena *arena);

@@ -14,7 +14,7 @@ static bool lent(const struct machine *m, const struct request *r, enum keys_pre
                  struct span key, struct span range_end)
 {
     struct keys_buffer from, to;
-    return keys_reserved_range_granting_permission(right, key, range_end, m->level, &from, &to) &&
+    return keys_map_permission_to_reserved_range(right, key, range_end, m->level, &from, &to) &&
            auth_may(m->auth, r->author, r->auth_revision, AUTH_WRITE, from.key, to.key) == ERR_OK;
 }
 
@@ -77,7 +77,7 @@ static bool is_fence_compare(const struct request *r, const struct kv_compare *c
     if (!c->range_end.len && span_equal(c->key, keys_prefix(KEYS_FENCE)))
         return true;
     return !r->plain && machine_puts_fence(r) &&
-           keys_has_access_rule(c->key, KEYS_WHO_VERBS, UINT32_MAX);
+           keys_access_rule_applies_to_key(c->key, KEYS_WHO_VERBS, UINT32_MAX);
 }
 
 bool machine_trusts_door(const struct request *r)
@@ -125,7 +125,7 @@ static enum err may(const struct machine *m, const struct request *r, enum verb 
     struct keys_buffer of;
     enum err e = may_key(m, r, verb, key, range_end);
     if (e != ERR_PERMISSION_DENIED || range_end.len ||
-        !keys_changed_key_from_change_log_key(key, &of))
+        !keys_get_subject_of_change_log_key(key, &of))
         return e;
     e = may_key(m, r, verb, of.key, SPAN_NONE);
     if (e != ERR_PERMISSION_DENIED || verb == VERB_READ)
@@ -210,7 +210,7 @@ static bool is_reserved(const struct machine *m, struct span key, struct span ra
 {
     bool on = range_end.len == 1 && !range_end.data[0]; /* from key on */
     if (!range_end.len)
-        return keys_has_access_rule(key, KEYS_WHO_IDENTITY, m->level);
+        return keys_access_rule_applies_to_key(key, KEYS_WHO_IDENTITY, m->level);
     for (enum keys_prefix_id i = 0; i < KEYS_COUNT; i++) {
         if (keys_rows[i].who != KEYS_WHO_IDENTITY || m->level < keys_rows[i].since)
             continue;
@@ -291,7 +291,7 @@ static bool open_to_all(const struct machine *m, const struct request *r,
         return true;
     if (!c->range_end.len && of_seal(c))
         return !r->plain;
-    int name = keys_has_access_rule(c->key, KEYS_WHO_RULES, m->level)
+    int name = keys_access_rule_applies_to_key(c->key, KEYS_WHO_RULES, m->level)
                    ? keys_find_reserved_prefix(c->key)
                    : -1;
     return name >= 0 && span_equal(c->key, keys_prefix((enum keys_prefix_id)name)) &&

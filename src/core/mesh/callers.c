@@ -3,7 +3,8 @@
 #include "core/mesh/mesh_int.h"
 #include "base/text.h"
 
-static struct mesh_name read_caller(struct mesh_reader *r, const struct jdoc *v, struct span ns)
+static struct mesh_name read_caller(struct mesh_config_parser *r, const struct jdoc *v,
+                                    struct span ns)
 {
     struct span text = mesh_read_string(r, v);
     struct mesh_name name = { text, text };
@@ -13,7 +14,7 @@ static struct mesh_name read_caller(struct mesh_reader *r, const struct jdoc *v,
     return name;
 }
 
-static struct span read_method(struct mesh_reader *r, const struct jdoc *v)
+static struct span read_method(struct mesh_config_parser *r, const struct jdoc *v)
 {
     struct span text = mesh_read_string(r, v);
     if (strspn(arena_text(r->arena, text), "ABCDEFGHIJKLMNOPQRSTUVWXYZ-") != text.len)
@@ -21,8 +22,8 @@ static struct span read_method(struct mesh_reader *r, const struct jdoc *v)
     return text;
 }
 
-static size_t read_texts(struct mesh_reader *r, const struct jdoc *v, struct span **out,
-                         struct span (*read)(struct mesh_reader *, const struct jdoc *))
+static size_t read_texts(struct mesh_config_parser *r, const struct jdoc *v, struct span **out,
+                         struct span (*read)(struct mesh_config_parser *, const struct jdoc *))
 {
     size_t n = mesh_validate_and_count_json_items(r, v, JDOC_ARRAY, 1, MESH_LIST_MAX);
     *out = ARENA_ARRAY(r->arena, struct span, n + 1);
@@ -31,7 +32,7 @@ static size_t read_texts(struct mesh_reader *r, const struct jdoc *v, struct spa
     return n;
 }
 
-static void read_rule(struct mesh_reader *r, const struct jdoc *v, struct span ns, bool tcp,
+static void read_rule(struct mesh_config_parser *r, const struct jdoc *v, struct span ns, bool tcp,
                       struct mesh_rule *out)
 {
     const struct jdoc *from = jdoc_get(v, "from");
@@ -48,8 +49,8 @@ static void read_rule(struct mesh_reader *r, const struct jdoc *v, struct span n
         MESH_ERROR(r, v, "the service's protocol is tcp, which has no methods or paths");
 }
 
-bool mesh_parse_allowed_callers(struct mesh_reader *r, struct span text, struct span ns, bool tcp,
-                                struct mesh_caller_rules *out)
+bool mesh_parse_allowed_callers(struct mesh_config_parser *r, struct span text, struct span ns,
+                                bool tcp, struct mesh_caller_rules *out)
 {
     static const char *const names[MESH_LISTS + 1] = { "allow", "try" };
     const struct jdoc *root = mesh_parse_json(r, text);

@@ -53,7 +53,7 @@ bool mesh_parse_spiffe_id(struct span uri, struct span *domain, struct mesh_name
 
 /* ---- validation errors ---- */
 
-struct mesh_reader {
+struct mesh_config_parser {
     struct arena *arena;
     /* Optional; called for every validation error. `nowhere` is true if the only problem is that a
      * route points to a service or subset without registered instances. */
@@ -108,8 +108,8 @@ struct mesh_traffic {
 
 /* Parses a traffic config; "{}" gives the defaults. Returns false on a validation error, and then
  * *out must not be used. */
-bool mesh_parse_traffic_config(struct mesh_reader *r, struct span text, struct mesh_name service,
-                               struct mesh_traffic *out);
+bool mesh_parse_traffic_config(struct mesh_config_parser *r, struct span text,
+                               struct mesh_name service, struct mesh_traffic *out);
 void mesh_default_traffic_config(struct mesh_name service, struct arena *arena,
                                  struct mesh_traffic *out);
 /* Returns the subset's index, or -1. */
@@ -134,7 +134,7 @@ struct mesh_caller_rules {
 
 /* Parses the config that lists a service's allowed callers. ns is the namespace of the called
  * service. If is_tcp is set, rules with methods or paths are errors. */
-bool mesh_parse_allowed_callers(struct mesh_reader *r, struct span text, struct span ns,
+bool mesh_parse_allowed_callers(struct mesh_config_parser *r, struct span text, struct span ns,
                                 bool is_tcp, struct mesh_caller_rules *out);
 /* A service's caller rules can come from three configs: level 0 is for NS/SERVICE itself, level 1
  * for any service in NS, and level 2 for any service at all. */
@@ -155,4 +155,5 @@ bool mesh_pattern_matches(struct span pattern, struct span text);
 enum mesh_kind { MESH_IS_OTHER, MESH_IS_TRAFFIC, MESH_IS_CALLERS, MESH_IS_MISNAMED };
 enum mesh_kind mesh_parse_config_key(struct span key, struct mesh_name *out);
 /* Validates a config in the mesh environment. Returns false if it has errors. */
-bool mesh_validate_config(struct mesh_reader *r, struct span key, struct span text, bool is_tcp);
+bool mesh_validate_config(struct mesh_config_parser *r, struct span key, struct span text,
+                          bool is_tcp);

@@ -8,7 +8,7 @@ static bool error_contains(const char *key, const char *json, const char *words)
 {
     struct alloc heap;
     struct arena arena;
-    struct mesh_reader r = { .arena = &arena };
+    struct mesh_config_parser r = { .arena = &arena };
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     char *text = arena_text(&arena, span_text(json));

@@ -2,8 +2,8 @@
 #include "core/mesh/mesh_int.h"
 #include "base/format.h"
 
-void mesh_report_error(struct mesh_reader *r, const struct jdoc *location, struct span message,
-                       bool nowhere)
+void mesh_report_error(struct mesh_config_parser *r, const struct jdoc *location,
+                       struct span message, bool nowhere)
 {
     struct buf b;
     buf_open(&b, r->arena->alloc);
@@ -17,7 +17,7 @@ void mesh_report_error(struct mesh_reader *r, const struct jdoc *location, struc
     buf_close(&b);
 }
 
-const struct jdoc *mesh_parse_json(struct mesh_reader *r, struct span text)
+const struct jdoc *mesh_parse_json(struct mesh_config_parser *r, struct span text)
 {
     struct jdoc *v = NULL;
     struct jdoc_fault fault = { .why = "it is too large" };
@@ -32,7 +32,7 @@ const struct jdoc *mesh_parse_json(struct mesh_reader *r, struct span text)
     return NULL;
 }
 
-static unsigned one_of(struct mesh_reader *r, const struct jdoc *at, struct span word,
+static unsigned one_of(struct mesh_config_parser *r, const struct jdoc *at, struct span word,
                        const char *const *words, const char *complaint)
 {
     for (unsigned i = 0; words[i]; i++)
@@ -45,7 +45,7 @@ static unsigned one_of(struct mesh_reader *r, const struct jdoc *at, struct span
     return 0;
 }
 
-void mesh_reject_unknown_fields(struct mesh_reader *r, const struct jdoc *v,
+void mesh_reject_unknown_fields(struct mesh_config_parser *r, const struct jdoc *v,
                                 const char *const *members)
 {
     size_t n = mesh_validate_and_count_json_items(r, v, JDOC_OBJECT, 0, MESH_LIST_MAX);
@@ -53,7 +53,7 @@ void mesh_reject_unknown_fields(struct mesh_reader *r, const struct jdoc *v,
         one_of(r, &v->items[i], v->items[i].name, members, "unknown member; the members are");
 }
 
-size_t mesh_validate_and_count_json_items(struct mesh_reader *r, const struct jdoc *v,
+size_t mesh_validate_and_count_json_items(struct mesh_config_parser *r, const struct jdoc *v,
                                           enum jdoc_type type, size_t min, size_t max)
 {
     if (!v)
@@ -67,8 +67,8 @@ size_t mesh_validate_and_count_json_items(struct mesh_reader *r, const struct jd
     return 0;
 }
 
-uint32_t mesh_read_number(struct mesh_reader *r, const struct jdoc *v, uint32_t min, uint32_t max,
-                          uint32_t otherwise)
+uint32_t mesh_read_number(struct mesh_config_parser *r, const struct jdoc *v, uint32_t min,
+                          uint32_t max, uint32_t otherwise)
 {
     int64_t n;
     if (!v)
@@ -79,13 +79,14 @@ uint32_t mesh_read_number(struct mesh_reader *r, const struct jdoc *v, uint32_t 
     return otherwise;
 }
 
-unsigned mesh_read_enum(struct mesh_reader *r, const struct jdoc *v, const char *const *words)
+unsigned mesh_read_enum(struct mesh_config_parser *r, const struct jdoc *v,
+                        const char *const *words)
 {
     return v ? one_of(r, v, v->type == JDOC_STRING ? v->text : SPAN_NONE, words, "must be one of")
              : 0;
 }
 
-struct span mesh_read_string(struct mesh_reader *r, const struct jdoc *v)
+struct span mesh_read_string(struct mesh_config_parser *r, const struct jdoc *v)
 {
     if (!v)
         return SPAN_NONE;
@@ -97,7 +98,7 @@ struct span mesh_read_string(struct mesh_reader *r, const struct jdoc *v)
     return good ? v->text : SPAN_NONE;
 }
 
-struct span mesh_read_path(struct mesh_reader *r, const struct jdoc *v)
+struct span mesh_read_path(struct mesh_config_parser *r, const struct jdoc *v)
 {
     struct span pattern = mesh_read_string(r, v), text;
     if (!pattern.len)
@@ -111,7 +112,7 @@ struct span mesh_read_path(struct mesh_reader *r, const struct jdoc *v)
     return pattern;
 }
 
-bool mesh_validate_config(struct mesh_reader *r, struct span key, struct span text, bool tcp)
+bool mesh_validate_config(struct mesh_config_parser *r, struct span key, struct span text, bool tcp)
 {
     struct mesh_name of;
     struct mesh_traffic traffic;

@@ -20,7 +20,7 @@ int mesh_subset_index(const struct mesh_traffic *t, struct span name)
     return -1;
 }
 
-static void read_subsets(struct mesh_reader *r, const struct jdoc *v, struct mesh_traffic *t)
+static void read_subsets(struct mesh_config_parser *r, const struct jdoc *v, struct mesh_traffic *t)
 {
     t->n_subsets = mesh_validate_and_count_json_items(r, v, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
     t->subsets = ARENA_ARRAY(r->arena, struct mesh_pair, t->n_subsets + 1);
@@ -35,8 +35,8 @@ static void read_subsets(struct mesh_reader *r, const struct jdoc *v, struct mes
     }
 }
 
-static void check_target(struct mesh_reader *r, const struct jdoc *at, const struct mesh_traffic *t,
-                         const struct mesh_weighted_target *s)
+static void check_target(struct mesh_config_parser *r, const struct jdoc *at,
+                         const struct mesh_traffic *t, const struct mesh_weighted_target *s)
 {
     struct span tag = s->subset < 0 ? SPAN_NONE : t->subsets[s->subset].value;
     if (!s->percent || !r->registered || r->registered(r->context, s->to, tag))
@@ -51,7 +51,7 @@ static void check_target(struct mesh_reader *r, const struct jdoc *at, const str
         true);
 }
 
-static size_t read_shares(struct mesh_reader *r, const struct jdoc *v, struct mesh_name of,
+static size_t read_shares(struct mesh_config_parser *r, const struct jdoc *v, struct mesh_name of,
                           const struct mesh_traffic *t, struct mesh_weighted_target **out)
 {
     size_t n = mesh_validate_and_count_json_items(r, v, JDOC_OBJECT, 1, MESH_SUBSETS_MAX);
@@ -72,7 +72,8 @@ static size_t read_shares(struct mesh_reader *r, const struct jdoc *v, struct me
     return n;
 }
 
-static struct span header_name(struct mesh_reader *r, const struct jdoc *at, struct span name)
+static struct span header_name(struct mesh_config_parser *r, const struct jdoc *at,
+                               struct span name)
 {
     name = mesh_to_lower_case(name, r->arena);
     if (!mesh_is_valid_name(name))
@@ -80,7 +81,7 @@ static struct span header_name(struct mesh_reader *r, const struct jdoc *at, str
     return span_is(name, "host") ? SPAN(":authority") : name;
 }
 
-static void read_route(struct mesh_reader *r, const struct jdoc *v, struct mesh_name of,
+static void read_route(struct mesh_config_parser *r, const struct jdoc *v, struct mesh_name of,
                        const struct mesh_traffic *t, struct mesh_route *out)
 {
     const struct jdoc *headers = jdoc_get(v, "headers"), *to = jdoc_get(v, "to");
@@ -107,7 +108,7 @@ static void read_route(struct mesh_reader *r, const struct jdoc *v, struct mesh_
         MESH_ERROR(r, v, "with protocol tcp a route can only have \"to\"");
 }
 
-static void read_routes(struct mesh_reader *r, const struct jdoc *v, struct mesh_name of,
+static void read_routes(struct mesh_config_parser *r, const struct jdoc *v, struct mesh_name of,
                         struct mesh_traffic *t)
 {
     bool complete = false;
@@ -128,7 +129,8 @@ static void read_routes(struct mesh_reader *r, const struct jdoc *v, struct mesh
         read_route(r, NULL, of, t, &t->routes[t->n_routes++]);
 }
 
-static void read_resilience(struct mesh_reader *r, const struct jdoc *root, struct mesh_traffic *t)
+static void read_resilience(struct mesh_config_parser *r, const struct jdoc *root,
+                            struct mesh_traffic *t)
 {
     const struct jdoc *v = jdoc_get(root, "retries"), *on = jdoc_get(v, "on");
     mesh_reject_unknown_fields(r, v, MESH_WORDS("on", "max", "budget_percent"));
@@ -155,8 +157,8 @@ static void read_resilience(struct mesh_reader *r, const struct jdoc *root, stru
     t->eject_percent = mesh_read_number(r, jdoc_get(v, "max_percent"), 0, 99, 50);
 }
 
-bool mesh_parse_traffic_config(struct mesh_reader *r, struct span text, struct mesh_name service,
-                               struct mesh_traffic *out)
+bool mesh_parse_traffic_config(struct mesh_config_parser *r, struct span text,
+                               struct mesh_name service, struct mesh_traffic *out)
 {
     const struct jdoc *v = mesh_parse_json(r, text), *hash = jdoc_get(v, "hash_header");
     mesh_reject_unknown_fields(r, v,
@@ -189,7 +191,7 @@ bool mesh_parse_traffic_config(struct mesh_reader *r, struct span text, struct m
 void mesh_default_traffic_config(struct mesh_name service, struct arena *arena,
                                  struct mesh_traffic *out)
 {
-    struct mesh_reader r = { .arena = arena };
+    struct mesh_config_parser r = { .arena = arena };
     bool good = mesh_parse_traffic_config(&r, SPAN("{}"), service, out);
     CHECK(good);
 }

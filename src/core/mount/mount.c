@@ -26,12 +26,12 @@ bool mount_key_is_internal(struct span key)
     return span_is(key, MOUNT_TABLE_VERSION) || span_starts(key, SPAN(MOUNT_STORES));
 }
 
-bool mount_is_accessor_store_key(struct span key)
+bool mount_is_accessor_index_key(struct span key)
 {
     return span_starts(key, SPAN(BEARER_MOUNTS));
 }
 
-struct span mount_build_accessor_store_key(const struct mount *m, struct arena *arena)
+struct span mount_build_accessor_index_key(const struct mount *m, struct arena *arena)
 {
     return span_text(arena_format(arena, BEARER_MOUNTS "auth_%s_%.8s", m->type, m->uuid));
 }
@@ -96,13 +96,13 @@ const struct mount *mount_find_storage_conflict(const struct mount_table *t, con
 
 /* Two auth methods with the same storage name use the same keys for their roles. The exception is
  * the built-in AppRole mount, which has a key prefix of its own. */
-bool mount_auth_methods_share_storage_keys(const struct mount *m, const char *type,
-                                           const char *storage_name)
+bool mount_auth_method_storage_collides(const struct mount *m, const char *other_type,
+                                        const char *storage_name)
 {
     return m->state != MOUNT_DUPLICATE && mount_is_auth_path(m->path) &&
-           !strcmp(m->store, storage_name) && strcmp(m->type, type) != 0 &&
+           !strcmp(m->store, storage_name) && strcmp(m->type, other_type) != 0 &&
            (strcmp(storage_name, "auth:approle") != 0 ||
-            (strcmp(m->type, "approle") != 0 && strcmp(type, "approle") != 0));
+            (strcmp(m->type, "approle") != 0 && strcmp(other_type, "approle") != 0));
 }
 
 static bool is_at_or_below(const char *path, const char *top)
@@ -116,7 +116,7 @@ static bool overlaps(const char *a, const char *b)
     return is_at_or_below(a, b) || is_at_or_below(b, a);
 }
 
-const struct mount *mount_find_overlapping(const struct mount_table *t, const char *path)
+const struct mount *mount_find_overlapping_path(const struct mount_table *t, const char *path)
 {
     const struct mount *m = t->first;
     while (m && !(m->recorded && m->state != MOUNT_DUPLICATE && overlaps(m->path, path)))
@@ -146,10 +146,11 @@ static bool is_in_the_way(const struct mount *m, const struct mount *r)
     /* An active built-in mount also conflicts with `r` if they have the same storage name, because
      * storing `r` would hide the built-in mount. */
     return (same_store && has_path && !m->recorded) ||
-           mount_auth_methods_share_storage_keys(m, r->type, r->store);
+           mount_auth_method_storage_collides(m, r->type, r->store);
 }
 
-const struct mount *mount_find_conflicting(const struct mount_table *t, const struct mount *mount)
+const struct mount *mount_find_conflict_with_new_mount(const struct mount_table *t,
+                                                       const struct mount *mount)
 {
     const struct mount *m = t->first;
     while (m && (m->state == MOUNT_DUPLICATE || !is_in_the_way(m, mount)))
@@ -219,7 +220,7 @@ static void mark_displaced(const struct mount_table *t, struct mount *m)
             (wins(above, m) ? m : above)->state = MOUNT_DISPLACED;
     }
     for (const struct mount *x = NULL; (x = mount_next_by_storage_name(t, m->store, x));)
-        if (mount_auth_methods_share_storage_keys(x, m->type, m->store) && wins(x, m))
+        if (mount_auth_method_storage_collides(x, m->type, m->store) && wins(x, m))
             m->state = MOUNT_DISPLACED;
 }
 

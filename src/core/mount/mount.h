@@ -60,10 +60,10 @@ const struct mount *mount_next_by_storage_name(const struct mount_table *t,
 const struct mount *mount_find_storage_conflict(const struct mount_table *t, const char *type,
                                                 const char *storage_name);
 /* True if m and an auth method of another type keep their roles or users under the same keys. */
-bool mount_auth_methods_share_storage_keys(const struct mount *m, const char *type,
-                                           const char *storage_name);
+bool mount_auth_method_storage_collides(const struct mount *m, const char *other_type,
+                                        const char *storage_name);
 /* Returns a mount whose record is at, above or below the path, or NULL. */
-const struct mount *mount_find_overlapping(const struct mount_table *t, const char *path);
+const struct mount *mount_find_overlapping_path(const struct mount_table *t, const char *path);
 /* True if a stored mount uses the path or the storage name of this built-in mount. */
 bool mount_table_overrides_built_in_mount(const struct mount_table *t, const struct kv *kv,
                                           const char *path, const char *storage_name,
@@ -78,9 +78,10 @@ const char *mount_name(const struct mount *m, struct arena *arena);
  * value is not a valid record. */
 struct mount *mount_decode(struct span key, struct span value, struct arena *arena);
 /* Returns the mount that writing the record r would move, replace or overlap, or NULL. */
-const struct mount *mount_find_conflicting(const struct mount_table *t, const struct mount *mount);
+const struct mount *mount_find_conflict_with_new_mount(const struct mount_table *t,
+                                                       const struct mount *mount);
 /* True for the mount table's internal bookkeeping keys, which hold no user data. */
 bool mount_key_is_internal(struct span key);
 /* Returns the key that maps an enabled auth method's accessor to its storage name. */
-struct span mount_build_accessor_store_key(const struct mount *m, struct arena *arena);
-bool mount_is_accessor_store_key(struct span key);
+struct span mount_build_accessor_index_key(const struct mount *m, struct arena *arena);
+bool mount_is_accessor_index_key(struct span key);

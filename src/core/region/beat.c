@@ -47,7 +47,7 @@ void region_encode_heartbeat(const struct region_state *s, struct span to, struc
 
 /* ---- peers ---- */
 
-struct peer *sync_peer_find(const struct region_sync *sync, struct span name)
+struct sync_peer *sync_peer_find(const struct region_sync *sync, struct span name)
 {
     for (size_t i = 0; i < sync->peers.n; i++)
         if (span_equal(name_of(&sync->peers.items[i]->name), name))
@@ -64,7 +64,7 @@ void sync_add_peers_from_table(struct region_sync *sync)
         struct span name = state_table(s)->regions[i].name;
         if (sync_peer_find(sync, name) || span_equal(name, regions_local_name(s->table)))
             continue;
-        struct peer *p = mem_zero(sync->alloc, sizeof(*p));
+        struct sync_peer *p = mem_zero(sync->alloc, sizeof(*p));
         region_name_set(&p->name, name);
         arena_open_small(&p->arena, sync->alloc);
         p->heard_ms = sync->now_ms;
@@ -77,7 +77,7 @@ void sync_add_peers_from_table(struct region_sync *sync)
 void sync_peers_close(struct region_sync *sync)
 {
     for (size_t i = 0; i < sync->peers.n; i++) {
-        struct peer *p = sync->peers.items[i];
+        struct sync_peer *p = sync->peers.items[i];
         for (struct peer_group *g = p->groups; g <= p->groups + REGION_GROUPS_MAX; g++) {
             buf_close(&g->waiting);
             region_vector_close(&g->counted, sync->alloc);
@@ -89,7 +89,7 @@ void sync_peers_close(struct region_sync *sync)
     VEC_CLOSE(&sync->peers, sync->alloc);
 }
 
-static bool shares_group(const struct region_sync *y, const struct peer *p, uint32_t group)
+static bool shares_group(const struct region_sync *y, const struct sync_peer *p, uint32_t group)
 {
     const struct region_state *s = *y->state;
     return s && p && group <= REGION_GROUPS_MAX && p->groups[group].told &&
@@ -97,14 +97,14 @@ static bool shares_group(const struct region_sync *y, const struct peer *p, uint
            region_is_in_replication_group(state_table(s), name_of(&p->name), group);
 }
 
-bool sync_peer_has_same_region_table(const struct region_sync *sync, const struct peer *p,
+bool sync_peer_has_same_region_table(const struct region_sync *sync, const struct sync_peer *p,
                                      uint32_t group)
 {
     return shares_group(sync, p, group) && sync->now_ms - p->heard_ms <= SYNC_SILENT_MS &&
            p->groups[group].heads.epoch == state_table(*sync->state)->epoch;
 }
 
-static int64_t covered_ms(const struct region_sync *y, const struct peer *p, uint32_t group)
+static int64_t covered_ms(const struct region_sync *y, const struct sync_peer *p, uint32_t group)
 {
     const struct peer_group *g = &p->groups[group];
     bool covered = p->timed && shares_group(y, p, group) && !g->forked && !g->comparing &&
@@ -112,8 +112,8 @@ static int64_t covered_ms(const struct region_sync *y, const struct peer *p, uin
     return covered && p->state_ms > g->covered_ms ? p->state_ms : g->covered_ms;
 }
 
-bool sync_caught_up_with_peer(const struct region_sync *sync, const struct peer *p, uint32_t group,
-                              int64_t since_ms)
+bool sync_caught_up_with_peer(const struct region_sync *sync, const struct sync_peer *p,
+                              uint32_t group, int64_t since_ms)
 {
     const struct peer_group *g = &p->groups[group];
     int64_t at_ms = covered_ms(sync, p, group);
@@ -192,7 +192,7 @@ uint64_t sync_find_diverged_writer(const struct region_sync *sync, uint32_t grou
 
 /* ---- receiving beats ---- */
 
-static bool is_copying(const struct region_state *s, const struct peer *p, uint32_t group)
+static bool is_copying(const struct region_state *s, const struct sync_peer *p, uint32_t group)
 {
     const struct region_table *t = state_table(s);
     for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
@@ -212,7 +212,7 @@ bool sync_group_is_unused(const struct region_table *t, uint32_t group)
 
 /* Remembers the peer's last record, from which its lost writes are counted if it is removed. The
  * records of an unused group cannot be lost: their prefixes were copied or are no longer shared. */
-static void track_written(struct region_sync *y, struct peer *p, uint32_t group)
+static void track_written(struct region_sync *y, struct sync_peer *p, uint32_t group)
 {
     const struct region_table *t = state_table(*y->state);
     struct peer_group *g = &p->groups[group];
@@ -227,7 +227,7 @@ static void track_written(struct region_sync *y, struct peer *p, uint32_t group)
     }
 }
 
-static void receive_group_heads(struct region_sync *y, struct peer *p, struct decoder *in)
+static void receive_group_heads(struct region_sync *y, struct sync_peer *p, struct decoder *in)
 {
     uint32_t group = decoder_read_byte(in, REGION_GROUPS_MAX);
     struct peer_group *g = &p->groups[group];
@@ -261,7 +261,7 @@ enum err region_sync_on_heartbeat(struct region_sync *sync, struct span from, st
 {
     sync->now_ms = now_ms;
     sync_add_peers_from_table(sync);
-    struct peer *p = sync_peer_find(sync, from);
+    struct sync_peer *p = sync_peer_find(sync, from);
     if (!p)
         return ERR_OK;
     for (uint32_t group = 0; group <= REGION_GROUPS_MAX; group++) {
@@ -286,7 +286,7 @@ enum err region_sync_on_heartbeat(struct region_sync *sync, struct span from, st
 enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span from,
                                           struct span beat, int64_t now_ms)
 {
-    struct peer *p = sync_peer_find(sync, from);
+    struct sync_peer *p = sync_peer_find(sync, from);
     if (!p)
         return ERR_OK;
     int64_t heard_ms = p->heard_ms;
@@ -295,9 +295,10 @@ enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span 
     return err;
 }
 
-void region_sync_set_peer_state_time(struct region_sync *sync, struct span region, int64_t state_ms)
+void region_sync_set_peer_heartbeat_time(struct region_sync *sync, struct span region,
+                                         int64_t state_ms)
 {
-    struct peer *p = sync_peer_find(sync, region);
+    struct sync_peer *p = sync_peer_find(sync, region);
     if (!p)
         return;
     p->timed = true;
@@ -309,7 +310,7 @@ void region_sync_set_peer_state_time(struct region_sync *sync, struct span regio
 bool region_sync_may_send_records_to(const struct region_sync *sync, struct span region,
                                      uint32_t group)
 {
-    const struct peer *p = sync_peer_find(sync, region);
+    const struct sync_peer *p = sync_peer_find(sync, region);
     return shares_group(sync, p, group) && !p->groups[group].forked;
 }
 
@@ -332,14 +333,14 @@ bool region_sync_may_accept_records_from(const struct region_sync *sync, struct 
 void region_sync_on_records_unavailable(struct region_sync *sync, struct span region,
                                         uint32_t group)
 {
-    struct peer *p = sync_peer_find(sync, region);
+    struct sync_peer *p = sync_peer_find(sync, region);
     if (shares_group(sync, p, group))
         p->groups[group].gone = true;
 }
 
 void region_sync_set_rtt(struct region_sync *sync, struct span region, int64_t rtt_ms)
 {
-    struct peer *p = sync_peer_find(sync, region);
+    struct sync_peer *p = sync_peer_find(sync, region);
     if (p)
         p->rtt_ms = rtt_ms;
 }
@@ -348,7 +349,7 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
                                                       struct span region)
 {
     const struct region_state *s = *sync->state;
-    const struct peer *p = sync_peer_find(sync, region);
+    const struct sync_peer *p = sync_peer_find(sync, region);
     if (!p || !s)
         return (struct region_peer_status){ 0 };
     struct region_peer_status out = { .clock_ahead = p->clock_ahead,
@@ -452,10 +453,10 @@ void sync_advance_stable_vector(struct region_sync *sync, uint32_t group)
     if (lower_to_peer_minimum(sync, group, &v) &&
         (g->unswept || !region_vector_dominates(&g->stable, &v))) {
         region_vector_encode(&v, sync_get_scratch_buffer(sync));
-        sync_propose(sync, (struct region_command){ .kind = REGION_DO_STABLE,
-                                                    .group = group,
-                                                    .number = s->table->version,
-                                                    .bytes = buf_all(&sync->bytes) });
+        sync_propose_command(sync, (struct region_command){ .kind = REGION_DO_STABLE,
+                                                            .group = group,
+                                                            .number = s->table->version,
+                                                            .bytes = buf_all(&sync->bytes) });
     }
     region_vector_close(&v, sync->alloc);
 }

@@ -12,7 +12,7 @@ enum { NEWER_SOURCE_WAIT_MS = 15000 };
 void region_sync_schedule_repair(struct region_sync *sync, struct span region)
 {
     for (size_t i = 0; i < sync->peers.n; i++) {
-        struct peer *p = sync->peers.items[i];
+        struct sync_peer *p = sync->peers.items[i];
         for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
             if (!region.len || span_equal(region, name_of(&p->name))) {
                 p->groups[group].repair = p->groups[group].told;
@@ -28,14 +28,15 @@ static void schedule_asked_repairs(struct region_sync *y, struct region_state *s
 {
     const struct region_table *t = state_table(s);
     for (size_t i = 0; i < t->n_regions; i++) {
-        struct peer *p = s->repairs_asked >> i & 1 ? sync_peer_find(y, t->regions[i].name) : NULL;
+        struct sync_peer *p =
+            s->repairs_asked >> i & 1 ? sync_peer_find(y, t->regions[i].name) : NULL;
         for (uint32_t group = 1; p && group <= REGION_GROUPS_MAX; group++)
             p->groups[group].repair = p->groups[group].told;
     }
     s->repairs_asked = 0;
 }
 
-void region_sync_force_catch_up_source(struct region_sync *sync, struct span region)
+void region_sync_allow_catch_up_from(struct region_sync *sync, struct span region)
 {
     for (size_t i = 0; i < sync->peers.n; i++)
         sync->peers.items[i]->trusted = span_equal(region, name_of(&sync->peers.items[i]->name));
@@ -55,7 +56,7 @@ static bool lacks_final_records(const struct region_state *s, uint32_t group,
     return false;
 }
 
-static bool is_usable_source(const struct region_sync *y, const struct peer *p, uint32_t group)
+static bool is_usable_source(const struct region_sync *y, const struct sync_peer *p, uint32_t group)
 {
     const struct peer_group *g = &p->groups[group];
     return sync_peer_has_same_region_table(y, p, group) && (g->source || p->trusted) && !g->forked;
@@ -69,13 +70,13 @@ static bool is_outdated_source(const struct region_sync *y, const struct peer_gr
 {
     const struct region_state *s = *y->state;
     for (size_t i = 0; i < y->peers.n; i++) {
-        const struct peer *p = y->peers.items[i];
+        const struct sync_peer *p = y->peers.items[i];
         const struct region_vector *stable = &p->groups[group].heads.stable;
         if (!p->groups[group].told || y->now_ms - p->heard_ms > SYNC_SILENT_MS)
             continue;
         for (size_t j = 0; j < stable->n; j++) {
             struct region_record_id dot = stable->items[j];
-            uint64_t needed = region_record_number_needed_by_dependency(s, group, dot);
+            uint64_t needed = region_last_record_required_by_dependency(s, group, dot);
             if (needed > region_vector_get(&source->heads.applied, dot.origin) &&
                 needed > region_vector_get(&s->groups[group].applied, dot.origin))
                 return true;
@@ -112,10 +113,10 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
 static void handle_no_source(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    struct peer *chosen = NULL;
+    struct sync_peer *chosen = NULL;
     bool alone = true, all = true, waited = y->now_ms - y->needy_ms[group] > SYNC_SILENT_MS;
     for (size_t i = 0; i < y->peers.n; i++) {
-        struct peer *p = y->peers.items[i];
+        struct sync_peer *p = y->peers.items[i];
         if (!region_is_in_replication_group(state_table(s), name_of(&p->name), group))
             continue;
         alone = false;
@@ -134,14 +135,14 @@ static void compare_if_needed(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
     bool joining = regions_local_region_is_joining_group(s->table, group), source = false;
-    struct peer *best = NULL;
+    struct sync_peer *best = NULL;
     int most = 0;
     if (!joining && !lacks_final_records(s, group, NULL))
         y->needy_ms[group] = 0;
     else if (!y->needy_ms[group])
         y->needy_ms[group] = y->now_ms;
     for (size_t i = 0; i < y->peers.n; i++) {
-        struct peer *p = y->peers.items[i];
+        struct sync_peer *p = y->peers.items[i];
         if (!is_usable_source(y, p, group))
             continue;
         int points = y->now_ms < p->ask_from_ms ? 0 : source_score(y, &p->groups[group], group);
@@ -165,7 +166,7 @@ static void compare_if_needed(struct region_sync *y, uint32_t group)
 static void repair_if_due(struct region_sync *y, uint32_t group)
 {
     for (size_t i = 0; i < y->peers.n && !y->comparison; i++) {
-        struct peer *p = y->peers.items[i];
+        struct sync_peer *p = y->peers.items[i];
         if (p->groups[group].repair && is_usable_source(y, p, group) &&
             !p->groups[group].comparing && y->now_ms >= p->ask_from_ms &&
             y->now_ms >= p->groups[group].recheck_ms && !region_is_catching_up(*y->state, group))
@@ -190,8 +191,8 @@ void anti_entropy_start_if_needed(struct region_sync *sync)
         uint32_t group = t->groups[i].id;
         /* Abandon a comparison that failed or that a previous leader began. */
         if (s->groups[group].comparison)
-            sync_propose(sync,
-                         (struct region_command){ .kind = REGION_DO_COMPARE, .group = group });
+            sync_propose_command(
+                sync, (struct region_command){ .kind = REGION_DO_COMPARE, .group = group });
         else if (region_self_is_in_replication_group(s, group))
             compare_if_needed(sync, group);
     }

@@ -64,7 +64,7 @@ static void record_cluster_identity(struct execution *x)
         return;
     if (s->cluster != x->c->cluster && s->cluster &&
         region_self_is_in_replication_group(s, AUTH_GROUP))
-        region_table_freeze_writes(s->table, REGION_END_RESTORED, x->now_ms);
+        region_table_pause_shared_writes(s->table, REGION_END_RESTORED, x->now_ms);
     s->cluster = x->c->cluster;
 }
 
@@ -91,7 +91,7 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
  * group instead of extending this one. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
-    if (region_has_copy_recovery(s) && region_change_only_grows_previous_group(state_table(s), c))
+    if (region_has_copy_recovery(s) && region_change_only_adds_to_reused_group(state_table(s), c))
         c->force = true;
 }
 
@@ -129,8 +129,8 @@ static enum err do_table(struct execution *x)
 {
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
-    uint64_t cut = state_table(s)->cut, confirmed = region_last_acked_rule_change_time(s);
-    struct saved_failover_epoch eras = failover_epoch_save(s, x->arena);
+    uint64_t cut = state_table(s)->cut, confirmed = region_last_acked_prefix_rule_change_time(s);
+    struct saved_failover_epoch eras = failover_epoch_save_before_rule_change(s, x->arena);
     bool new_cluster = epoch && s->cluster && x->c->cluster && s->cluster != x->c->cluster;
     record_cluster_identity(x);
     struct state_before_table_change before = {
@@ -152,15 +152,15 @@ static enum err do_table(struct execution *x)
     if (s->table->restore_rules && (new_cluster || before.restored) &&
         s->table->renewing != REGION_END_RESTORED &&
         region_self_is_in_replication_group(s, AUTH_GROUP))
-        region_table_freeze_writes(s->table, REGION_END_RESTORED, around.now_ms);
+        region_table_pause_shared_writes(s->table, REGION_END_RESTORED, around.now_ms);
     if (cut != state_table(s)->cut) {
         /* Check whether a disk rollback made us forget that we confirmed this rule change. Our own
          * proposal is exempt: it takes effect immediately only if there is no other region, and
          * then it was never confirmed. */
         if (x->c->kind != REGION_DO_CHANGE)
-            region_freeze_writes_if_disk_rolled_back(s, confirmed, x->now_ms);
+            region_pause_writes_if_disk_rolled_back(s, confirmed, x->now_ms);
         region_move_crdt_parts_to_new_group(s);
-        failover_epoch_restore(s, eras, x->now_ms);
+        failover_epoch_restore_after_rule_change(s, eras, x->now_ms);
     }
     if (epoch != state_table(s)->epoch)
         failover_epoch_bump_for_new_prefixes(s, x->now_ms);
@@ -309,7 +309,7 @@ static enum err do_restamp(struct execution *x)
 {
     if (x->s->table->renewing)
         return ERR_REGION_PENDING;
-    region_table_freeze_writes(x->s->table, REGION_END_RESTAMPED, x->now_ms);
+    region_table_pause_shared_writes(x->s->table, REGION_END_RESTAMPED, x->now_ms);
     return ERR_OK;
 }
 
@@ -340,7 +340,7 @@ static enum err do_resume(struct execution *x)
 {
     if (!x->s->table->reissuing || x->c->origin != x->s->table->origin)
         return ERR_REGION_PENDING;
-    region_unfreeze_writes(x->s);
+    region_resume_shared_writes(x->s);
     return ERR_OK;
 }
 
@@ -392,6 +392,6 @@ struct region_command_result region_execute_command(struct region_state *s,
     s->command_ms = now_ms;
     enum err err = kinds[c->kind].run(&x);
     s->command_ms = 0;
-    crdt_store_previous_key_merged_value(s, SPAN_NONE);
+    crdt_flush_merged_value_on_key_change(s, SPAN_NONE);
     return (struct region_command_result){ err, x.outcome, s->began };
 }

@@ -77,13 +77,13 @@ static uint64_t key_hash(const struct region_sync *y, const struct region_entry 
 static void propose_for(struct region_sync *y, const struct region_entry *replaced, uint8_t kind,
                         uint64_t number, struct span bytes)
 {
-    sync_propose(y, (struct region_command){ .kind = kind,
-                                             .flag = replaced &&
-                                                     region_value_is_from_stale_backup(y, replaced),
-                                             .group = y->comparison->group,
-                                             .number = number,
-                                             .chain = y->exchange.id,
-                                             .bytes = bytes });
+    sync_propose_command(y, (struct region_command){
+                                .kind = kind,
+                                .flag = replaced && region_value_is_from_stale_backup(y, replaced),
+                                .group = y->comparison->group,
+                                .number = number,
+                                .chain = y->exchange.id,
+                                .bytes = bytes });
 }
 
 static void propose(struct region_sync *y, uint8_t kind, uint64_t number, struct span bytes)
@@ -107,7 +107,7 @@ static enum progress send_request(struct region_sync *y, enum message_kind kind,
 
 /* ---- opening and closing ---- */
 
-void anti_entropy_start(struct region_sync *sync, struct peer *p, uint32_t group, bool repair)
+void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t group, bool repair)
 {
     anti_entropy_close(sync);
     struct comparison *c = sync->comparison = mem_zero(sync->alloc, sizeof(*c));
@@ -118,7 +118,7 @@ void anti_entropy_start(struct region_sync *sync, struct peer *p, uint32_t group
     arena_open(&c->arena, sync->alloc);
     map_open(&c->received, sync->alloc);
     map_open(&c->lacked, sync->alloc);
-    sync_start_conversation_with_peer(sync, p);
+    sync_select_peer_for_requests(sync, p);
     replication_positions_encode(*sync->state, group, !p, sync_get_scratch_buffer(sync));
     if (!p) { /* we are alone in the group, so just remove our discarded entries */
         propose(sync, REGION_DO_COMPARE, 0, buf_all(&sync->bytes));
@@ -138,14 +138,14 @@ void anti_entropy_close(struct region_sync *sync)
     struct comparison *c = sync->comparison;
     if (!c)
         return;
-    fork_check_return_to_anti_entropy_source(sync, &c->verification);
+    fork_check_switch_peer_back_to_source(sync, &c->verification);
     if (sync->exchange.peer) {
         struct buf *q = sync_begin_request(sync, MESSAGE_CLOSE);
         if (c->asks_for_repair)
             buf_u8(q, 1);
         sync_send_request_to_peer(sync);
     }
-    sync_start_conversation_with_peer(sync, NULL);
+    sync_select_peer_for_requests(sync, NULL);
     /* Tombstone collection was paused during this comparison. Reset its timer, so that it runs
      * before the next comparison starts. */
     sync->stable_ms = 0;
@@ -169,7 +169,7 @@ uint32_t anti_entropy_group_under_repair(const struct region_sync *sync)
 static enum progress step_opened(struct region_sync *y, struct comparison *c)
 {
     const struct region_state *s = *y->state;
-    struct peer *p = y->exchange.peer;
+    struct sync_peer *p = y->exchange.peer;
     struct replication_positions h;
     if (!replication_positions_decode(y->exchange.in.rest, &c->arena, &h) ||
         h.epoch != state_table(s)->epoch || sync_find_diverged_writer(y, c->group, &h))
@@ -220,7 +220,7 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
         return true;
     struct region_entry here = region_entry_from_kv_version(s, v),
                         none = { .key = key, .time_ms = y->wall_ms };
-    if (!region_entry_is_unknown_to_replication(s, &here))
+    if (!region_entry_is_shared_but_never_replicated(s, &here))
         return true;
     if (s->failover_rules) {
         propose_for(y, &here, REGION_DO_LEFTOVER, REGION_KEY, key);
@@ -286,8 +286,9 @@ static enum progress send_digests(struct region_sync *y, struct comparison *c, b
 
 static enum progress step_hashing(struct region_sync *y, struct comparison *c)
 {
-    return region_snapshot_scan_step(c->pin, visit_hash, y) ? CONTINUING
-                                                            : send_digests(y, c, c->repair);
+    return region_snapshot_visit_next_entries(c->pin, visit_hash, y)
+               ? CONTINUING
+               : send_digests(y, c, c->repair);
 }
 
 static enum progress step_digested(struct region_sync *y, struct comparison *c)
@@ -339,7 +340,7 @@ static void restore_hidden_winner(struct region_sync *y, const struct region_ent
 {
     const struct region_state *s = *y->state;
     struct region_entry here = region_entry_find(s, theirs->space, theirs->key), buried;
-    if (!anti_entropy_find_backed_up_entry(s, &here, &buried) ||
+    if (!anti_entropy_find_entry_to_restore(s, &here, &buried) ||
         region_entry_compare(s, &buried, theirs) <= 0)
         return;
     region_entry_encode(&buried, sync_get_scratch_buffer(y));
@@ -433,7 +434,7 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
 {
     const struct comparison *c = y->comparison;
     struct region_entry here = region_entry_find(*y->state, e->space, e->key), buried;
-    if (anti_entropy_find_backed_up_entry(*y->state, &here, &buried) &&
+    if (anti_entropy_find_entry_to_restore(*y->state, &here, &buried) &&
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
@@ -493,9 +494,10 @@ static bool visit_prune(void *context, const struct region_entry *e)
 static enum progress step_prune(struct region_sync *y, struct comparison *c)
 {
     if (c->repair)
-        return c->lacked.n && region_snapshot_scan_step(c->pin, visit_lacked, y) ? CONTINUING
-                                                                                 : DONE;
-    if (region_snapshot_scan_step(c->pin, visit_prune, y))
+        return c->lacked.n && region_snapshot_visit_next_entries(c->pin, visit_lacked, y)
+                   ? CONTINUING
+                   : DONE;
+    if (region_snapshot_visit_next_entries(c->pin, visit_prune, y))
         return CONTINUING;
     propose(y, REGION_DO_JOINED, c->entries, SPAN_NONE);
     c->phase = JOINING;
@@ -519,7 +521,7 @@ static void abandon_branch(struct region_sync *y, uint32_t group)
     const struct region_retired_writer *e =
         region_find_retired_writer_id(state_table(s), group, origin);
     if (e && theirs == e->chain)
-        sync_propose(
+        sync_propose_command(
             y, (struct region_command){ .kind = REGION_DO_FORKED,
                                         .group = group,
                                         .origin = origin,
@@ -570,7 +572,7 @@ static void finish(struct region_sync *y, struct comparison *c)
         region_sync_schedule_repair(y, SPAN_NONE);
     y->needy_ms[c->group] = 0;
     for (size_t i = 0; i < y->peers.n; i++) {
-        struct peer *p = y->peers.items[i];
+        struct sync_peer *p = y->peers.items[i];
         p->groups[c->group].gone = p->clock_ahead = false;
         p->trusted = p->trusted && (*y->state)->table->joining.n;
     }

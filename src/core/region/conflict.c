@@ -88,13 +88,13 @@ static bool takes_effect(const struct region_state *s, uint32_t group,
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
     if (s->denylist_rules && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
-        return !region_denylist_value_revokes_more(lost->value, won->value, 0);
+        return !region_denylist_value_is_stricter(lost->value, won->value, 0);
     if (revocation_markers_cover_lost_secret_write(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !deletion_may_be_undone(s, group, lost)) ||
                entry_is_marker(lost) || deletion_has_revocation_marker(s, lost) ||
-               revocation_overrides_conflict_winner(s, lost, won);
+               revocation_of_parent_will_delete_winner(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
 }
@@ -122,7 +122,8 @@ static struct region_entry make_conflict(const struct region_state *s, uint32_t 
     struct jsonw w;
     if (!why)
         why = lost->fate ? "expelled"
-              : region_entry_home_generation(s, lost) < region_entry_home_generation(s, won)
+              : region_entry_count_earlier_home_moves(s, lost) <
+                      region_entry_count_earlier_home_moves(s, won)
                   ? "moved"
                   : "concurrent";
     buf_open(&name, s->alloc);
@@ -189,7 +190,7 @@ static void erase_from_earlier_conflicts(struct region_state *s, const struct re
 {
     enum { PAGE = 1000, HASH_DIGITS = 16 };
     struct arena arena;
-    if (!s->table->restore_rules || !secret_has_revocation_from_same_region(s, lost))
+    if (!s->table->restore_rules || !secret_has_revocation_marker_by_its_writer(s, lost))
         return;
     arena_open_small(&arena, s->alloc);
     struct span end = conflict_key(lost, lost, &arena),
@@ -224,12 +225,12 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         (!revoked_key && keyring_archive_keys_lost_in_conflict(s, lost, won)) ||
         takes_effect(s, group, lost, won) ||
         (lost->space == REGION_PART &&
-         !crdt_describe_lost_part_as_operation(s, &write, won, may_exist)))
+         !crdt_convert_losing_part_to_client_op(s, &write, won, may_exist)))
         return;
     /* The losing value was local to this region before its prefix was shared. Other regions may
      * lose local values for the same key, so add our writer id and the write's time to keep the
      * conflict ids distinct. */
-    if ((!why || !lost->hlc) && region_entry_predates_prefix_sharing(s, lost)) {
+    if ((!why || !lost->hlc) && region_key_existed_before_prefix_was_shared(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);
         write.origin = s->table->origin;

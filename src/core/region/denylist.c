@@ -16,7 +16,7 @@ bool region_is_denylist_key(struct span key)
            span_starts(key, keys_prefix(KEYS_MESH_REVOKED));
 }
 
-bool region_denylist_value_revokes_more(struct span value, struct span current, int64_t now_ms)
+bool region_denylist_value_is_stricter(struct span value, struct span current, int64_t now_ms)
 {
     int64_t until_ms;
     if (!number_read(span_cut(&value, ' '), &until_ms) || until_ms <= now_ms)
@@ -25,15 +25,15 @@ bool region_denylist_value_revokes_more(struct span value, struct span current, 
     return !current.len || (immediate && memchr(current.data, ' ', current.len));
 }
 
-bool denylist_local_entry_revokes_more(const struct region_state *s,
-                                       const struct region_entry *local,
-                                       const struct region_entry *remote)
+bool denylist_local_entry_is_stricter(const struct region_state *s,
+                                      const struct region_entry *local,
+                                      const struct region_entry *remote)
 {
     /* Passing 0 as the current time makes every denylist entry count as unexpired, so none is
      * dropped here. Only the home region may delete expired entries, after checking its clock. */
     return s->denylist_rules && local->fate == FATE_REVIEW && local->space == REGION_KEY &&
            region_is_denylist_key(local->key) &&
-           region_denylist_value_revokes_more(local->value, remote->value, 0);
+           region_denylist_value_is_stricter(local->value, remote->value, 0);
 }
 
 struct discarded {
@@ -68,7 +68,7 @@ static void rereplicate_list(struct region_state *s, enum keys_prefix_id list)
     VEC_CLOSE(&d.entries, s->alloc);
 }
 
-void denylist_replicate_entries_again(struct region_state *s)
+void denylist_rereplicate_revoked_credentials(struct region_state *s)
 {
     if (!s->denylist_rules)
         return;

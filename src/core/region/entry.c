@@ -57,7 +57,7 @@ static void read_stamp(const struct region_state *s, struct kv_stamp stamp, stru
     e->fate = e->number > row->cut ? row->fate : FATE_VALID;
     if (e->fate == FATE_REISSUE && entry_is_in_vector(e, &row->seen))
         e->fate = FATE_REVIEW;
-    if (!e->fate && region_entry_predates_prefix_rule(s, row->group, e))
+    if (!e->fate && region_entry_predates_current_prefix_rule(s, row->group, e))
         e->fate = FATE_UNSTAMPED;
 }
 
@@ -132,7 +132,8 @@ uint32_t region_entry_group_id(const struct region_state *s, const struct region
     return e->space == REGION_KEY ? region_table_key_group_id(s->table, e->key) : AUTH_GROUP;
 }
 
-uint64_t region_entry_home_generation(const struct region_state *s, const struct region_entry *e)
+uint64_t region_entry_count_earlier_home_moves(const struct region_state *s,
+                                               const struct region_entry *e)
 {
     if (e->space == REGION_PART)
         return 0;
@@ -143,8 +144,10 @@ uint64_t region_entry_home_generation(const struct region_state *s, const struct
 int region_entry_compare(const struct region_state *s, const struct region_entry *a,
                          const struct region_entry *b)
 {
-    const uint64_t x[] = { region_entry_home_generation(s, a), a->hlc, a->origin, a->number };
-    const uint64_t y[] = { region_entry_home_generation(s, b), b->hlc, b->origin, b->number };
+    const uint64_t x[] = { region_entry_count_earlier_home_moves(s, a), a->hlc, a->origin,
+                           a->number };
+    const uint64_t y[] = { region_entry_count_earlier_home_moves(s, b), b->hlc, b->origin,
+                           b->number };
     /* Of two revocation markers, the later one wins. An expelled region replicates its markers
      * again when it is no longer the home region, so their home generation is too low. */
     for (size_t i = s->rejoin_rules && entry_is_marker(a) ? 1 : 0; i < 4; i++)
@@ -192,7 +195,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct regio
 static void store_part(struct region_state *s, const struct region_entry *e)
 {
     region_begin_store_txn_if_needed(s, e->time_ms, e->author);
-    crdt_store_previous_key_merged_value(s, crdt_key_from_part_name(e->key));
+    crdt_flush_merged_value_on_key_change(s, crdt_key_from_part_name(e->key));
 }
 
 /* True if storing `e` would lose a discarded revocation marker that must be replicated again. The

@@ -193,7 +193,8 @@ bool region_write_may_be_split_brain(const struct region_state *s, const struct 
            (forced && forced->mark.number > region_vector_get(&g->stable, forced->mark.origin));
 }
 
-struct saved_failover_epoch failover_epoch_save(const struct region_state *s, struct arena *arena)
+struct saved_failover_epoch failover_epoch_save_before_rule_change(const struct region_state *s,
+                                                                   struct arena *arena)
 {
     struct span prefix = state_table(s)->target.prefix;
     if (!s->failover_rules || !prefix.len || !regions_get_key_failover_epoch(s->table, prefix))
@@ -207,8 +208,8 @@ struct saved_failover_epoch failover_epoch_save(const struct region_state *s, st
  * count to 0. To restore the count, the region that shares the prefix records `saved.takeovers`
  * dummy takeovers before its first write. They look like real takeovers, so regions on older
  * releases apply them too. */
-void failover_epoch_restore(struct region_state *s, struct saved_failover_epoch saved,
-                            int64_t now_ms)
+void failover_epoch_restore_after_rule_change(struct region_state *s,
+                                              struct saved_failover_epoch saved, int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule =

@@ -193,7 +193,7 @@ static void count_as_held(struct region_state *s, struct non_kv_item *x)
     x->held = true;
 }
 
-void non_kv_item_update_tombstone_count(struct region_state *s, struct non_kv_item *item)
+void non_kv_item_count_if_retained_tombstone(struct region_state *s, struct non_kv_item *item)
 {
     struct region_entry e = region_entry_from_non_kv_item(s, item);
     const struct group *g = &s->groups[item->list == AUTH_LIST ? AUTH_GROUP : item->list];

@@ -246,7 +246,7 @@ static bool has_version(struct secret *s, const struct secret_version *v, int64_
             (secret_deleted(same, time_ms) && secret_deleted(v, time_ms)));
 }
 
-bool secret_entry_has_all_versions_and_settings(const struct region_entry *kept,
+bool secret_entry_is_superset_of_conflict_loser(const struct region_entry *kept,
                                                 const struct region_entry *loser,
                                                 struct arena *arena)
 {
@@ -318,8 +318,8 @@ static void list(const struct region_entry *e, bool deletions, struct arena *are
     buf_close(&w.out);
 }
 
-bool grants_remove_revoked(struct region_entry *e, const struct map *revoked,
-                           bool track_soft_deletes, struct arena *arena)
+bool grants_remove_revoked_from_entry(struct region_entry *e, const struct map *revoked,
+                                      bool track_soft_deletes, struct arena *arena)
 {
     struct walk w = { .arena = arena, .revoked = revoked, .deletions = track_soft_deletes };
     buf_open(&w.out, arena->alloc);
@@ -464,7 +464,7 @@ static void erase_versions(struct region_entry *e, struct span other, bool all, 
     for (size_t i = 0; all && i < found.ids.n; i++)
         VEC_PUSH(&found.destroyed, arena->alloc, found.ids.items[i]);
     index_ids(&ids, found.destroyed.items, found.destroyed.n, arena);
-    grants_remove_revoked(e, &ids, false, arena);
+    grants_remove_revoked_from_entry(e, &ids, false, arena);
     map_close(&ids);
     grants_close(&found, arena);
 }

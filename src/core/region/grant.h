@@ -46,15 +46,15 @@ void grants_for_each_change(const struct region_entry *before, const struct regi
 
 /* Removes from e the grants whose ids are keys of `revoked`, and returns true if any was removed.
  * Each map value points to a span. For a revoked password, the span is the new password's hash. */
-bool grants_remove_revoked(struct region_entry *e, const struct map *revoked,
-                           bool track_soft_deletes, struct arena *arena);
+bool grants_remove_revoked_from_entry(struct region_entry *e, const struct map *revoked,
+                                      bool track_soft_deletes, struct arena *arena);
 
-/* Raises the update time of the secret `e` to e->time_ms. Call it after grants_remove_revoked has
- * soft-deleted versions. They then count as deleted even on a member whose clock has not reached
- * their deletion time (see secret_deleted). */
+/* Raises the update time of the secret `e` to e->time_ms. Call it after
+ * grants_remove_revoked_from_entry has soft-deleted versions. They then count as deleted even on a
+ * member whose clock has not reached their deletion time (see secret_deleted). */
 void secret_entry_advance_update_time(struct region_entry *e, struct arena *arena);
 
 /* True if the secret `kept` has the settings and versions of `loser`, each in the same state. */
-bool secret_entry_has_all_versions_and_settings(const struct region_entry *kept,
+bool secret_entry_is_superset_of_conflict_loser(const struct region_entry *kept,
                                                 const struct region_entry *loser,
                                                 struct arena *arena);

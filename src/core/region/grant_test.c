@@ -40,7 +40,7 @@ static bool merges(struct span key, const char *before, const char *after, const
     arena_open(&arena, &heap);
     map_open(&r.ids, &heap);
     grants_for_each_change(&was, &is, false, &arena, collect, &r);
-    grants_remove_revoked(&e, &r.ids, false, &arena);
+    grants_remove_revoked_from_entry(&e, &r.ids, false, &arena);
     bool same =
         wanted ? e.there == THERE_VALUE && span_is(e.value, wanted) : e.there != THERE_VALUE;
     map_close(&r.ids);

@@ -40,9 +40,9 @@ static struct span encode(struct region_state *s, const struct region_entry *e)
     return buf_all(&s->scratch);
 }
 
-void anti_entropy_back_up_entry_for_abort(struct region_state *s, uint32_t group,
-                                          const struct region_entry *local,
-                                          const struct region_entry *remote)
+void anti_entropy_undo_log_add_entry(struct region_state *s, uint32_t group,
+                                     const struct region_entry *local,
+                                     const struct region_entry *remote)
 {
     const struct region_vector *applied = &s->groups[group].applied;
     if (!s->recovery_rules || !remote->there || entry_is_in_vector(remote, applied))
@@ -55,13 +55,14 @@ static void store_if_newer(struct region_state *s, uint32_t group, const struct 
                            const struct region_entry *loser)
 {
     struct region_entry kept;
-    if (!region_find_overwritten_entry(s, here, &kept) || region_entry_compare(s, loser, &kept) > 0)
+    if (!region_find_saved_overwritten_entry(s, here, &kept) ||
+        region_entry_compare(s, loser, &kept) > 0)
         store(s, group, here, encode(s, loser));
 }
 
-void anti_entropy_back_up_loser_for_abort(struct region_state *s, uint32_t group,
-                                          const struct region_entry *local,
-                                          const struct region_entry *loser)
+void anti_entropy_undo_log_add_losing_write(struct region_state *s, uint32_t group,
+                                            const struct region_entry *local,
+                                            const struct region_entry *loser)
 {
     if (s->recovery_rules && !entry_is_in_vector(local, &s->groups[group].applied))
         store_if_newer(s, group, local, loser);
@@ -80,12 +81,13 @@ void clock_correction_save_losing_write(struct region_state *s, uint32_t group,
                                         const struct region_entry *loser)
 {
     if (region_entry_is_unacked_local_write(s, group, local) &&
-        region_entry_home_generation(s, loser) == region_entry_home_generation(s, local))
+        region_entry_count_earlier_home_moves(s, loser) ==
+            region_entry_count_earlier_home_moves(s, local))
         store_if_newer(s, group, local, loser);
 }
 
-bool region_find_overwritten_entry(const struct region_state *s, const struct region_entry *local,
-                                   struct region_entry *out)
+bool region_find_saved_overwritten_entry(const struct region_state *s,
+                                         const struct region_entry *local, struct region_entry *out)
 {
     struct decoder in = { .rest = hidden_by(s, local) };
     region_entry_decode(&in, out);

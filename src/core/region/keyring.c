@@ -52,7 +52,7 @@ static bool has_deleted_version(struct region_state *s, struct span ring_key, st
     struct entry_list markers =
         entries_below(s, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &s->out));
     for (size_t i = 0; !found && i < markers.entries.n; i++)
-        found = keyring_deletion_record_has_any_key(markers.entries.items[i].value, &keys);
+        found = keyring_deletion_marker_lists_any_key(markers.entries.items[i].value, &keys);
     VEC_CLOSE(&markers.entries, s->alloc);
     return found;
 }
@@ -63,12 +63,12 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
     struct secret_keys keys;
     if (store_key_holds_archived_transit_key(archived->key) &&
         secret_keys_read(archived->value, &s->out, &keys) == ERR_OK &&
-        keyring_deletion_record_has_any_key(marker->value, &keys))
+        keyring_deletion_marker_lists_any_key(marker->value, &keys))
         conflict_add(s, AUTH_GROUP, archived, marker, "revoked");
 }
 
 /* A marker's key is KEYRING_DELETED, the name of the transit key, two slashes and a hash. */
-void keyring_save_hidden_versions(struct region_state *s, struct span key)
+void keyring_add_conflict_if_archive_deleted(struct region_state *s, struct span key)
 {
     enum { HASH_DIGITS = 16 };
     const size_t skip = strlen(KEYRING_DELETED);
@@ -90,12 +90,12 @@ void keyring_save_hidden_versions(struct region_state *s, struct span key)
     VEC_CLOSE(&others.entries, s->alloc);
 }
 
-void keyring_save_versions_hidden_by_merge(struct region_state *s)
+void keyring_add_conflicts_after_anti_entropy(struct region_state *s)
 {
     struct entry_list all = entries_below(s, SPAN(KEYRING_KEPT));
     for (size_t i = 0; i < all.entries.n; i++)
         if (!entry_is_in_vector(&all.entries.items[i], &s->groups[AUTH_GROUP].applied))
-            keyring_save_hidden_versions(s, all.entries.items[i].key);
+            keyring_add_conflict_if_archive_deleted(s, all.entries.items[i].key);
     VEC_CLOSE(&all.entries, s->alloc);
 }
 
@@ -166,8 +166,9 @@ static bool destroys_versions(struct region_state *s, struct span before, struct
  * as a conflict. The other home region may have encrypted data with those versions. We cannot tell,
  * because encryption requests are not replicated. The same holds for the key's archived versions:
  * each deleted archive entry gets a conflict of its own, because it has its own settings. */
-void keyring_back_up_before_key_deletion(struct region_state *s, const struct region_entry *local,
-                                         const struct region_entry *incoming)
+void keyring_save_destroyed_keys_as_conflict(struct region_state *s,
+                                             const struct region_entry *local,
+                                             const struct region_entry *incoming)
 {
     if (keyring_entry_holds_archived_transit_keys(s, local) && !local->fate &&
         incoming->there != THERE_VALUE) {

@@ -79,7 +79,7 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
 
 /* True if an anti-entropy run is unfinished in some group, or discarded writes have not been
  * replaced yet. Old versions in the store may then be needed to undo writes
- * (anti_entropy_find_backed_up_entry). */
+ * (anti_entropy_find_entry_to_restore). */
 static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
@@ -147,7 +147,7 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
         !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     if (c->group == AUTH_GROUP)
-        keyring_save_versions_hidden_by_merge(s);
+        keyring_add_conflicts_after_anti_entropy(s);
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         struct writer_state *row = region_find_writer_state(s, c->group, h->origin);
         if (!row || h->applied.number < region_vector_get(&g->applied, h->origin))
@@ -204,14 +204,14 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
  *
  * Older deletions in the history do not say which record wrote them, so they are assumed not to
  * have been discarded. */
-bool anti_entropy_find_backed_up_entry(const struct region_state *s,
-                                       const struct region_entry *local, struct region_entry *out)
+bool anti_entropy_find_entry_to_restore(const struct region_state *s,
+                                        const struct region_entry *local, struct region_entry *out)
 {
     const struct kv_version *v;
     if (local->fate != FATE_REVIEW ||
         writer_ids_are_of_same_region(local->origin, s->table->origin))
         return false;
-    if (region_find_overwritten_entry(s, local, out))
+    if (region_find_saved_overwritten_entry(s, local, out))
         return true;
     if (local->space != REGION_KEY || !kv_versions(s->kv, local->key, 0, &v, 1))
         return false;
@@ -227,14 +227,14 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
      * a conflict. All regions had it when the rule changed, so the source's entry is the same or
      * newer. */
     bool superseded = theirs->there && region_entry_was_replicated_by_old_rule(s, here);
-    anti_entropy_back_up_entry_for_abort(s, group, here, theirs);
+    anti_entropy_undo_log_add_entry(s, group, here, theirs);
     region_entry_store(s, group, theirs);
     if (conflict ||
         (s->table->restore_rules && region_resent_entry_is_older_than_local(s, theirs, here)) ||
         (here->fate > FATE_DROP && !superseded && anti_entropy_must_discard_entry(s, group, here)))
         conflict_add(s, group, here, theirs, NULL);
     else
-        keyring_back_up_before_key_deletion(s, here, theirs);
+        keyring_save_destroyed_keys_as_conflict(s, here, theirs);
 }
 
 static void merge(struct region_state *s, uint32_t group, const struct region_entry *theirs,
@@ -244,7 +244,7 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
     bool known_here = entry_is_in_vector(theirs, &g->applied);
     bool known_there = entry_is_in_vector(&here, &g->theirs);
-    if (denylist_local_entry_revokes_more(s, &here, theirs))
+    if (denylist_local_entry_is_stricter(s, &here, theirs))
         return;
     if (!theirs->there) {
         if (here.fate ? anti_entropy_must_discard_entry(s, group, &here)
@@ -278,7 +278,7 @@ static bool replace_outdated(struct region_state *s, uint32_t group,
                              const struct region_entry *theirs)
 {
     struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
-    if (!(region_entry_predates_prefix_sharing(s, &here) ||
+    if (!(region_key_existed_before_prefix_was_shared(s, &here) ||
           region_entry_was_resent_after_rule_change(s, &here)) ||
         !anti_entropy_must_discard_entry(s, group, &here))
         return false;
@@ -343,9 +343,9 @@ bool anti_entropy_entry_needs_repair(const struct region_state *s,
 enum err anti_entropy_apply_repair_command(struct region_state *s, const struct region_command *c)
 {
     struct region_entry theirs;
-    int asker = c->flag ? region_find_index_by_name(state_table(s), c->bytes) : -1;
-    if (asker >= 0)
-        s->repairs_asked |= UINT32_C(1) << asker;
+    int requester = c->flag ? region_find_index_by_name(state_table(s), c->bytes) : -1;
+    if (requester >= 0)
+        s->repairs_asked |= UINT32_C(1) << requester;
     if (c->flag || c->number != state_table(s)->epoch || region_is_catching_up(s, c->group))
         return ERR_REGION_PENDING;
     if (!read_entry(s, c, &theirs) || entry_is_conflict(&theirs))
@@ -356,6 +356,6 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
     region_entry_store(s, c->group, &theirs);
     if (here.there)
         conflict_add(s, c->group, &here, &theirs, "repair");
-    s->counts.repaired += !revocation_is_regrant_marker(&theirs);
+    s->counts.repaired += !revocation_marker_records_access_regranted(&theirs);
     return ERR_OK;
 }

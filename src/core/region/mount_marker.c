@@ -56,8 +56,8 @@ void mount_list_keys_for_revocation_marker(const struct region_state *s, struct 
     kv_scan(s->kv, SPAN(MOUNT_RECORDS), 0, visit_record, &x);
 }
 
-struct region_entry mount_get_builtin_auth_record(const struct region_state *s, struct span key,
-                                                  struct arena *arena)
+struct region_entry mount_get_default_auth_method_record(const struct region_state *s,
+                                                         struct span key, struct arena *arena)
 {
     for (size_t i = 0; i < sizeof(built_in) / sizeof(*built_in); i++) {
         if (!span_is(span_from(key, strlen(MOUNT_MARKERS)), built_in[i].uuid))
@@ -68,7 +68,7 @@ struct region_entry mount_get_builtin_auth_record(const struct region_state *s, 
         struct region_entry e = { .key = arena_format_span(arena, MOUNT_RECORDS "%s/", path),
                                   .there = THERE_VALUE };
         if (region_entry_find(s, REGION_KEY, e.key).there ||
-            mount_find_overlapping(&mounts, path) ||
+            mount_find_overlapping_path(&mounts, path) ||
             mount_table_overrides_built_in_mount(&mounts, s->kv, path, store, arena))
             break;
         e.value = arena_format_span(

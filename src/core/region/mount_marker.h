@@ -20,5 +20,5 @@ void mount_list_keys_for_revocation_marker(const struct region_state *s, struct 
                                            struct arena *arena, struct revocation_children *out);
 /* If the marker key names a built-in auth method that is active but has no stored record, returns
  * that method's default mount record. Otherwise returns an empty entry. */
-struct region_entry mount_get_builtin_auth_record(const struct region_state *s, struct span key,
-                                                  struct arena *arena);
+struct region_entry mount_get_default_auth_method_record(const struct region_state *s,
+                                                         struct span key, struct arena *arena);

@@ -30,16 +30,16 @@ static bool is_homed_here(const struct region_state *s, const struct kv_op *op)
     return ours;
 }
 
-struct region_quorum_requirement region_quorum_requirement_for_op(const struct region_state *s,
-                                                                  const struct kv_op *op)
+struct global_quorum_requirement
+region_global_quorum_requirement_for_op(const struct region_state *s, const struct kv_op *op)
 {
-    struct region_quorum_requirement need = { REGION_NEEDS_ALL, SPAN_NONE };
+    struct global_quorum_requirement need = { REGION_NEEDS_ALL, SPAN_NONE };
     if (!s)
         return need;
     if (op->type != KV_OP_RANGE)
         need.kind = is_homed_here(s, op) ? REGION_NEEDS_HOME : REGION_NEEDS_ALL;
     else if (!op->range.range_end.len && !op->range.revision &&
              !region_table_key_crdt_type(s->table, op->range.key))
-        need = (struct region_quorum_requirement){ REGION_NEEDS_KEY, op->range.key };
+        need = (struct global_quorum_requirement){ REGION_NEEDS_KEY, op->range.key };
     return need;
 }

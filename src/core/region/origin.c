@@ -171,7 +171,7 @@ void region_apply_fork_detected_command(struct region_state *s, const struct reg
          * missing: the leader may simply not have applied them yet when it proposed this
          * command. */
         if (!s->table->renewing && (c->flag || c->number > applied))
-            region_table_freeze_writes(s->table, REGION_END_FORKED, now_ms);
+            region_table_pause_shared_writes(s->table, REGION_END_FORKED, now_ms);
         return;
     }
     /* Our records from this retired writer id differ from the history that the regions agreed on,
@@ -309,7 +309,7 @@ enum err region_switch_to_new_writer_id(struct region_state *s, const struct reg
     return ERR_OK;
 }
 
-void region_unfreeze_writes(struct region_state *s)
+void region_resume_shared_writes(struct region_state *s)
 {
     for (size_t i = 0; i < s->rows.n; i++)
         if (s->rows.items[i].fate == FATE_REISSUE)

@@ -32,7 +32,8 @@ void revocation_list_keys_of_mount_or_approle(const struct region_state *s,
                                               struct revocation_children *out);
 
 /* True if the write e, which has been applied, disabled a mount and left none of its keys. */
-bool revocation_did_write_disable_mount(const struct region_state *s, const struct region_entry *e,
-                                        struct arena *arena, struct revocation_parent *out);
+bool revocation_entry_disabled_vault_mount(const struct region_state *s,
+                                           const struct region_entry *e, struct arena *arena,
+                                           struct revocation_parent *out);
 /* True for the key that marks a mount's storage name as in use. */
 bool revocation_is_mount_storage_key(struct span key);

@@ -104,7 +104,8 @@ static bool visit_key(void *context, struct span key, const struct kv_version *v
     return true;
 }
 
-bool region_snapshot_scan_step(struct region_snapshot *snapshot, pin_visit *visit, void *context)
+bool region_snapshot_visit_next_entries(struct region_snapshot *snapshot, pin_visit *visit,
+                                        void *context)
 {
     CHECK(region_snapshot_is_valid(snapshot));
     const struct region_table *t = state_table(snapshot->state);

@@ -13,17 +13,17 @@ enum {
 enum phase { BEGINS, CATCHES_UP, RUNS, CONFIRMS, FAILED };
 
 struct ballot {
-    uint64_t line; /* id of the connection on which this round's poll was sent */
+    uint64_t line; /* id of the connection on which this round's vote request was sent */
     struct span heads;
     bool answered, counts;
 };
 
-struct region_quorum {
+struct global_quorum_state {
     struct region_sync *y;
     struct region_voters voters;
     struct arena arena;
     uint32_t group;
-    struct region_quorum_requirement need;
+    struct global_quorum_requirement need;
     uint8_t request[REGION_REQUEST_BYTES];
     enum phase phase;
     bool has_request, has_run, early; /* early: the request runs before this member has caught up */
@@ -101,9 +101,9 @@ static bool may_vote(const struct region_state *s, uint32_t group)
            !region_is_catching_up(s, group);
 }
 
-bool region_answer_quorum_poll_if_ready(const struct region_sync *sync,
-                                        struct span requesting_region, const struct region_poll *p,
-                                        struct buf *out)
+bool region_global_quorum_vote_if_caught_up(const struct region_sync *sync,
+                                            struct span requesting_region,
+                                            const struct region_vote_request *p, struct buf *out)
 {
     const struct region_state *s = *sync->state;
     if (!may_vote(s, p->group) || state_table(s)->epoch != p->epoch ||
@@ -116,21 +116,23 @@ bool region_answer_quorum_poll_if_ready(const struct region_sync *sync,
 
 /* ---- rounds ---- */
 
-static void begin_round(struct region_quorum *q, enum phase phase, int64_t now_ms)
+static void begin_round(struct global_quorum_state *q, enum phase phase, int64_t now_ms)
 {
     q->phase = phase;
     q->id = ++*q->voters.last_id;
     q->deadline_ms = now_ms + REGION_QUORUM_MS;
 }
 
-struct region_quorum *region_quorum_open(struct region_sync *sync,
-                                         const struct region_voters *voters, uint32_t group,
-                                         struct region_quorum_requirement requirement,
-                                         const uint8_t *request, int64_t now_ms)
+struct global_quorum_state *region_global_quorum_open(struct region_sync *sync,
+                                                      const struct region_voters *voters,
+                                                      uint32_t group,
+                                                      struct global_quorum_requirement requirement,
+                                                      const uint8_t *request, int64_t now_ms)
 {
-    struct region_quorum *q = mem_alloc(sync->alloc, sizeof(*q));
-    *q =
-        (struct region_quorum){ .y = sync, .voters = *voters, .group = group, .need = requirement };
+    struct global_quorum_state *q = mem_alloc(sync->alloc, sizeof(*q));
+    *q = (struct global_quorum_state){
+        .y = sync, .voters = *voters, .group = group, .need = requirement
+    };
     arena_open_small(&q->arena, sync->alloc);
     q->need.key = arena_copy(&q->arena, requirement.key);
     q->has_request = request != NULL;
@@ -140,17 +142,17 @@ struct region_quorum *region_quorum_open(struct region_sync *sync,
     return q;
 }
 
-void region_quorum_close(struct region_quorum *q)
+void region_global_quorum_close(struct global_quorum_state *q)
 {
     arena_close(&q->arena);
     mem_free(q->y->alloc, q, sizeof(*q));
 }
 
-void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
-                           struct span positions)
+void region_global_quorum_on_vote(struct global_quorum_state *q, struct span voting_region,
+                                  uint64_t id, struct span positions)
 {
     const struct region_state *s = *q->y->state;
-    int place = s && id == q->id ? region_find_index_by_name(state_table(s), from) : -1;
+    int place = s && id == q->id ? region_find_index_by_name(state_table(s), voting_region) : -1;
     if (place < 0 || state_table(s)->epoch != q->epoch || q->ballots[place].answered)
         return;
     q->ballots[place].answered = true;
@@ -158,7 +160,7 @@ void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t i
 }
 
 /* Returns the peer at a table index, or NULL if it is this region or outside the group. */
-static const struct peer *voter_at(const struct region_quorum *q, size_t place)
+static const struct sync_peer *voter_at(const struct global_quorum_state *q, size_t place)
 {
     const struct region_table *t = state_table(*q->y->state);
     struct span name = t->regions[place].name;
@@ -169,7 +171,7 @@ static const struct peer *voter_at(const struct region_quorum *q, size_t place)
 }
 
 /* True if the response may depend on a key that has a home region. */
-static bool depends_on_home(const struct region_quorum *q)
+static bool depends_on_home(const struct global_quorum_state *q)
 {
     return q->need.kind != REGION_NEEDS_KEY ||
            region_get_key_placement((*q->y->state)->table, q->need.key).kind == REGION_HOME;
@@ -188,7 +190,7 @@ static uint64_t sum_home_generations(const struct region_state *s, uint32_t grou
 
 /* Returns true if the named region's vote counts towards the majority. If the region has not
  * answered, sends it the vote request, once per connection. */
-static bool counts(struct region_quorum *q, struct ballot *b, struct span name)
+static bool counts(struct global_quorum_state *q, struct ballot *b, struct span name)
 {
     uint64_t line = b->answered || b->counts ? 0 : q->voters.line(q->voters.context, name);
     if (b->answered && !b->counts)
@@ -197,7 +199,7 @@ static bool counts(struct region_quorum *q, struct ballot *b, struct span name)
     if (line && line != b->line) {
         b->line = line;
         q->voters.poll(q->voters.context, name,
-                       &(struct region_poll){ q->id, q->epoch, q->group, q->heads });
+                       &(struct region_vote_request){ q->id, q->epoch, q->group, q->heads });
     }
     return b->counts;
 }
@@ -207,7 +209,7 @@ struct tally {
     size_t all, heard, votes;
 };
 
-static struct tally tally(struct region_quorum *q, int64_t now_ms)
+static struct tally tally(struct global_quorum_state *q, int64_t now_ms)
 {
     const struct region_table *t = state_table(*q->y->state);
     struct tally n = { 1, 1, 1 };
@@ -218,7 +220,7 @@ static struct tally tally(struct region_quorum *q, int64_t now_ms)
         memset(q->ballots, 0, sizeof(q->ballots));
     }
     for (size_t i = 0; i < t->n_regions; i++) {
-        const struct peer *p = voter_at(q, i);
+        const struct sync_peer *p = voter_at(q, i);
         if (!p)
             continue;
         bool votes = counts(q, &q->ballots[i], t->regions[i].name);
@@ -262,7 +264,7 @@ bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group
         if (!region_is_in_replication_group(t, name, group) ||
             span_equal(name, regions_local_name(s->table)))
             continue;
-        const struct peer *p = sync_peer_find(sync, name);
+        const struct sync_peer *p = sync_peer_find(sync, name);
         all++;
         confirmed += p && sync_peer_has_same_region_table(sync, p, group) &&
                      !lacks_takeover(s, group, &p->groups[group].heads.applied) &&
@@ -272,7 +274,7 @@ bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group
     return 2 * confirmed >= all;
 }
 
-static bool may_run_early(const struct region_quorum *q, int64_t now_ms)
+static bool may_run_early(const struct global_quorum_state *q, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     const struct region_table *t = state_table(s);
@@ -281,7 +283,7 @@ static bool may_run_early(const struct region_quorum *q, int64_t now_ms)
         region_find_revision_by_request_id(s, q->request) || has_new_home(s, q->group))
         return false;
     for (size_t i = 0; i < t->n_regions; i++) {
-        const struct peer *p = voter_at(q, i);
+        const struct sync_peer *p = voter_at(q, i);
         all += p != NULL;
         good += p && q->voters.line(q->voters.context, t->regions[i].name) &&
                 sync_caught_up_with_peer(q->y, p, q->group, now_ms - REGION_FRESH_MS);
@@ -289,7 +291,7 @@ static bool may_run_early(const struct region_quorum *q, int64_t now_ms)
     return good > all / 2;
 }
 
-static enum region_quorum_step begin_run(struct region_quorum *q, bool early)
+static enum global_quorum_step begin_run(struct global_quorum_state *q, bool early)
 {
     CHECK(!q->has_run && (q->phase == BEGINS || q->phase == CATCHES_UP));
     q->phase = RUNS;
@@ -299,7 +301,7 @@ static enum region_quorum_step begin_run(struct region_quorum *q, bool early)
     return REGION_QUORUM_RUN;
 }
 
-bool region_quorum_request_ran_without_catch_up(const struct region_quorum *q)
+bool region_global_quorum_skipped_catch_up(const struct global_quorum_state *q)
 {
     return q->early;
 }
@@ -310,7 +312,7 @@ bool region_quorum_request_ran_without_catch_up(const struct region_quorum *q)
  * wrote that key. Appends that record's position to `heads`, or returns false if the shortcut does
  * not apply. A key with neither value nor tombstone needs no position: it was never written, or all
  * regions have its deletion. */
-static bool write_single_key_head(struct region_quorum *q, struct buf *heads)
+static bool write_single_key_head(struct global_quorum_state *q, struct buf *heads)
 {
     const struct region_state *s = *q->y->state;
     if (q->need.kind != REGION_NEEDS_KEY)
@@ -325,7 +327,7 @@ static bool write_single_key_head(struct region_quorum *q, struct buf *heads)
     return true;
 }
 
-static void begin_confirm_round(struct region_quorum *q, int64_t now_ms)
+static void begin_confirm_round(struct global_quorum_state *q, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     struct buf heads;
@@ -345,7 +347,8 @@ static void begin_confirm_round(struct region_quorum *q, int64_t now_ms)
  * A request that skipped the catch-up round (`early`) must make up for it now, unless it wrote a
  * replication record. For such a write the confirmation round gives the same guarantee: a member
  * that has applied the record has also applied everything that its own region committed before. */
-void region_quorum_on_request_executed(struct region_quorum *q, bool whole, int64_t now_ms)
+void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool whole,
+                                              int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     CHECK(q->phase == RUNS);
@@ -359,13 +362,13 @@ void region_quorum_on_request_executed(struct region_quorum *q, bool whole, int6
         begin_confirm_round(q, now_ms);
 }
 
-static enum region_quorum_step fail_request(struct region_quorum *q)
+static enum global_quorum_step fail_request(struct global_quorum_state *q)
 {
     q->phase = FAILED;
     return q->has_run ? REGION_QUORUM_UNKNOWN : REGION_QUORUM_UNREACHABLE;
 }
 
-static enum region_quorum_step step_confirm_round(struct region_quorum *q, int64_t now_ms)
+static enum global_quorum_step step_confirm_round(struct global_quorum_state *q, int64_t now_ms)
 {
     struct tally n = tally(q, now_ms);
     if (n.votes <= n.all / 2 || !has_heads(q->y, q->group, q->heads))
@@ -380,7 +383,7 @@ static enum region_quorum_step step_confirm_round(struct region_quorum *q, int64
                : REGION_QUORUM_LINGER;
 }
 
-enum region_quorum_step region_quorum_step(struct region_quorum *q, int64_t now_ms)
+enum global_quorum_step region_global_quorum_step(struct global_quorum_state *q, int64_t now_ms)
 {
     if (q->phase == RUNS)
         return REGION_QUORUM_WAIT;

@@ -25,17 +25,17 @@ enum {
 
 /* How current a member must be before it runs a GLOBAL_QUORUM request. The zero value is the safe
  * default: the member first catches up on all keys of the replication group. */
-struct region_quorum_requirement {
+struct global_quorum_requirement {
     enum { REGION_NEEDS_ALL, REGION_NEEDS_KEY, REGION_NEEDS_HOME } kind;
     struct span key; /* REGION_NEEDS_KEY: the only key that the request reads */
 };
-struct region_quorum_requirement region_quorum_requirement_for_op(const struct region_state *s,
-                                                                  const struct kv_op *op);
+struct global_quorum_requirement
+region_global_quorum_requirement_for_op(const struct region_state *s, const struct kv_op *op);
 
 /* Requests a vote from another region. The receiver votes once it has applied the record positions
  * in `heads`. If `heads` is empty, it votes once it has applied everything that its own region has
  * committed. */
-struct region_poll {
+struct region_vote_request {
     uint64_t id, epoch;
     uint32_t group;
     struct span heads;
@@ -46,36 +46,37 @@ struct region_voters {
     /* Returns an id of the connection to the region that changes with each reconnect, or 0 if
      * none. */
     uint64_t (*line)(void *context, struct span region);
-    void (*poll)(void *context, struct span region, const struct region_poll *p);
-    uint64_t *last_id; /* counter for poll ids */
+    void (*poll)(void *context, struct span region, const struct region_vote_request *p);
+    uint64_t *last_id; /* counter for vote request ids */
 };
 
-enum region_quorum_step {
-    REGION_QUORUM_WAIT,        /* waiting for votes, records, or the request itself */
-    REGION_QUORUM_LINGER,      /* waiting for time to pass: step again within a few ms */
-    REGION_QUORUM_RUN,         /* run the request, then call region_quorum_on_request_executed */
-    REGION_QUORUM_DONE,        /* return the response of the request */
+enum global_quorum_step {
+    REGION_QUORUM_WAIT,   /* waiting for votes, records, or the request itself */
+    REGION_QUORUM_LINGER, /* waiting for time to pass: step again within a few ms */
+    REGION_QUORUM_RUN,    /* run the request, then call region_global_quorum_on_request_executed */
+    REGION_QUORUM_DONE,   /* return the response of the request */
     REGION_QUORUM_UNREACHABLE, /* failed, and the request has not run */
     REGION_QUORUM_UNKNOWN,     /* failed after the request ran; do not return its response */
 };
 
-/* In region_quorum_open, `request_id` is the 16-byte id of a write, or NULL. The id and need.key
- * are copied. */
-struct region_quorum;
-struct region_quorum *region_quorum_open(struct region_sync *sync,
-                                         const struct region_voters *voters, uint32_t group,
-                                         struct region_quorum_requirement requirement,
-                                         const uint8_t *request_id, int64_t now_ms);
-void region_quorum_close(struct region_quorum *q); /* call before region_sync_close */
-enum region_quorum_step region_quorum_step(struct region_quorum *q, int64_t now_ms);
+/* In region_global_quorum_open, `request_id` is the 16-byte id of a write, or NULL. The id and
+ * need.key are copied. */
+struct global_quorum_state;
+struct global_quorum_state *region_global_quorum_open(struct region_sync *sync,
+                                                      const struct region_voters *voters,
+                                                      uint32_t group,
+                                                      struct global_quorum_requirement requirement,
+                                                      const uint8_t *request_id, int64_t now_ms);
+void region_global_quorum_close(struct global_quorum_state *q); /* call before region_sync_close */
+enum global_quorum_step region_global_quorum_step(struct global_quorum_state *q, int64_t now_ms);
 /* Reports that the request has run. `state_is_loaded` is false while a checkpoint is replacing the
  * state. */
-void region_quorum_on_request_executed(struct region_quorum *q, bool state_is_loaded,
-                                       int64_t now_ms);
+void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool state_is_loaded,
+                                              int64_t now_ms);
 /* True if the request ran without first catching up with a majority of regions. */
-bool region_quorum_request_ran_without_catch_up(const struct region_quorum *q);
-void region_quorum_on_vote(struct region_quorum *q, struct span from, uint64_t id,
-                           struct span positions);
+bool region_global_quorum_skipped_catch_up(const struct global_quorum_state *q);
+void region_global_quorum_on_vote(struct global_quorum_state *q, struct span voting_region,
+                                  uint64_t id, struct span positions);
 
 /* For a region that has taken over as the home of prefixes in the group: true once it has every
  * GLOBAL_QUORUM write that the previous home regions have acknowledged, and they can acknowledge no
@@ -85,13 +86,13 @@ bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group
 /* True if a write of this request may have been discarded and stored as a conflict. That happens if
  * the home region was moved by force, the writing region was expelled, or a concurrent revocation
  * won. */
-bool region_request_may_have_lost_a_write(const struct region_state *s, const uint8_t *request_id,
-                                          struct arena *arena);
+bool region_request_write_may_be_discarded(const struct region_state *s, const uint8_t *request_id,
+                                           struct arena *arena);
 
 /*
- * Returns true if another region's quorum poll can be answered now, and then appends this region's
+ * Returns true if another region's vote request can be answered now, and then appends this region's
  * replication positions to `out`.
  */
-bool region_answer_quorum_poll_if_ready(const struct region_sync *sync,
-                                        struct span requesting_region, const struct region_poll *p,
-                                        struct buf *out);
+bool region_global_quorum_vote_if_caught_up(const struct region_sync *sync,
+                                            struct span requesting_region,
+                                            const struct region_vote_request *p, struct buf *out);

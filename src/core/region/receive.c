@@ -56,7 +56,7 @@ static bool deps_proposed(const struct region_state *s, const struct region_rece
 {
     const struct region_vector *deps = &a->record->deps;
     for (size_t i = 0; i < deps->n; i++)
-        if (region_record_number_needed_by_dependency(s, a->group, deps->items[i]) >
+        if (region_last_record_required_by_dependency(s, a->group, deps->items[i]) >
             a->proposed(a->context, a->group, deps->items[i].origin))
             return false;
     return true;
@@ -109,8 +109,8 @@ static bool had_seen(const struct region_state *s, uint32_t group, const struct 
 static void receive_entry(struct region_state *s, uint32_t group, const struct region_entry *op,
                           const struct region_record *r)
 {
-    if (region_entry_predates_prefix_rule(s, group, op)) {
-        region_save_late_write_as_conflict(s, op);
+    if (region_entry_predates_current_prefix_rule(s, group, op)) {
+        region_save_old_rule_write_as_conflict(s, op);
         return;
     }
     if (region_entry_group_id(s, op) != group)
@@ -120,14 +120,14 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
     if (order > 0) {
         region_entry_store(s, group, op);
         if (entry_is_valid(&here) ? !had_seen(s, group, op, r, &here)
-                                  : region_entry_predates_prefix_sharing(s, &here) ||
+                                  : region_key_existed_before_prefix_was_shared(s, &here) ||
                                         region_resent_entry_is_older_than_local(s, op, &here))
             conflict_add(s, group, &here, op, NULL);
         else
-            keyring_back_up_before_key_deletion(s, &here, op);
+            keyring_save_destroyed_keys_as_conflict(s, &here, op);
         return;
     }
-    anti_entropy_back_up_loser_for_abort(s, group, &here, op);
+    anti_entropy_undo_log_add_losing_write(s, group, &here, op);
     /* `op` is older than the local entry `here`, but that is a conflict only if the two were
      * concurrent. They need not be if anti-entropy copied `here` from a region that had already
      * applied `op`. */
@@ -147,7 +147,7 @@ void region_apply_home_change_op(struct region_state *s, const struct region_op 
     for (size_t i = 0; op->kind == REGION_OP_ORIGIN && i < op->origin.n_homes; i++) {
         const struct region_held *held = &op->origin.homes[i];
         if (held->prefix.len && held->prefix.len <= REGION_PREFIX_MAX)
-            region_record_home_move(
+            region_remember_home_move(
                 s->table, held->prefix,
                 (struct home_generation){ 0, held->turn, stamp.origin, stamp.number });
     }
@@ -198,16 +198,16 @@ enum err region_apply_remote_record(struct region_state *s, const struct region_
     *outcome = (uint8_t)region_dry_run_record(s, c->group, c->origin, c->chain, &r);
     if (*outcome != REGION_APPLIED)
         return ERR_OK;
-    region_record_request_id(s, r.request, kv_revision(s->kv) + 1, r.time_ms);
+    region_remember_request_id(s, r.request, kv_revision(s->kv) + 1, r.time_ms);
     region_begin_store_txn_if_needed(s, r.time_ms, r.author);
     region_advance_applied_position(s, c->group, c->origin, &r, c->bytes);
     for (size_t i = 0; i < r.n_ops; i++)
         receive_op(s, c, &r, &r.ops[i]);
     if (c->group != AUTH_GROUP)
         return ERR_OK;
-    revocation_on_remote_record(s, c->origin, &r);
+    revocation_enforce_after_remote_record(s, c->origin, &r);
     for (size_t i = 0; i < r.n_ops; i++)
         if (r.ops[i].kind == REGION_OP_PUT)
-            keyring_save_hidden_versions(s, r.ops[i].put.key);
+            keyring_add_conflict_if_archive_deleted(s, r.ops[i].put.key);
     return ERR_OK;
 }

@@ -231,7 +231,7 @@ enum region_outcome region_dry_run_record(const struct region_state *s, uint32_t
                                           const struct region_record *r);
 /* Returns the record number that must be applied to satisfy a dependency. If the dependency's
  * writer id is retired, the number is capped at its final record. */
-uint64_t region_record_number_needed_by_dependency(const struct region_state *s, uint32_t group,
+uint64_t region_last_record_required_by_dependency(const struct region_state *s, uint32_t group,
                                                    struct region_record_id dep);
 /* Returns how many of the records that the vector names are permanently lost. */
 uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
@@ -350,7 +350,7 @@ bool region_is_denylist_key(struct span key);
 /* True if `value`, the losing value of a denylist key, revokes more than the key's `current` value.
  * For that, `value` must not have expired, and `current` must either be empty or only schedule a
  * revocation that `value` makes immediate. */
-bool region_denylist_value_revokes_more(struct span value, struct span current, int64_t now_ms);
+bool region_denylist_value_is_stricter(struct span value, struct span current, int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation
  * (revocation.c). Users never write such keys. */

@@ -17,10 +17,11 @@ static void reissue(struct region_sync *y, const struct region_entry *e)
 {
     y->reissued++;
     if ((*y->state)->table->renewing == REGION_END_RESTAMPED)
-        clock_correction_queue_for_new_timestamp(y, e);
+        clock_correction_queue_write(y, e);
     else
-        sync_propose(y, (struct region_command){
-                            .kind = REGION_DO_REISSUE, .number = e->space, .bytes = e->key });
+        sync_propose_command(y, (struct region_command){ .kind = REGION_DO_REISSUE,
+                                                         .number = e->space,
+                                                         .bytes = e->key });
 }
 
 /* True if the discarded write `e` should become a conflict instead of being replicated again,
@@ -56,7 +57,7 @@ static bool scan_group(struct region_sync *y, uint32_t group)
         y->reissuing = region_snapshot_open(*y->state, group);
         y->reissued = 0;
     }
-    if (region_snapshot_scan_step(y->reissuing, visit_entry, y))
+    if (region_snapshot_visit_next_entries(y->reissuing, visit_entry, y))
         return false;
     region_snapshot_close(y->reissuing);
     y->reissuing = NULL;
@@ -104,8 +105,8 @@ static bool reissue_abandoned_branch(struct region_sync *y, const struct region_
         if (region_self_is_in_replication_group(s, y->reissue_group) &&
             !scan_group(y, y->reissue_group))
             return true;
-    sync_propose(y,
-                 (struct region_command){ .kind = REGION_DO_RESUME, .origin = s->table->origin });
+    sync_propose_command(
+        y, (struct region_command){ .kind = REGION_DO_RESUME, .origin = s->table->origin });
     return false;
 }
 
@@ -137,7 +138,7 @@ bool region_rereplication_step(struct region_sync *sync)
     if (sync->pending || (move.kind == REGION_MOVE_OPEN && !scan_group(sync, group)))
         return true;
     region_home_move_encode(&move, sync_get_scratch_buffer(sync));
-    sync_propose(sync,
-                 (struct region_command){ .kind = REGION_DO_MOVE, .bytes = buf_all(&sync->bytes) });
+    sync_propose_command(
+        sync, (struct region_command){ .kind = REGION_DO_MOVE, .bytes = buf_all(&sync->bytes) });
     return false;
 }

@@ -65,8 +65,8 @@ static int choose(struct region_relay *r, const struct region_relay_candidates *
     return first >= 0 ? first : source >= 0 ? source : other;
 }
 
-int region_relay_choose_source(struct region_relay *r, const struct region_relay_candidates *c,
-                               int64_t now_ms)
+int region_relay_choose_region_to_pull_from(struct region_relay *r,
+                                            const struct region_relay_candidates *c, int64_t now_ms)
 {
     int chosen = choose(r, c, now_ms);
     if (chosen != c->source)

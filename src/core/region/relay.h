@@ -37,8 +37,9 @@ struct region_relay {
 };
 
 /* Returns the index of the offer to receive the writer's records from, or -1. Call every 100 ms. */
-int region_relay_choose_source(struct region_relay *r, const struct region_relay_candidates *c,
-                               int64_t now_ms);
+int region_relay_choose_region_to_pull_from(struct region_relay *r,
+                                            const struct region_relay_candidates *c,
+                                            int64_t now_ms);
 void region_relay_on_records_received(struct region_relay *r); /* Call when records have arrived. */
 /* Call when the source region cannot send the next records. */
 void region_relay_on_records_unavailable(struct region_relay *r, int64_t now_ms);

@@ -13,18 +13,18 @@ static bool detect_own_fork(struct region_sync *y, struct peer_group *g, uint32_
     g->forked_own = g->forked_own && sync_find_diverged_writer(y, group, &g->heads) == own;
     if (!g->forked_own && has <= region_vector_get(&s->groups[group].applied, own))
         return false;
-    sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
-                                             .flag = g->forked_own,
-                                             .group = group,
-                                             .origin = own,
-                                             .number = has });
+    sync_propose_command(y, (struct region_command){ .kind = REGION_DO_FORKED,
+                                                     .flag = g->forked_own,
+                                                     .group = group,
+                                                     .origin = own,
+                                                     .number = has });
     return true;
 }
 
 bool region_sync_peer_is_ahead(const struct region_sync *sync, struct span region)
 {
     const struct region_state *s = *sync->state;
-    const struct peer *p = sync_peer_find(sync, region);
+    const struct sync_peer *p = sync_peer_find(sync, region);
     for (uint32_t group = 1; s && p && group <= REGION_GROUPS_MAX; group++)
         if (p->groups[group].told && region_self_is_in_replication_group(s, group) &&
             region_vector_get(&p->groups[group].heads.applied, s->table->origin) >
@@ -41,7 +41,7 @@ bool region_detect_diverged_history(struct region_sync *sync)
         return false;
     for (size_t i = 0; i < sync->peers.n; i++)
         for (size_t j = 0; j < t->n_groups; j++) {
-            struct peer *p = sync->peers.items[i];
+            struct sync_peer *p = sync->peers.items[i];
             uint32_t group = t->groups[j].id;
             if (p->groups[group].told && region_self_is_in_replication_group(s, group) &&
                 detect_own_fork(sync, &p->groups[group], group))
@@ -52,10 +52,10 @@ bool region_detect_diverged_history(struct region_sync *sync)
         if (region_self_is_in_replication_group(s, e->group) &&
             sync_chain_hash_mismatch(sync, e->group, e->origin,
                                      (struct history_position){ e->last, e->chain })) {
-            sync_propose(sync, (struct region_command){ .kind = REGION_DO_FORKED,
-                                                        .group = e->group,
-                                                        .origin = e->origin,
-                                                        .chain = chain });
+            sync_propose_command(sync, (struct region_command){ .kind = REGION_DO_FORKED,
+                                                                .group = e->group,
+                                                                .origin = e->origin,
+                                                                .chain = chain });
             return true;
         }
     }
@@ -91,7 +91,7 @@ uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *syn
     return groups;
 }
 
-bool region_sync_gossip_would_resurrect_keys(const struct region_sync *sync, struct span gossip)
+bool region_sync_gossip_would_undo_deletes(const struct region_sync *sync, struct span gossip)
 {
     const struct region_state *s = *sync->state;
     struct region_table t, next;
@@ -122,15 +122,15 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
     if (s->table->renewing == REGION_END_RESTAMPED) {
         enum restamp_step step = clock_correction_decide_writer_id_switch(y, b->endings, &c.chain);
         if (step == RESTAMP_CANCEL)
-            sync_propose(y, (struct region_command){ .kind = REGION_DO_CANCEL_RESTAMP,
-                                                     .number = b->version });
+            sync_propose_command(y, (struct region_command){ .kind = REGION_DO_CANCEL_RESTAMP,
+                                                             .number = b->version });
         if (step != RESTAMP_SWITCH)
             return;
         c.origin = y->restamp.hlc;
     }
     writer_id_encode_final_positions(s, b->endings, sync_get_scratch_buffer(y));
     c.bytes = buf_all(&y->bytes);
-    sync_propose(y, c);
+    sync_propose_command(y, c);
 }
 
 /* ---- choosing which of two diverged histories survives ---- */
@@ -184,8 +184,8 @@ static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t f
         const struct report *r = &t->reports.items[b->report];
         if (r->group == b->group && r->tail.number == last.number && r->tail.chain == last.chain) {
             b->low = b->common;
-            sync_start_conversation_with_peer(
-                y, sync_peer_find(y, t->next.table.regions[r->place].name));
+            sync_select_peer_for_requests(y,
+                                          sync_peer_find(y, t->next.table.regions[r->place].name));
             return true;
         }
     }
@@ -212,7 +212,7 @@ static void begin_group(struct region_sync *y, struct bisection *b)
     b->low = b->common = other ? 0 : b->high;
     b->begun = true;
     b->diverged = false;
-    sync_start_conversation_with_peer(y, NULL);
+    sync_select_peer_for_requests(y, NULL);
     if (other)
         ask_next_region(y, b, 0);
 }

@@ -25,16 +25,16 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
     return e->space == REGION_KEY ? region_find_prefix_rule_for_key(s->table, e->key) : NULL;
 }
 
-bool region_entry_predates_prefix_rule(const struct region_state *s, uint32_t group,
-                                       const struct region_entry *e)
+bool region_entry_predates_current_prefix_rule(const struct region_state *s, uint32_t group,
+                                               const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
         state_table(s)->cut ? region_entry_find_prefix_rule(s, e) : NULL;
     return rule && rule->since && (e->hlc <= rule->since || group != rule->group);
 }
 
-bool region_entry_predates_prefix_sharing(const struct region_state *s,
-                                          const struct region_entry *e)
+bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
+                                                 const struct region_entry *e)
 {
     if (!s->failover_rules || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
@@ -54,7 +54,7 @@ bool region_entry_was_replicated_by_old_rule(const struct region_state *s,
 {
     const struct region_prefix_rule *rule =
         e->fate == FATE_UNSTAMPED && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
-    return rule && e->hlc <= rule->since && !region_entry_predates_prefix_sharing(s, e);
+    return rule && e->hlc <= rule->since && !region_key_existed_before_prefix_was_shared(s, e);
 }
 
 /* ---- failures during the copy ---- */
@@ -126,7 +126,7 @@ bool region_prefix_data_may_be_from_backup(const struct region_state *s,
     return false;
 }
 
-uint64_t region_last_acked_rule_change_time(const struct region_state *s)
+uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s)
 {
     const struct region_table *next = regions_proposed_table(s->table);
     if (!region_self_is_in_replication_group(s, AUTH_GROUP))
@@ -137,14 +137,14 @@ uint64_t region_last_acked_rule_change_time(const struct region_state *s)
 /* Stops writes to shared keys if the table has a rule change that this region does not remember
  * confirming. Every region confirms every rule change, so our disk must have been rolled back. If
  * we kept writing, we could replicate outdated keys before the fork is noticed. */
-void region_freeze_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
-                                              int64_t now_ms)
+void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
+                                             int64_t now_ms)
 {
     const struct region_table *t = state_table(s);
     for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
         if (region_has_copy_recovery(s) && !s->table->renewing && rule->previous_group &&
             rule->since > last_acked_time && region_self_is_in_replication_group(s, rule->group))
-            region_table_freeze_writes(s->table, REGION_END_FORKED, now_ms);
+            region_table_pause_shared_writes(s->table, REGION_END_FORKED, now_ms);
 }
 
 /* True if the region that replicates the prefix's existing keys (rule->founder) is known to have
@@ -187,7 +187,7 @@ static struct backup_note stored_backup(const struct region_state *s)
     return good ? b : (struct backup_note){ 0 };
 }
 
-bool region_sync_encode_backup_restore_marker(struct region_sync *sync, struct buf *out)
+bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf *out)
 {
     if (sync->backup.revision && stored_backup(*sync->state).revision == sync->backup.revision)
         sync->backup = (struct backup_note){ 0 };
@@ -247,13 +247,13 @@ bool region_value_is_from_stale_backup(const struct region_sync *sync, const str
     struct region_entry here = region_entry_from_kv_version(s, v);
     if (region_entry_was_resent_after_rule_change(s, &here))
         return true;
-    return region_entry_predates_prefix_sharing(s, &here) &&
+    return region_key_existed_before_prefix_was_shared(s, &here) &&
            restore_is_only_failure(s, backup, region_entry_find_prefix_rule(s, &here));
 }
 
 /* ---- commands ---- */
 
-void region_save_late_write_as_conflict(struct region_state *s, const struct region_entry *late)
+void region_save_old_rule_write_as_conflict(struct region_state *s, const struct region_entry *late)
 {
     uint32_t group = region_entry_group_id(s, late);
     struct region_entry here = region_entry_find(s, late->space, late->key);
@@ -298,8 +298,8 @@ static bool is_leftover(const struct region_state *s, const struct region_entry 
     return rule && rule->since && is_settled(s, rule);
 }
 
-bool region_entry_is_unknown_to_replication(const struct region_state *s,
-                                            const struct region_entry *e)
+bool region_entry_is_shared_but_never_replicated(const struct region_state *s,
+                                                 const struct region_entry *e)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     if (!rule || e->space != REGION_KEY || e->there != THERE_VALUE || keys_is_reserved(e->key))
@@ -312,13 +312,13 @@ void region_delete_key_left_by_rule_change(struct region_state *s, uint8_t space
 {
     struct region_entry here = region_entry_find(s, space, key);
     struct region_entry none = { .key = key, .space = space, .time_ms = now_ms };
-    bool stray = s->failover_rules && region_entry_is_unknown_to_replication(s, &here);
+    bool stray = s->failover_rules && region_entry_is_shared_but_never_replicated(s, &here);
     if (!stray && !is_leftover(s, &here))
         return;
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &here);
     bool listed = region_self_is_in_replication_group(s, rule->group);
     region_entry_store(s, rule->group, &none);
-    if (outdated && region_entry_predates_prefix_sharing(s, &here))
+    if (outdated && region_key_existed_before_prefix_was_shared(s, &here))
         return;
     if ((listed && !founder_has_newer_keys(s, rule)) ||
         !region_entry_was_replicated_by_old_rule(s, &here))
@@ -336,7 +336,7 @@ static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
 {
     const struct region_table *t = state_table(*y->state);
     for (size_t i = 0; i < y->peers.n; i++) {
-        const struct peer *p = y->peers.items[i];
+        const struct sync_peer *p = y->peers.items[i];
         if (region_is_in_replication_group(t, name_of(&p->name), group) &&
             (p->groups[group].counted_epoch != t->epoch ||
              !region_vector_dominates(&p->groups[group].counted, v)))
@@ -345,7 +345,7 @@ static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
     return true;
 }
 
-void prefix_rule_activate_next_if_ready(struct region_sync *sync)
+void prefix_rule_change_activate_if_ready(struct region_sync *sync)
 {
     const struct region_state *s = *sync->state;
     const struct region_table *t = state_table(s);
@@ -366,9 +366,9 @@ void prefix_rule_activate_next_if_ready(struct region_sync *sync)
         return;
     struct region_change c = { .kind = REGION_CHANGE_SWITCH, .id = s->last_hlc };
     region_change_encode(&c, sync_get_scratch_buffer(sync));
-    sync_propose(sync, (struct region_command){ .kind = REGION_DO_CHANGE,
-                                                .chain = t->epoch,
-                                                .bytes = buf_all(&sync->bytes) });
+    sync_propose_command(sync, (struct region_command){ .kind = REGION_DO_CHANGE,
+                                                        .chain = t->epoch,
+                                                        .bytes = buf_all(&sync->bytes) });
 }
 
 void prefix_rule_change_cleanup_stop(struct region_sync *sync)
@@ -381,12 +381,14 @@ static bool visit_leftover(void *context, const struct region_entry *e)
 {
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
-    if (is_leftover(s, e) || (s->failover_rules && region_entry_is_unknown_to_replication(s, e))) {
+    if (is_leftover(s, e) ||
+        (s->failover_rules && region_entry_is_shared_but_never_replicated(s, e))) {
         y->sweep.found = true;
-        sync_propose(y, (struct region_command){ .kind = REGION_DO_LEFTOVER,
-                                                 .flag = region_value_is_from_stale_backup(y, e),
-                                                 .number = e->space,
-                                                 .bytes = e->key });
+        sync_propose_command(
+            y, (struct region_command){ .kind = REGION_DO_LEFTOVER,
+                                        .flag = region_value_is_from_stale_backup(y, e),
+                                        .number = e->space,
+                                        .bytes = e->key });
     }
     return y->pending < REGION_SYNC_WINDOW / 2;
 }
@@ -423,7 +425,7 @@ bool prefix_rule_change_cleanup_step(struct region_sync *sync)
         w->found = false;
     }
     uint32_t bit = UINT32_C(1) << (w->pin->group - 1);
-    if (settled & bit && region_snapshot_scan_step(w->pin, visit_leftover, sync))
+    if (settled & bit && region_snapshot_visit_next_entries(w->pin, visit_leftover, sync))
         return true;
     w->done |= w->found ? 0 : settled & bit;
     region_snapshot_close(w->pin);

@@ -7,12 +7,12 @@
 
 /* True if e already existed as a local key of this region when its prefix became shared. Always
  * false below cluster version 18. */
-bool region_entry_predates_prefix_sharing(const struct region_state *s,
-                                          const struct region_entry *e);
+bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
+                                                 const struct region_entry *e);
 /* True if `e` is a local key below a shared prefix that replication does not know about. It would
  * never be sent to other regions, and never be removed here. */
-bool region_entry_is_unknown_to_replication(const struct region_state *s,
-                                            const struct region_entry *e);
+bool region_entry_is_shared_but_never_replicated(const struct region_state *s,
+                                                 const struct region_entry *e);
 
 /* True from cluster version 22 on. That version can recover if a region fails while a prefix's keys
  * are being copied after a change of its sharing rule. */
@@ -39,12 +39,12 @@ bool region_prefix_data_may_be_from_backup(const struct region_state *s,
                                            const struct region_prefix_rule *rule);
 /* Returns the timestamp of the last rule change that this region has confirmed, or UINT64_MAX if
  * the region is not in the table. */
-uint64_t region_last_acked_rule_change_time(const struct region_state *s);
-/* Stops writes to shared keys if the region table has a rule change that this region has forgotten
+uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s);
+/* Pauses writes to shared keys if the region table has a rule change that this region has forgotten
  * through a disk rollback. Call when a new table takes effect. `last_acked_time` is what
- * region_last_acked_rule_change_time returned under the previous table. */
-void region_freeze_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
-                                              int64_t now_ms);
+ * region_last_acked_prefix_rule_change_time returned under the previous table. */
+void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
+                                             int64_t now_ms);
 
 /* True if the discarded entry `e` was written under an earlier rule of its prefix, and its writer
  * has since replicated the prefix's keys again under the new rule. */

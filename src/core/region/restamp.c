@@ -33,7 +33,7 @@ uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync)
     uint64_t floor = 0;
     for (size_t i = 0; i < sync->peers.n; i++)
         for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
-            const struct peer *p = sync->peers.items[i];
+            const struct sync_peer *p = sync->peers.items[i];
             if (p->groups[group].told && p->groups[group].heads.last_hlc > floor &&
                 region_is_in_replication_group(state_table(s), name_of(&p->name), group))
                 floor = p->groups[group].heads.last_hlc;
@@ -44,7 +44,7 @@ uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync)
 /* True if we have applied all records that the peer had at `since_ms`. This can be true while the
  * peer is still catching up. Waiting for the peer to finish could deadlock: it may need to copy
  * from us, and refuses to while our timestamps are in the future. */
-static bool has_records_of(const struct region_sync *y, const struct peer *p, uint32_t group,
+static bool has_records_of(const struct region_sync *y, const struct sync_peer *p, uint32_t group,
                            int64_t since_ms)
 {
     const struct peer_group *g = &p->groups[group];
@@ -85,7 +85,7 @@ static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64
 {
     const struct region_table *t = state_table(*y->state);
     int at = region_find_by_writer_id(t, origin);
-    const struct peer *p = at < 0 ? NULL : sync_peer_find(y, t->regions[at].name);
+    const struct sync_peer *p = at < 0 ? NULL : sync_peer_find(y, t->regions[at].name);
     return p && !p->groups[group].comparing;
 }
 
@@ -171,8 +171,7 @@ static void free_write(struct tree_node *node, void *alloc)
     mem_free(alloc, w, sizeof(*w) + w->key_len);
 }
 
-void clock_correction_queue_for_new_timestamp(struct region_sync *sync,
-                                              const struct region_entry *e)
+void clock_correction_queue_write(struct region_sync *sync, const struct region_entry *e)
 {
     static const struct tree_type type = { compare_writes, NULL };
     struct queued_write *w = mem_alloc(sync->alloc, sizeof(*w) + e->key.len);
@@ -199,10 +198,11 @@ bool clock_correction_propose_queued_writes(struct region_sync *sync)
             r->hlc = region_next_hlc(*sync->state);
         r->hlc += w->hlc != r->replaced_hlc;
         r->replaced_hlc = w->hlc;
-        sync_propose(sync, (struct region_command){ .kind = REGION_DO_REISSUE,
-                                                    .number = w->space,
-                                                    .chain = w->hlc < r->hlc ? w->hlc : r->hlc,
-                                                    .bytes = span_of(w->key, w->key_len) });
+        sync_propose_command(sync,
+                             (struct region_command){ .kind = REGION_DO_REISSUE,
+                                                      .number = w->space,
+                                                      .chain = w->hlc < r->hlc ? w->hlc : r->hlc,
+                                                      .bytes = span_of(w->key, w->key_len) });
         free_write(&w->node, sync->alloc);
     }
     return any;
@@ -238,7 +238,7 @@ bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group
         return true;
     }
     hlc = next_timestamp(s->table, e->hlc, hlc);
-    if (region_find_overwritten_entry(s, e, &rival)) {
+    if (region_find_saved_overwritten_entry(s, e, &rival)) {
         /* Our write may have beaten `rival` only because our clock was ahead. It really is later
          * only if it was made after the clock was corrected, so that e->time_ms is not in the
          * future, and that time is after the timestamp of `rival`. */

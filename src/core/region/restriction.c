@@ -399,7 +399,7 @@ static enum record_kind kind_of(const struct region_state *s, const struct regio
     return store_key_holds_vault_transit_key(e->key) ? TRANSIT : OTHER;
 }
 
-bool acl_revocations_are_tracked_for_key(const struct region_state *s, struct span key)
+bool acl_restrictions_are_tracked_for_key(const struct region_state *s, struct span key)
 {
     return kind_of(s, &(struct region_entry){ .key = key }) != OTHER;
 }
@@ -575,10 +575,10 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
            changed;
 }
 
-struct span acl_describe_access_removed_by_write(const struct region_state *s,
-                                                 const struct region_entry *before,
-                                                 const struct region_entry *after,
-                                                 struct arena *arena)
+struct span acl_restriction_extract_from_write(const struct region_state *s,
+                                               const struct region_entry *before,
+                                               const struct region_entry *after,
+                                               struct arena *arena)
 {
     json_t *is = read_record(s, after, arena);
     if (!is)
@@ -625,14 +625,15 @@ static bool policy_violates(struct acl_restriction_checker *c, struct span restr
     return violates;
 }
 
-void acl_restriction_reset_checker(struct acl_restriction_checker *c)
+void acl_restriction_checker_clear_cache(struct acl_restriction_checker *c)
 {
     json_decref(c->policy);
     c->policy = NULL;
 }
 
-bool acl_restriction_is_violated(const struct region_state *s, struct acl_restriction_checker *c,
-                                 struct span restriction)
+bool acl_restriction_is_violated_by_entry(const struct region_state *s,
+                                          struct acl_restriction_checker *c,
+                                          struct span restriction)
 {
     if (c->entry->there == THERE_VALUE && kind_of(s, c->entry) == POLICY)
         return policy_violates(c, restriction);

@@ -19,13 +19,13 @@
 #define RESTRICTION_DEFAULT_POLICY "confman/policy/default"
 
 /* True if writes to this key are tracked for changes that reduce access (restrictions). */
-bool acl_revocations_are_tracked_for_key(const struct region_state *s, struct span key);
+bool acl_restrictions_are_tracked_for_key(const struct region_state *s, struct span key);
 /* Returns a description of how the write reduces access (a restriction), allocated in the arena.
  * Returns an empty span if it does not reduce access. */
-struct span acl_describe_access_removed_by_write(const struct region_state *s,
-                                                 const struct region_entry *before,
-                                                 const struct region_entry *after,
-                                                 struct arena *arena);
+struct span acl_restriction_extract_from_write(const struct region_state *s,
+                                               const struct region_entry *before,
+                                               const struct region_entry *after,
+                                               struct arena *arena);
 /* True if `key_suffix` describes a restriction of `e`. `key_suffix` is the suffix of a revocation
  * marker's key, which can also hold a new password hash instead. */
 bool revocation_marker_is_acl_restriction(const struct region_state *s,
@@ -35,12 +35,13 @@ bool acl_restriction_apply_to_entry(const struct region_state *s, struct region_
                                     struct span restriction, struct arena *arena);
 
 /* Caches a parsed policy while one entry is tested against many restrictions, which accumulate
- * while a region is unreachable. Set `entry` first. Call acl_restriction_reset_checker whenever the
- * entry changes, and when done. */
+ * while a region is unreachable. Set `entry` first. Call acl_restriction_checker_clear_cache
+ * whenever the entry changes, and when done. */
 struct acl_restriction_checker {
     const struct region_entry *entry;
     struct json_t *policy;
 };
-bool acl_restriction_is_violated(const struct region_state *s, struct acl_restriction_checker *c,
-                                 struct span restriction);
-void acl_restriction_reset_checker(struct acl_restriction_checker *c);
+bool acl_restriction_is_violated_by_entry(const struct region_state *s,
+                                          struct acl_restriction_checker *c,
+                                          struct span restriction);
+void acl_restriction_checker_clear_cache(struct acl_restriction_checker *c);

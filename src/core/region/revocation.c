@@ -46,7 +46,7 @@ bool region_is_revocation_marker(struct span key)
     return span_starts(key, keys_prefix(KEYS_REVOCATION));
 }
 
-bool revocation_is_regrant_marker(const struct region_entry *e)
+bool revocation_marker_records_access_regranted(const struct region_entry *e)
 {
     size_t space_at = keys_prefix(KEYS_REVOCATION).len;
     return entry_is_marker(e) && e->key.len > space_at && (e->key.data[space_at] & REGRANTED);
@@ -60,7 +60,7 @@ static bool is_secret(const struct region_entry *e)
 static bool is_tracked(const struct region_state *s, uint8_t space, struct span key)
 {
     return region_key_can_hold_grants(space, key) ||
-           (space == REGION_KEY && acl_revocations_are_tracked_for_key(s, key));
+           (space == REGION_KEY && acl_restrictions_are_tracked_for_key(s, key));
 }
 
 static bool marker_read(const struct non_kv_item *x, struct marker *out)
@@ -218,14 +218,14 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
     find_markers_for(s, after, &found);
     for (size_t i = 0; i < found.list.n; i++)
         if (marker_read(found.list.items[i], &m) && is_restriction(s, &m) &&
-            acl_restriction_is_violated(s, &is, m.replacement) &&
-            !acl_restriction_is_violated(s, &was, m.replacement))
+            acl_restriction_is_violated_by_entry(s, &is, m.replacement) &&
+            !acl_restriction_is_violated_by_entry(s, &was, m.replacement))
             add_marker(s, &(struct marker){ m.space | REGRANTED, after->key, m.grant, SPAN_NONE });
     VEC_CLOSE(&found.list, s->alloc);
-    acl_restriction_reset_checker(&was);
-    acl_restriction_reset_checker(&is);
+    acl_restriction_checker_clear_cache(&was);
+    acl_restriction_checker_clear_cache(&is);
     m = (struct marker){ after->space, after->key, __builtin_bswap64(after->hlc),
-                         acl_describe_access_removed_by_write(s, before, after, arena) };
+                         acl_restriction_extract_from_write(s, before, after, arena) };
     if (m.replacement.len)
         add_marker(s, &m);
     m.key = mount_revocation_marker_key(s, after, arena);
@@ -243,8 +243,9 @@ static void add_parent_marker(struct region_state *s, struct revocation_parent p
     s->markers.items[0] = name;
 }
 
-void revocation_on_local_write(struct region_state *s, const struct region_entry *before,
-                               const struct region_entry *after)
+void revocation_prepare_markers_for_local_write(struct region_state *s,
+                                                const struct region_entry *before,
+                                                const struct region_entry *after)
 {
     struct arena arena;
     struct revocation_parent mount;
@@ -259,7 +260,7 @@ void revocation_on_local_write(struct region_state *s, const struct region_entry
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
                                         grant_id_for_secret_settings(before, &arena), SPAN_NONE });
-    if (s->cascade_rules && revocation_did_write_disable_mount(s, after, &arena, &mount))
+    if (s->cascade_rules && revocation_entry_disabled_vault_mount(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
 }
@@ -323,7 +324,8 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
         return false;
     if (before && entry_is_in_vector(e, before) && !entry_is_in_vector(marker, before))
         return true;
-    return region_entry_home_generation(s, e) < region_entry_home_generation(s, marker) ||
+    return region_entry_count_earlier_home_moves(s, e) <
+               region_entry_count_earlier_home_moves(s, marker) ||
            !entry_is_in_vector(marker,
                                region_writer_last_known_version_vector(s, AUTH_GROUP, e->origin));
 }
@@ -382,9 +384,9 @@ static bool is_orphan(const struct region_state *s, const struct region_entry *e
     return orphan;
 }
 
-bool revocation_overrides_conflict_winner(const struct region_state *s,
-                                          const struct region_entry *loser,
-                                          const struct region_entry *winner)
+bool revocation_of_parent_will_delete_winner(const struct region_state *s,
+                                             const struct region_entry *loser,
+                                             const struct region_entry *winner)
 {
     struct items markers = { 0 };
     bool deletes = false;
@@ -446,7 +448,7 @@ static void overwrite(struct region_state *s, const struct region_entry *lost,
         keys_find_reserved_prefix(lost->key) == KEYS_POLICY)
         reserve_policy_name(s, next, lost->value);
     region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), next);
-    revocation_on_local_write(s, lost, next);
+    revocation_prepare_markers_for_local_write(s, lost, next);
     region_entry_store(s, AUTH_GROUP, next);
     struct region_op op = region_op_from_entry(next);
     region_write_auth_replication_record(s, next->hlc, &op, 1, &about);
@@ -488,18 +490,19 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
                          : !applies(s, e, &marker, m.grant, before)))
             continue;
         if (is_restriction(s, &m)) {
-            if (!acl_restriction_is_violated(s, &check, m.replacement))
+            if (!acl_restriction_is_violated_by_entry(s, &check, m.replacement))
                 continue;
             restricted |= acl_restriction_apply_to_entry(s, e, m.replacement, arena);
-            acl_restriction_reset_checker(&check);
+            acl_restriction_checker_clear_cache(&check);
         }
         replacements[i] = m.replacement;
         map_set(&revoked, m.grant, &replacements[i]);
         *cause = marker.hlc > cause->hlc ? marker : *cause;
     }
-    acl_restriction_reset_checker(&check);
+    acl_restriction_checker_clear_cache(&check);
     e->time_ms = revoked.n ? cause->time_ms : e->time_ms;
-    bool changed = revoked.n && grants_remove_revoked(e, &revoked, s->cascade_rules, arena);
+    bool changed =
+        revoked.n && grants_remove_revoked_from_entry(e, &revoked, s->cascade_rules, arena);
     if (is_removed_secret(s, e, &revoked, arena)) {
         e->there = THERE_DELETED;
         e->value = SPAN_NONE;
@@ -510,8 +513,8 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
     return changed || restricted;
 }
 
-bool secret_has_revocation_from_same_region(const struct region_state *s,
-                                            const struct region_entry *e)
+bool secret_has_revocation_marker_by_its_writer(const struct region_state *s,
+                                                const struct region_entry *e)
 {
     struct items markers = { 0 };
     bool marked = false;
@@ -540,7 +543,7 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
             applies(s, loser, &marker, m.grant, NULL))
             map_set(&revoked, m.grant, &no_replacement);
     }
-    grants_remove_revoked(loser, &revoked, false, arena);
+    grants_remove_revoked_from_entry(loser, &revoked, false, arena);
     map_close(&revoked);
     VEC_CLOSE(&markers.list, s->alloc);
 }
@@ -556,7 +559,7 @@ bool revocation_markers_cover_lost_secret_write(const struct region_state *s,
     arena_open_small(&arena, s->alloc);
     bool kept = remove_revoked(s, &result, NULL, true, &arena, &cause) &&
                 (loser->there == THERE_VALUE
-                     ? secret_entry_has_all_versions_and_settings(&result, loser, &arena)
+                     ? secret_entry_is_superset_of_conflict_loser(&result, loser, &arena)
                      : result.there == THERE_DELETED);
     arena_close(&arena);
     return kept;
@@ -643,11 +646,12 @@ static void create_key(struct region_state *s, struct span key, const char *valu
  * if the region that tuned it was expelled and its writes were discarded. */
 static void enforce_on_built_in_mount(struct region_state *s, struct span key, struct arena *arena)
 {
-    struct region_entry e = mount_get_builtin_auth_record(s, key, arena), next = e, cause = { 0 };
+    struct region_entry e = mount_get_default_auth_method_record(s, key, arena), next = e,
+                        cause = { 0 };
     if (!e.there || !remove_revoked(s, &next, NULL, false, arena, &cause))
         return;
     const struct mount *m = mount_decode(e.key, e.value, arena);
-    create_key(s, mount_build_accessor_store_key(m, arena), m->store, &cause);
+    create_key(s, mount_build_accessor_index_key(m, arena), m->store, &cause);
     overwrite(s, &e, &next, &cause);
     create_key(s, arena_format_span(arena, MOUNT_STORES "%s", m->store), m->path, &cause);
 }
@@ -703,7 +707,7 @@ static bool has_grant(const struct region_state *s, struct acl_restriction_check
                       const struct marker *m)
 {
     return is_restriction(s, m)
-               ? acl_restriction_is_violated(s, c, m->replacement)
+               ? acl_restriction_is_violated_by_entry(s, c, m->replacement)
                : region_entry_has_grant(c->entry, m->grant, s->cascade_rules, s->alloc);
 }
 
@@ -732,7 +736,7 @@ static void note_received_grants(struct region_state *s, const struct region_ent
                                         .time_ms = e->time_ms };
         non_kv_item_add(s, AUTH_GROUP, &marker, region_entry_make_kv_stamp(s, AUTH_GROUP, e));
     }
-    acl_restriction_reset_checker(&check);
+    acl_restriction_checker_clear_cache(&check);
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
@@ -757,8 +761,8 @@ static void enforce_new_markers(struct region_state *s, uint64_t origin,
     region_vector_close(&before, s->alloc);
 }
 
-void revocation_on_remote_record(struct region_state *s, uint64_t writer_id,
-                                 const struct region_record *r)
+void revocation_enforce_after_remote_record(struct region_state *s, uint64_t writer_id,
+                                            const struct region_record *r)
 {
     bool home = is_home(s);
     for (const struct region_op *op = r->ops; op < r->ops + r->n_ops; op++) {
@@ -829,7 +833,7 @@ void revocation_remove_all_revoked_grants(struct region_state *s,
         return;
     non_kv_items_visit(s, REGION_KEY, keys_prefix(KEYS_REVOCATION), collect_item, &markers);
     reissue_markers(s, &markers);
-    denylist_replicate_entries_again(s);
+    denylist_rereplicate_revoked_credentials(s);
     for (size_t i = 0; is_home(s) && i < markers.list.n; i++)
         enforce_marker(s, markers.list.items[i], before);
     VEC_CLOSE(&markers.list, s->alloc);

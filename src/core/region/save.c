@@ -136,7 +136,7 @@ enum err region_state_load(struct region_state *s, struct span *bytes)
          n--) {
         struct span id = decoder_read_bytes(&in, REGION_REQUEST_BYTES);
         int64_t revision = (int64_t)decoder_read_varint(&in);
-        region_record_request_id(s, id, revision, (int64_t)decoder_read_varint(&in));
+        region_remember_request_id(s, id, revision, (int64_t)decoder_read_varint(&in));
     }
     while (in.rest.len && !in.bad)
         load_hash_run(s, &in);
@@ -161,7 +161,7 @@ enum err region_load_entries(struct region_state *s, struct span *bytes)
         const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &e);
         non_kv_item_add(s, rule && rule->since ? rule->group : s->rows.items[row].group, &e,
                         (struct kv_stamp){ e.hlc, e.number << ROW_BITS | row });
-        non_kv_item_update_tombstone_count(s, non_kv_item_find(s, e.space, e.key));
+        non_kv_item_count_if_retained_tombstone(s, non_kv_item_find(s, e.space, e.key));
     }
     *bytes = in.rest;
     return ERR_OK;

@@ -163,10 +163,10 @@ static bool handle_lacks(struct anti_entropy_server *x)
  * region. Only the leader can run the repair. */
 static void ask_leader_for_repair(struct anti_entropy_server *x)
 {
-    sync_propose(x->sync, (struct region_command){ .kind = REGION_DO_REPAIR,
-                                                   .flag = true,
-                                                   .group = x->pin->group,
-                                                   .bytes = name_of(&x->region) });
+    sync_propose_command(x->sync, (struct region_command){ .kind = REGION_DO_REPAIR,
+                                                           .flag = true,
+                                                           .group = x->pin->group,
+                                                           .bytes = name_of(&x->region) });
 }
 
 static bool handle_request(struct anti_entropy_server *x, struct decoder *in)
@@ -320,13 +320,13 @@ bool anti_entropy_server_step(struct anti_entropy_server *server, int64_t now_ms
          now_ms - server->asked_ms > IDLE_MS))
         refuse(server);
     if (server->kind == MESSAGE_DIGESTS) {
-        if (region_snapshot_scan_step(server->pin, visit_digest, server))
+        if (region_snapshot_visit_next_entries(server->pin, visit_digest, server))
             return true;
         for (size_t i = 0; i < (size_t)1 << server->bits; i++)
             buf_u8(&server->body, server->digests[i] != 0);
         region_snapshot_restart_scan(server->pin);
     } else if (server->kind == MESSAGE_ENTRIES) {
-        bool more = region_snapshot_scan_step(server->pin, visit_entry, server);
+        bool more = region_snapshot_visit_next_entries(server->pin, visit_entry, server);
         if (more && server->body.len < server->sync->set.answer_bytes)
             return true;
         buf_u8(&server->body, more);

@@ -233,7 +233,7 @@ bool region_has_applied_version_vector(const struct region_state *s, uint32_t gr
 {
     for (size_t i = 0; i < v->n; i++)
         if (region_vector_get(&s->groups[group].applied, v->items[i].origin) <
-            region_record_number_needed_by_dependency(s, group, v->items[i]))
+            region_last_record_required_by_dependency(s, group, v->items[i]))
             return false;
     return true;
 }
@@ -313,8 +313,8 @@ void region_expire_request_ids(struct region_state *s, int64_t before_ms)
     }
 }
 
-void region_record_request_id(struct region_state *s, struct span id, int64_t revision,
-                              int64_t at_ms)
+void region_remember_request_id(struct region_state *s, struct span id, int64_t revision,
+                                int64_t at_ms)
 {
     if (id.len != REGION_REQUEST_BYTES || map_get(&s->memos, memo_key(id.data)))
         return;
@@ -385,8 +385,8 @@ static bool has_conflict_at(const struct region_state *s, const struct request_m
     return false;
 }
 
-bool region_request_may_have_lost_a_write(const struct region_state *s, const uint8_t *request_id,
-                                          struct arena *arena)
+bool region_request_write_may_be_discarded(const struct region_state *s, const uint8_t *request_id,
+                                           struct arena *arena)
 {
     const struct request_memo *m = find_request(s, request_id);
     /* Look for the conflict in the current store, and then in the store as of the request's
@@ -520,7 +520,7 @@ bool region_is_catching_up(const struct region_state *s, uint32_t group)
             region_has_partial_anti_entropy_data(s, group));
 }
 
-uint64_t region_record_number_needed_by_dependency(const struct region_state *s, uint32_t group,
+uint64_t region_last_record_required_by_dependency(const struct region_state *s, uint32_t group,
                                                    struct region_record_id dep)
 {
     const struct region_retired_writer *e =
@@ -534,7 +534,7 @@ uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
     uint64_t lost = 0;
     for (size_t i = 0; i < v->n; i++)
         lost +=
-            v->items[i].number - region_record_number_needed_by_dependency(s, group, v->items[i]);
+            v->items[i].number - region_last_record_required_by_dependency(s, group, v->items[i]);
     return lost;
 }
 

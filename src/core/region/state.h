@@ -116,8 +116,8 @@ enum err region_validate_prefix_rule_change(struct region_state *s, const struct
 
 /* Checks whether this region may execute op. Both branches of a transaction are checked, so the
  * result does not depend on its compares. */
-void region_check_op_allowed(const struct region_state *s, const struct kv_op *op,
-                             struct region_verdict *out);
+void region_check_may_execute_kv_op(const struct region_state *s, const struct kv_op *op,
+                                    struct region_verdict *out);
 
 /* Replaces operations on CRDT keys with puts of the merged values, in the transaction branches that
  * will run, and adds the size of the changes to v->ops and v->bytes. Returns an error if an

@@ -198,8 +198,8 @@ void region_advance_stable_vector(struct region_state *s, uint32_t group,
                                   const struct region_vector *v);
 /* Begins a store transaction, unless this command already has one. */
 void region_begin_store_txn_if_needed(struct region_state *s, int64_t time_ms, struct span author);
-void region_record_request_id(struct region_state *s, struct span id, int64_t revision,
-                              int64_t at_ms);
+void region_remember_request_id(struct region_state *s, struct span id, int64_t revision,
+                                int64_t at_ms);
 void region_expire_request_ids(struct region_state *s, int64_t before_ms);
 void region_vector_copy(struct region_vector *to, struct alloc *alloc,
                         const struct region_vector *from);
@@ -261,7 +261,8 @@ struct region_entry region_entry_from_non_kv_item(const struct region_state *s,
 struct region_entry region_entry_find(const struct region_state *s, uint8_t space, struct span key);
 /* Returns the id of the entry's replication group, or 0 if its key is local to this region. */
 uint32_t region_entry_group_id(const struct region_state *s, const struct region_entry *e);
-uint64_t region_entry_home_generation(const struct region_state *s, const struct region_entry *e);
+uint64_t region_entry_count_earlier_home_moves(const struct region_state *s,
+                                               const struct region_entry *e);
 int region_entry_compare(const struct region_state *s, const struct region_entry *a,
                          const struct region_entry *b);
 struct kv_stamp region_entry_make_kv_stamp(struct region_state *s, uint32_t group,
@@ -294,21 +295,21 @@ void region_gc_stable_tombstones(struct region_state *s, uint32_t group, int64_t
 /* Call for each item loaded from a checkpoint, to recompute s->held. That counter includes `item`
  * if it is a tombstone that all current regions have, and so is kept only in case a removed region
  * returns. */
-void non_kv_item_update_tombstone_count(struct region_state *s, struct non_kv_item *item);
+void non_kv_item_count_if_retained_tombstone(struct region_state *s, struct non_kv_item *item);
 
 /* ---- hidden.c: entries that a comparison has overwritten ahead of the version vector ---- */
 
 /* Saves the entry `local`, so that it can be restored if anti-entropy is aborted. Call before
  * anti-entropy replaces it with `remote`. */
-void anti_entropy_back_up_entry_for_abort(struct region_state *s, uint32_t group,
-                                          const struct region_entry *local,
-                                          const struct region_entry *remote);
+void anti_entropy_undo_log_add_entry(struct region_state *s, uint32_t group,
+                                     const struct region_entry *local,
+                                     const struct region_entry *remote);
 /* Call when a replicated write `loser` loses to the entry `local`. If `local` was copied by an
  * anti-entropy run that is still unfinished, aborting that run would remove it, and `loser` should
  * then win. So this saves `loser`, unless a newer value is already saved. */
-void anti_entropy_back_up_loser_for_abort(struct region_state *s, uint32_t group,
-                                          const struct region_entry *local,
-                                          const struct region_entry *loser);
+void anti_entropy_undo_log_add_losing_write(struct region_state *s, uint32_t group,
+                                            const struct region_entry *local,
+                                            const struct region_entry *loser);
 /* Call when a replicated write `loser` loses to the entry `local`. Saves `loser` if the
  * timestamp of `local` could still be corrected for a wrong clock (restamp.c), because `loser`
  * might then win. */
@@ -319,8 +320,9 @@ void clock_correction_save_losing_write(struct region_state *s, uint32_t group,
 bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
                                          const struct region_entry *e);
 /* Finds the saved entry that `local` overwrote or defeated. */
-bool region_find_overwritten_entry(const struct region_state *s, const struct region_entry *local,
-                                   struct region_entry *out);
+bool region_find_saved_overwritten_entry(const struct region_state *s,
+                                         const struct region_entry *local,
+                                         struct region_entry *out);
 
 /* ---- pin.c: a snapshot of one group, unaffected by later writes ---- */
 
@@ -343,11 +345,12 @@ struct region_snapshot *region_snapshot_open(struct region_state *s, uint32_t gr
 bool region_snapshot_is_valid(const struct region_snapshot *snapshot);
 void region_snapshot_restart_scan(struct region_snapshot *snapshot);
 const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_snapshot *snapshot);
-/* region_snapshot_scan_step passes the snapshot's entries (including discarded ones) and conflicts
- * to this callback, until it returns false or the step's budget is used up.
- * region_snapshot_scan_step returns true if more remain. */
+/* region_snapshot_visit_next_entries passes the snapshot's entries (including discarded ones) and
+ * conflicts to this callback, until it returns false or the step's budget is used up.
+ * region_snapshot_visit_next_entries returns true if more remain. */
 typedef bool pin_visit(void *context, const struct region_entry *e);
-bool region_snapshot_scan_step(struct region_snapshot *snapshot, pin_visit *visit, void *context);
+bool region_snapshot_visit_next_entries(struct region_snapshot *snapshot, pin_visit *visit,
+                                        void *context);
 
 /* ---- conflict.c ---- */
 
@@ -384,10 +387,10 @@ bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct 
  * versions. `key` is that of an archive entry or marker that another region wrote; other keys are
  * ignored. Call this after applying the whole record, because an ordinary deletion writes the
  * marker and removes the archive entries together, and must leave no conflict. */
-void keyring_save_hidden_versions(struct region_state *s, struct span key);
+void keyring_add_conflict_if_archive_deleted(struct region_state *s, struct span key);
 /* Does the same for all entries that anti-entropy has copied. Call this when the comparison ends,
  * before the version vector advances. */
-void keyring_save_versions_hidden_by_merge(struct region_state *s);
+void keyring_add_conflicts_after_anti_entropy(struct region_state *s);
 /* True if `e` holds archived versions of a transit key, which must be saved in a conflict if a
  * concurrent deletion removes them. */
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
@@ -396,8 +399,9 @@ bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
  * conflict. If `incoming` destroys versions of a transit key while two regions may both be acting
  * as home, saves `local` as a conflict anyway. The other home may have encrypted data with those
  * versions. */
-void keyring_back_up_before_key_deletion(struct region_state *s, const struct region_entry *local,
-                                         const struct region_entry *incoming);
+void keyring_save_destroyed_keys_as_conflict(struct region_state *s,
+                                             const struct region_entry *local,
+                                             const struct region_entry *incoming);
 
 /* ---- write.c ---- */
 
@@ -458,9 +462,10 @@ struct saved_failover_epoch {
     struct span prefix; /* empty if there is nothing to carry over */
     uint64_t takeovers;
 };
-struct saved_failover_epoch failover_epoch_save(const struct region_state *s, struct arena *arena);
-void failover_epoch_restore(struct region_state *s, struct saved_failover_epoch saved,
-                            int64_t now_ms);
+struct saved_failover_epoch failover_epoch_save_before_rule_change(const struct region_state *s,
+                                                                   struct arena *arena);
+void failover_epoch_restore_after_rule_change(struct region_state *s,
+                                              struct saved_failover_epoch saved, int64_t now_ms);
 /* Raises this home region's range of version numbers (era.h) above the versions that the prefix's
  * keys got under earlier sharing rules. */
 void failover_epoch_raise_above_existing_versions(struct region_state *s,
@@ -479,20 +484,21 @@ struct span revocation_marker_get_deleted_user_name(const struct region_state *s
 /* True if `e` is a marker that records that revoked access was deliberately given again. Regions
  * also derive such markers from the writes that they receive, so their copies can have different
  * timestamps without any fault. */
-bool revocation_is_regrant_marker(const struct region_entry *e);
+bool revocation_marker_records_access_regranted(const struct region_entry *e);
 /* Prepares a revocation marker (revocation.c) for each grant that a local write has revoked. */
-void revocation_on_local_write(struct region_state *s, const struct region_entry *before,
-                               const struct region_entry *after);
+void revocation_prepare_markers_for_local_write(struct region_state *s,
+                                                const struct region_entry *before,
+                                                const struct region_entry *after);
 /* Like region_write_replication_record for AUTH_GROUP, but adds the markers that
- * revocation_on_local_write prepared. */
+ * revocation_prepare_markers_for_local_write prepared. */
 void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
                                           const struct region_op *ops, size_t n,
                                           const struct region_write_info *write_info);
 /* True if the deletion `loser` takes effect although it lost to `winner`. Its writer also deleted
  * the enclosing Vault mount or AppRole, so the home region will delete `winner`. */
-bool revocation_overrides_conflict_winner(const struct region_state *s,
-                                          const struct region_entry *loser,
-                                          const struct region_entry *winner);
+bool revocation_of_parent_will_delete_winner(const struct region_state *s,
+                                             const struct region_entry *loser,
+                                             const struct region_entry *winner);
 /* True if revocation markers will apply every change of the losing write `loser` to the winning
  * secret `winner`. */
 bool revocation_markers_cover_lost_secret_write(const struct region_state *s,
@@ -500,8 +506,8 @@ bool revocation_markers_cover_lost_secret_write(const struct region_state *s,
                                                 const struct region_entry *winner);
 /* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
  * that secret, for example by destroying a version. */
-bool secret_has_revocation_from_same_region(const struct region_state *s,
-                                            const struct region_entry *e);
+bool secret_has_revocation_marker_by_its_writer(const struct region_state *s,
+                                                const struct region_entry *e);
 
 /* Call before storing the secret `loser` as a conflict. Erases the versions that another home
  * region has destroyed, so that the conflict does not preserve their data. */
@@ -515,8 +521,8 @@ bool deletion_has_revocation_marker(const struct region_state *s, const struct r
 bool revocation_marker_will_be_resent(const struct region_state *s, struct span marker);
 /* Call after applying another region's record. If this is the home region, removes revoked grants
  * from the entries that the record affects. */
-void revocation_on_remote_record(struct region_state *s, uint64_t writer_id,
-                                 const struct region_record *r);
+void revocation_enforce_after_remote_record(struct region_state *s, uint64_t writer_id,
+                                            const struct region_record *r);
 /* In the home region, removes revoked grants from all entries. `before` is the version vector from
  * before the anti-entropy run that has just ended, or NULL. */
 void revocation_remove_all_revoked_grants(struct region_state *s,
@@ -527,11 +533,11 @@ void revocation_remove_all_revoked_grants(struct region_state *s,
 /* True if anti-entropy must keep our entry `local` although its record was discarded. That is the
  * case if `local` revokes a token or certificate, and the source region's entry `remote` revokes
  * less. */
-bool denylist_local_entry_revokes_more(const struct region_state *s,
-                                       const struct region_entry *local,
-                                       const struct region_entry *remote);
-/* Replicates again the entries that denylist_local_entry_revokes_more has kept. */
-void denylist_replicate_entries_again(struct region_state *s);
+bool denylist_local_entry_is_stricter(const struct region_state *s,
+                                      const struct region_entry *local,
+                                      const struct region_entry *remote);
+/* Replicates again the entries that denylist_local_entry_is_stricter has kept. */
+void denylist_rereplicate_revoked_credentials(struct region_state *s);
 
 /* ---- receive.c: applying the records of other regions ---- */
 
@@ -570,8 +576,8 @@ bool anti_entropy_entry_needs_repair(const struct region_state *s,
 /* Finds the value that the entry `local` overwrote, if `local` is another region's write that
  * has since been discarded. This happens when anti-entropy copies a write and the source region is
  * lost before the run completes. Returns false if there is no such value. */
-bool anti_entropy_find_backed_up_entry(const struct region_state *s,
-                                       const struct region_entry *local, struct region_entry *out);
+bool anti_entropy_find_entry_to_restore(const struct region_state *s,
+                                        const struct region_entry *local, struct region_entry *out);
 bool anti_entropy_must_discard_entry(const struct region_state *s, uint32_t group,
                                      const struct region_entry *local);
 enum err anti_entropy_apply_repair_command(struct region_state *s, const struct region_command *c);
@@ -596,7 +602,7 @@ void writer_id_encode_final_positions(const struct region_state *s,
                                       struct buf *out);
 enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
                                         int64_t now_ms, struct arena *arena);
-void region_unfreeze_writes(struct region_state *s);
+void region_resume_shared_writes(struct region_state *s);
 void region_purge_shared_keys(struct region_state *s, int64_t now_ms, struct arena *arena);
 bool region_has_replicated_data(const struct region_state *s);
 
@@ -607,15 +613,16 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
                                                                const struct region_entry *e);
 /* True if e, received in a record of this group, was written before its prefix's sharing rule was
  * last replaced. */
-bool region_entry_predates_prefix_rule(const struct region_state *s, uint32_t group,
-                                       const struct region_entry *e);
+bool region_entry_predates_current_prefix_rule(const struct region_state *s, uint32_t group,
+                                               const struct region_entry *e);
 /* True if `e` was replicated under an earlier sharing rule of its prefix. Every region under that
  * rule had `e`, because a rule is replaced only once they all have the same writes. */
 bool region_entry_was_replicated_by_old_rule(const struct region_state *s,
                                              const struct region_entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */
-void region_save_late_write_as_conflict(struct region_state *s, const struct region_entry *late);
+void region_save_old_rule_write_as_conflict(struct region_state *s,
+                                            const struct region_entry *late);
 /* Call after sharing rules were replaced. Moves CRDT parts to their new replication group, and
  * drops the items that are no longer needed. */
 void region_move_crdt_parts_to_new_group(struct region_state *s);

@@ -53,7 +53,7 @@ void region_sync_close(struct region_sync *sync)
 
 /* ---- commands ---- */
 
-void sync_propose(struct region_sync *sync, struct region_command c)
+void sync_propose_command(struct region_sync *sync, struct region_command c)
 {
     sync->pending++;
     sync->io.propose(sync->io.context, &c);
@@ -76,7 +76,7 @@ void sync_propose_region_table_change(struct region_sync *sync, struct region_ch
         return;
     sync->duty_ms = sync->now_ms + SYNC_RETRY_MS;
     region_change_encode(&c, sync_get_scratch_buffer(sync));
-    sync_propose(
+    sync_propose_command(
         sync, (struct region_command){ .kind = REGION_DO_CHANGE, .bytes = buf_all(&sync->bytes) });
 }
 
@@ -89,7 +89,7 @@ void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint6
     buf_varint(out, serial);
 }
 
-void sync_start_conversation_with_peer(struct region_sync *sync, struct peer *p)
+void sync_select_peer_for_requests(struct region_sync *sync, struct sync_peer *p)
 {
     struct exchange *x = &sync->exchange;
     x->peer = p;
@@ -156,7 +156,7 @@ static bool peer_has_auth(const struct region_sync *y, uint32_t group)
     bool remembered = s->table->auth_groups >> (group - 1) & 1;
     for (size_t i = 0; i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
-        const struct peer *p = sync_peer_find(y, name);
+        const struct sync_peer *p = sync_peer_find(y, name);
         if (!span_equal(name, regions_local_name(s->table)) &&
             region_is_in_replication_group(t, name, group) &&
             (p && p->origin ? p->auth : remembered))
@@ -177,7 +177,8 @@ static void remember_peer_auth(struct region_sync *y, const struct region_state 
     for (size_t i = 0; i < t->n_groups; i++)
         groups |= (uint32_t)peer_has_auth(y, t->groups[i].id) << (t->groups[i].id - 1);
     if (t->upgraded && groups != s->table->auth_groups)
-        sync_propose(y, (struct region_command){ .kind = REGION_DO_AUTH_GROUPS, .number = groups });
+        sync_propose_command(
+            y, (struct region_command){ .kind = REGION_DO_AUTH_GROUPS, .number = groups });
 }
 
 static void expel_silent(struct region_sync *y, const struct region_state *s)
@@ -190,7 +191,7 @@ static void expel_silent(struct region_sync *y, const struct region_state *s)
     if (!y->set.tombstones_max || region_count_tombstones(s) < y->set.tombstones_max)
         return;
     for (size_t i = 0; i < t->n_regions; i++) {
-        const struct peer *p = sync_peer_find(y, t->regions[i].name);
+        const struct sync_peer *p = sync_peer_find(y, t->regions[i].name);
         if (!p || y->now_ms - p->heard_ms < y->set.expel_after_ms)
             continue;
         names[n++] = t->regions[i].name;
@@ -215,7 +216,7 @@ static bool final_records_are_lost(const struct region_sync *y, const struct reg
         region_vector_get(region_applied_version_vector(s, e->group), e->origin) >= e->last)
         return false;
     for (size_t i = 0; i < y->peers.n; i++) {
-        const struct peer *p = y->peers.items[i];
+        const struct sync_peer *p = y->peers.items[i];
         if (region_is_in_replication_group(state_table(s), name_of(&p->name), e->group) &&
             (!sync_peer_has_same_region_table(y, p, e->group) ||
              region_vector_get(&p->groups[e->group].heads.applied, e->origin) >= e->last))
@@ -243,7 +244,7 @@ static void each_second(struct region_sync *y, const struct region_state *s)
                 y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
     for (size_t i = 0; i < t->n_groups; i++)
         sync_advance_stable_vector(y, t->groups[i].id);
-    prefix_rule_activate_next_if_ready(y);
+    prefix_rule_change_activate_if_ready(y);
 }
 
 static void step_while_removed(struct region_sync *y, const struct region_state *s)
@@ -253,7 +254,7 @@ static void step_while_removed(struct region_sync *y, const struct region_state 
     region_rereplication_stop(y);
     if (regions_local_region_removal_reason(s->table) == REGION_END_LEFT &&
         region_has_replicated_data(s))
-        sync_propose(y, (struct region_command){ .kind = REGION_DO_PURGE });
+        sync_propose_command(y, (struct region_command){ .kind = REGION_DO_PURGE });
     if (regions_local_region_removal_reason(s->table) == REGION_END_EXPELLED &&
         !regions_proposed_table(s->table))
         sync_propose_region_table_change(y, (struct region_change){ .kind = REGION_CHANGE_REJOIN });

@@ -60,7 +60,7 @@ void region_sync_on_backup_restored(struct region_sync *sync);
 #define REGION_BACKUP_KEY "confman/failover/backup"
 /* Fills the empty buffer with the value for REGION_BACKUP_KEY. Returns false if nothing needs
  * storing. */
-bool region_sync_encode_backup_restore_marker(struct region_sync *sync, struct buf *out);
+bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf *out);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
 void region_sync_set_leader(struct region_sync *sync, bool is_leader);
 /* Call every 100 ms, and after region_sync_on_applied or region_sync_on_reply. Returns true if it
@@ -82,8 +82,8 @@ enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span 
                                           struct span beat, int64_t now_ms) MUST_CHECK;
 /* Records how fresh the last heartbeat of region `region` is: it shows that region's state at
  * `state_ms` or later. Call right after region_sync_on_heartbeat, if the transit time is known. */
-void region_sync_set_peer_state_time(struct region_sync *sync, struct span region,
-                                     int64_t state_ms);
+void region_sync_set_peer_heartbeat_time(struct region_sync *sync, struct span region,
+                                         int64_t state_ms);
 void region_sync_set_rtt(struct region_sync *sync, struct span region, int64_t rtt_ms);
 /* Call when the connection that carries our requests to the region has closed. */
 void region_sync_on_disconnect(struct region_sync *sync, struct span region);
@@ -113,7 +113,7 @@ uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *syn
 /* After a split brain, adopting the region table in `gossip` discards our side's writes since the
  * split. Returns true if that would silently undo deletions or revocations, because we have already
  * dropped their tombstones. */
-bool region_sync_gossip_would_resurrect_keys(const struct region_sync *sync, struct span gossip);
+bool region_sync_gossip_would_undo_deletes(const struct region_sync *sync, struct span gossip);
 
 /* ---- operator requests ---- */
 
@@ -124,7 +124,7 @@ uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync);
  * empty. */
 void region_sync_schedule_repair(struct region_sync *sync, struct span region);
 /* Allows catching up from the named region even if that region is still catching up itself. */
-void region_sync_force_catch_up_source(struct region_sync *sync, struct span region);
+void region_sync_allow_catch_up_from(struct region_sync *sync, struct span region);
 
 struct region_sync_status {
     struct span source;            /* source region of the running comparison or repair, or empty */

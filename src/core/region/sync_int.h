@@ -67,13 +67,14 @@ struct peer_group {
     int64_t covered_ms; /* everything the peer had at this time is applied here; 0 if unknown */
 };
 
-struct peer {
+struct sync_peer {
     struct region_name name;
     struct arena arena; /* holds the peer's last heartbeat */
     bool auth, drained, trusted, clock_ahead;
     uint64_t origin, proof;
     int64_t heard_ms, rtt_ms, ask_from_ms;
-    /* True if region_sync_set_peer_state_time has set state_ms for the peer's last heartbeat. */
+    /* True if region_sync_set_peer_heartbeat_time has set state_ms for the peer's last
+     * heartbeat. */
     bool timed;
     int64_t state_ms;
     struct peer_group groups[REGION_GROUPS_MAX + 1];
@@ -81,7 +82,7 @@ struct peer {
 
 /* A request-reply exchange with one region, with one request in flight at a time. */
 struct exchange {
-    struct peer *peer;
+    struct sync_peer *peer;
     uint64_t id, serial;
     bool waits;
     uint8_t asked;    /* enum message_kind of the request */
@@ -135,7 +136,7 @@ struct region_sync {
         uint64_t revision, epoch, origin;
     } backup;
     struct prng random;
-    VEC(struct peer *) peers;
+    VEC(struct sync_peer *) peers;
     bool leads;
     size_t pending; /* commands proposed and not yet applied */
     int64_t now_ms, wall_ms, duty_ms, stable_ms, repair_ms;
@@ -161,12 +162,12 @@ struct region_sync {
 
 /* ---- sync.c ---- */
 
-void sync_propose(struct region_sync *sync, struct region_command c);
+void sync_propose_command(struct region_sync *sync, struct region_command c);
 struct buf *sync_get_scratch_buffer(struct region_sync *sync); /* clears and returns sync->bytes */
 /* Proposes a change of the region table, at most once per SYNC_RETRY_MS. */
 void sync_propose_region_table_change(struct region_sync *sync, struct region_change c);
 /* Starts a new exchange with p, or ends the current exchange if p is NULL. */
-void sync_start_conversation_with_peer(struct region_sync *sync, struct peer *p);
+void sync_select_peer_for_requests(struct region_sync *sync, struct sync_peer *p);
 /* Begins a request and returns the buffer for its body. sync_send_request_to_peer sends it. */
 struct buf *sync_begin_request(struct region_sync *sync, enum message_kind kind);
 void sync_send_request_to_peer(struct region_sync *sync);
@@ -174,19 +175,19 @@ void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint6
 
 /* ---- beat.c ---- */
 
-struct peer *sync_peer_find(const struct region_sync *sync, struct span name);
+struct sync_peer *sync_peer_find(const struct region_sync *sync, struct span name);
 void sync_add_peers_from_table(struct region_sync *sync);
 void sync_peers_close(struct region_sync *sync);
 /* True if no prefix is shared in the replication group, or is about to be. */
 bool sync_group_is_unused(const struct region_table *t, uint32_t group);
 /* True if the peer is in the replication group, and its recent heartbeat had our version of the
  * region table. */
-bool sync_peer_has_same_region_table(const struct region_sync *sync, const struct peer *p,
+bool sync_peer_has_same_region_table(const struct region_sync *sync, const struct sync_peer *p,
                                      uint32_t group);
 /* True if we have applied everything that the peer had at since_ms. The peer must also have our
  * region table, and must neither have a forked history nor be running anti-entropy. */
-bool sync_caught_up_with_peer(const struct region_sync *sync, const struct peer *p, uint32_t group,
-                              int64_t since_ms);
+bool sync_caught_up_with_peer(const struct region_sync *sync, const struct sync_peer *p,
+                              uint32_t group, int64_t since_ms);
 /* Looks up the cumulative hash of a writer's records up to `record_number`. Returns false if
  * unknown. */
 bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint64_t writer_id,
@@ -216,8 +217,7 @@ enum restamp_step { RESTAMP_WAIT, RESTAMP_SWITCH, RESTAMP_CANCEL };
  * Before cluster version 24, the switch then happens anyway and no timestamp is corrected. */
 enum restamp_step clock_correction_decide_writer_id_switch(
     struct region_sync *sync, const struct writer_final_position *positions, uint64_t *valid_hlc);
-void clock_correction_queue_for_new_timestamp(struct region_sync *sync,
-                                              const struct region_entry *e);
+void clock_correction_queue_write(struct region_sync *sync, const struct region_entry *e);
 bool clock_correction_propose_queued_writes(
     struct region_sync *sync); /* returns false if no writes were queued */
 void clock_correction_clear_write_queue(struct region_sync *sync);
@@ -228,7 +228,7 @@ bool region_detect_diverged_history(struct region_sync *sync); /* true if it pro
 bool region_writer_id_change_step(struct region_sync *sync);
 bool region_rereplication_step(struct region_sync *sync);
 void region_rereplication_stop(struct region_sync *sync);
-void prefix_rule_activate_next_if_ready(struct region_sync *sync);
+void prefix_rule_change_activate_if_ready(struct region_sync *sync);
 bool prefix_rule_change_cleanup_step(struct region_sync *sync);
 void prefix_rule_change_cleanup_stop(struct region_sync *sync);
 void anti_entropy_start_if_needed(struct region_sync *sync);
@@ -236,7 +236,7 @@ void anti_entropy_start_if_needed(struct region_sync *sync);
 /* ---- verify.c ---- */
 
 struct fork_check {
-    struct peer *source;
+    struct sync_peer *source;
     uint32_t group;
     struct replication_positions theirs;
     int64_t deadline_ms;    /* deadline for reaching the region that wrote the records */
@@ -250,8 +250,8 @@ struct fork_check {
 bool fork_check_compare_chain_hashes_step(struct region_sync *sync, struct fork_check *check);
 /* Directs further requests to the anti-entropy source again, after a request went to the region
  * that wrote a stream. */
-void fork_check_return_to_anti_entropy_source(struct region_sync *sync,
-                                              const struct fork_check *check);
+void fork_check_switch_peer_back_to_source(struct region_sync *sync,
+                                           const struct fork_check *check);
 /* True if the local entry `e` comes from a writer whose history we could not verify against the
  * source region's. The source then may never have had `e`, even though it has applied a record with
  * the same number. */
@@ -260,7 +260,7 @@ bool fork_check_is_entry_unverified(const struct region_sync *sync, const struct
 
 /* ---- compare.c ---- */
 
-void anti_entropy_start(struct region_sync *sync, struct peer *p, uint32_t group, bool repair);
+void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t group, bool repair);
 bool anti_entropy_client_step(struct region_sync *sync);
 void anti_entropy_close(struct region_sync *sync);
 /* Returns the group that an anti-entropy repair is running for, or 0. */

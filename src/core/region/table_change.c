@@ -477,7 +477,7 @@ static bool only_adds_regions(const struct region_table *t, const struct region_
            regions != was && !(was & ~regions);
 }
 
-bool region_change_only_grows_previous_group(const struct region_table *t,
+bool region_change_only_adds_to_reused_group(const struct region_table *t,
                                              const struct region_change *c)
 {
     const struct region_prefix_rule *rule =

@@ -382,7 +382,7 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
         r->refused_why = why;
         return;
     }
-    region_owned_table_assign(&r->next, r->alloc, &w->next);
+    region_owned_table_copy_from(&r->next, r->alloc, &w->next);
     r->refused = 0;
     r->proposer = w->proposer;
     r->serial = w->serial;
@@ -535,7 +535,7 @@ enum err regions_gossip_apply(struct regions *r, struct span word, struct arena 
 void region_table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
                           const struct regions_callbacks *around)
 {
-    region_owned_table_assign(&r->next, r->alloc, t);
+    region_owned_table_copy_from(&r->next, r->alloc, t);
     r->version++;
     r->proposer = r->origin;
     r->serial = r->version;

@@ -10,8 +10,8 @@ struct region_owned_table {
     struct region_table table; /* epoch is 0 if there is no table */
 };
 /* Copies t into c and frees c's previous table. t may be that previous table. */
-void region_owned_table_assign(struct region_owned_table *destination, struct alloc *alloc,
-                               const struct region_table *source);
+void region_owned_table_copy_from(struct region_owned_table *destination, struct alloc *alloc,
+                                  const struct region_table *source);
 void region_owned_table_free(struct region_owned_table *table);
 
 struct region_name {
@@ -135,10 +135,10 @@ uint64_t region_generate_writer_id(const struct regions *r, int64_t now_ms);
 /* True if two writer ids are numerically close enough to have belonged to one region. A region's
  * new id is always slightly greater than its old id. */
 bool writer_ids_are_of_same_region(uint64_t a, uint64_t b);
-/* Stops writes to shared keys until this region has a new origin (writer id), for the reason
+/* Pauses writes to shared keys until this region has a new origin (writer id), for the reason
  * `why`. */
-void region_table_freeze_writes(struct regions *r, enum writer_retirement_reason why,
-                                int64_t now_ms);
+void region_table_pause_shared_writes(struct regions *r, enum writer_retirement_reason why,
+                                      int64_t now_ms);
 bool region_new_writer_id_is_confirmed(const struct regions *r);
 /* Activates the confirmed table that gives this region a new origin (writer id). `positions` is
  * indexed by group id. */
@@ -156,7 +156,7 @@ bool region_table_adds_replica_without_data(const struct regions *r,
                                             const struct region_table *next);
 /* True if the change `c` only adds regions to a prefix, and that prefix's replication group is one
  * that some prefix used before its rule was replaced (`previous_group`). */
-bool region_change_only_grows_previous_group(const struct region_table *t,
+bool region_change_only_adds_to_reused_group(const struct region_table *t,
                                              const struct region_change *c);
 
 /* ---- home regions of prefixes ---- */
@@ -167,8 +167,8 @@ bool region_is_initial_sync_done(const struct regions *r, const struct region_pr
 /* True if this region shared the rule's prefix, and has yet to replicate the keys that it already
  * had there. */
 bool region_must_send_initial_sync(const struct regions *r, const struct region_prefix_rule *rule);
-void region_record_home_move(struct regions *r, struct span prefix,
-                             struct home_generation generation);
+void region_remember_home_move(struct regions *r, struct span prefix,
+                               struct home_generation generation);
 /* Undoes the home region changes that the writer `writer_id` made after the given record number. */
 void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t writer_id,
                                          uint64_t record_number);

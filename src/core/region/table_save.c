@@ -139,7 +139,7 @@ static enum err load_table(struct regions *r, struct span *s, struct region_owne
     arena_open(&arena, r->alloc);
     enum err err = region_table_decode(bytes, &arena, &t);
     if (err == ERR_OK)
-        region_owned_table_assign(out, r->alloc, &t);
+        region_owned_table_copy_from(out, r->alloc, &t);
     arena_close(&arena);
     return err;
 }
@@ -199,7 +199,7 @@ void region_decode_and_merge_prefix_homes(struct regions *r, struct decoder *in)
         t.number = decoder_read_varint(in);
         in->bad = in->bad || !prefix.len;
         if (r && !in->bad)
-            region_record_home_move(r, prefix, t);
+            region_remember_home_move(r, prefix, t);
     }
 }
 

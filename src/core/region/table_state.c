@@ -12,8 +12,8 @@ void region_owned_table_free(struct region_owned_table *table)
     table->table = (struct region_table){ 0 };
 }
 
-void region_owned_table_assign(struct region_owned_table *destination, struct alloc *alloc,
-                               const struct region_table *source)
+void region_owned_table_copy_from(struct region_owned_table *destination, struct alloc *alloc,
+                                  const struct region_table *source)
 {
     struct region_owned_table old = *destination;
     struct buf bytes;
@@ -231,8 +231,8 @@ bool writer_ids_are_of_same_region(uint64_t a, uint64_t b)
 /* Stops writes to shared keys until this region has a new writer id. Also raises r->version, the
  * sequence number of our gossip messages, to at least the current time. After a disk rollback,
  * other regions may remember a higher number, and would ignore our messages as outdated. */
-void region_table_freeze_writes(struct regions *r, enum writer_retirement_reason why,
-                                int64_t now_ms)
+void region_table_pause_shared_writes(struct regions *r, enum writer_retirement_reason why,
+                                      int64_t now_ms)
 {
     r->renewing = (uint8_t)why;
     r->reissuing = false;
@@ -244,16 +244,16 @@ static void follow_origin(struct regions *r, const struct region_table *t, int64
     int at = region_find_index_by_name(t, name_of(&r->self));
     bool was_in = region_find_index_by_name(&r->now.table, name_of(&r->self)) >= 0;
     if (at < 0 && was_in)
-        region_owned_table_assign(&r->former, r->alloc, &r->now.table);
+        region_owned_table_copy_from(&r->former, r->alloc, &r->now.table);
     if (at < 0 && (was_in || region_find_retired_writer_id(t, 0, r->origin))) {
         r->origin = region_generate_writer_id(r, now_ms);
         r->drained = false;
-        region_table_freeze_writes(r, REGION_END_NONE, now_ms);
+        region_table_pause_shared_writes(r, REGION_END_NONE, now_ms);
     } else if (at >= 0 && t->regions[at].origin != r->origin) {
         /* The table lists a newer writer id for this region than the one that we have stored, so
          * our disk was rolled back. Stop writing shared keys. */
         r->origin = t->regions[at].origin;
-        region_table_freeze_writes(r, REGION_END_FORKED, now_ms);
+        region_table_pause_shared_writes(r, REGION_END_FORKED, now_ms);
     }
 }
 
@@ -273,7 +273,7 @@ void region_table_activate(struct regions *r, const struct region_table *t, int6
     if (t->cut != was->cut)
         region_clear_homes_of_changed_prefixes(r, t);
     follow_origin(r, t, now_ms);
-    region_owned_table_assign(&r->now, r->alloc, t);
+    region_owned_table_copy_from(&r->now, r->alloc, t);
     region_owned_table_free(&r->next);
     r->lasts.n = r->reports.n = 0;
     r->confirmed = 0;

@@ -67,7 +67,7 @@ struct crdt_part *crdt_part_upsert(struct crdt *crdt, struct crdt_part name);
 
 bool crdt_parse_integer(struct span text, int64_t *out);
 /* Returns the region's share of a bounded counter. */
-int64_t crdt_get_bounded_counter_share(const struct crdt *crdt, struct span region);
+int64_t crdt_get_region_share_of_bounded_counter(const struct crdt *crdt, struct span region);
 /* Returns the winning part of a first-writer, max or min value, or NULL. */
 const struct crdt_part *crdt_find_winning_part(const struct crdt *crdt);
 struct span crdt_format_concurrent_value_id(const struct crdt *crdt, const struct crdt_part *p);
@@ -79,14 +79,14 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, 
  * a part of the key `next_key`, or with an empty span at the end of a command. If the previous call
  * named a different key, that key's merged value is now written to the store.
  */
-void crdt_store_previous_key_merged_value(struct region_state *s, struct span next_key);
+void crdt_flush_merged_value_on_key_change(struct region_state *s, struct span next_key);
 /* Rewrites `loser`, an internal part of a CRDT value that lost a conflict, as a client operation
  * such as {"add": 5}. Users can then read and redo it from the conflict list. Returns false if
  * there is nothing to report. Set `may_exist_elsewhere` if other regions may still have the part
  * although `winner` is empty. */
-bool crdt_describe_lost_part_as_operation(struct region_state *s, struct region_entry *loser,
-                                          const struct region_entry *winner,
-                                          bool may_exist_elsewhere);
+bool crdt_convert_losing_part_to_client_op(struct region_state *s, struct region_entry *loser,
+                                           const struct region_entry *winner,
+                                           bool may_exist_elsewhere);
 
 /* ---- typed_write.c ---- */
 

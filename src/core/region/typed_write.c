@@ -41,7 +41,7 @@ static enum err plan_count(struct operation *o)
     if (o->body->n != 1 || !amount_of(jdoc_get(o->body, "add"), &amount))
         return ERR_REGION_TYPE;
     if (o->t->type == REGION_TYPE_BOUNDED && amount < 0 &&
-        crdt_get_bounded_counter_share(o->t, o->fresh.region) < -amount)
+        crdt_get_region_share_of_bounded_counter(o->t, o->fresh.region) < -amount)
         return ERR_REGION_BOUND;
     struct crdt_part total = { .tag = TAG_TOTAL,
                                .origin = o->fresh.origin,
@@ -53,7 +53,7 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
                                int64_t amount)
 {
     struct buf *text = &o->s->scratch;
-    if (crdt_get_bounded_counter_share(o->t, from) < amount)
+    if (crdt_get_region_share_of_bounded_counter(o->t, from) < amount)
         return ERR_REGION_BOUND;
     buf_reset(text);
     buf_sized(text, from);

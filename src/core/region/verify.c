@@ -25,7 +25,7 @@ static bool is_stable(const struct region_sync *y, const struct fork_check *v,
     return stable;
 }
 
-static void ask_for_hash(struct region_sync *y, struct fork_check *v, struct peer *p,
+static void ask_for_hash(struct region_sync *y, struct fork_check *v, struct sync_peer *p,
                          struct region_record_id dot)
 {
     v->attempts++;
@@ -38,8 +38,7 @@ static void ask_for_hash(struct region_sync *y, struct fork_check *v, struct pee
     sync_send_request_to_peer(y);
 }
 
-void fork_check_return_to_anti_entropy_source(struct region_sync *sync,
-                                              const struct fork_check *check)
+void fork_check_switch_peer_back_to_source(struct region_sync *sync, const struct fork_check *check)
 {
     struct exchange *x = &sync->exchange;
     if (!check->source || !x->peer || x->peer == check->source)
@@ -68,7 +67,7 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
         return false;
     }
     struct span name = region_name_for_writer_id(state_table(s), h->origin);
-    struct peer *writer = sync_peer_find(y, name);
+    struct sync_peer *writer = sync_peer_find(y, name);
     if (!answer && writer && v->attempts < VERIFY_ATTEMPTS &&
         region_is_in_replication_group(state_table(s), name, v->group)) {
         bool reachable = sync_peer_has_same_region_table(y, writer, v->group);
@@ -86,7 +85,7 @@ bool fork_check_compare_chain_hashes_step(struct region_sync *sync, struct fork_
     struct exchange *x = &sync->exchange;
     uint64_t answer = x->answered == MESSAGE_CHAIN ? decoder_read_u64(&x->in) : 0;
     x->asked = x->answered = 0;
-    fork_check_return_to_anti_entropy_source(sync, check);
+    fork_check_switch_peer_back_to_source(sync, check);
     for (; check->next < check->theirs.n; check->next++) {
         if (!verify_stream(sync, check, &check->theirs.items[check->next], answer))
             return false;

@@ -78,7 +78,7 @@ struct region_record_stamp region_write_replication_record(struct region_state *
     region_record_encode(&r, &s->scratch);
     region_advance_applied_position(s, group, dot.origin, &r, buf_all(&s->scratch));
     region_vector_close(&r.deps, s->alloc);
-    region_record_request_id(s, about->request, kv_revision(s->kv), about->time_ms);
+    region_remember_request_id(s, about->request, kv_revision(s->kv), about->time_ms);
     return (struct region_record_stamp){ hlc, dot.origin, dot.number };
 }
 
@@ -152,7 +152,7 @@ void region_end_write_and_replicate(struct region_state *s, const struct kv_chan
             struct region_entry before = changes[i].prev
                                              ? region_entry_from_kv_version(s, changes[i].prev)
                                              : (struct region_entry){ 0 };
-            revocation_on_local_write(s, &before, &e);
+            revocation_prepare_markers_for_local_write(s, &before, &e);
         }
         if (v->tombstone)
             non_kv_item_add(s, s->writing, &e, s->stamp);
@@ -182,7 +182,7 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
         region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), &e);
         struct region_op op = region_op_from_entry(&e);
         non_kv_item_add(s, AUTH_GROUP, &e, region_entry_make_kv_stamp(s, AUTH_GROUP, &e));
-        revocation_on_local_write(s, &before, &e);
+        revocation_prepare_markers_for_local_write(s, &before, &e);
         region_write_auth_replication_record(s, e.hlc, &op, 1, about);
     }
     buf_close(&all);

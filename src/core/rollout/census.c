@@ -55,8 +55,8 @@ void rollout_encode_client_status(const struct rollout_client *c, struct buf *ou
         buf_varint(out, c->environment);
 }
 
-bool rollout_decode_and_add_clients(struct rollout_census *c, struct span bytes,
-                                    struct arena *arena)
+bool rollout_census_add_encoded_clients(struct rollout_census *c, struct span bytes,
+                                        struct arena *arena)
 {
     struct decoder t = { .rest = arena_copy(arena, bytes) };
     while (t.rest.len && !t.bad) {
@@ -123,7 +123,7 @@ static void drop_superseded(struct rollout_census *c)
 }
 
 /* Radix sort, one byte per pass. */
-void rollout_sort_and_dedup_clients(struct rollout_census *c, struct arena *arena)
+void rollout_census_sort_and_dedup(struct rollout_census *c, struct arena *arena)
 {
     struct rollout_client *other = arena_alloc(arena, (c->n + 1) * sizeof(*other));
     for (int shift = 0; shift < 64; shift += 8) {
@@ -279,7 +279,8 @@ struct rollout_counts rollout_count_client_groups(const struct rollout_state *s,
     return k;
 }
 
-static void add_to_tally(struct rollout_tally *t, const struct rollout_client_group *u)
+static void add_to_tally(struct rollout_client_group_counts *t,
+                         const struct rollout_client_group *u)
 {
     t->units++;
     t->in += u->in;
@@ -287,10 +288,9 @@ static void add_to_tally(struct rollout_tally *t, const struct rollout_client_gr
     t->failed += u->failed != NULL;
 }
 
-void rollout_count_client_groups_per_wave(const struct rollout_plan *p,
-                                          const struct rollout_state *s,
-                                          const struct rollout_census *c,
-                                          struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX])
+void rollout_count_client_groups_per_wave(
+    const struct rollout_plan *p, const struct rollout_state *s, const struct rollout_census *c,
+    struct rollout_client_group_counts out[ROLLOUT_ALL_WAVES_MAX])
 {
     struct rollout_state end = *s;
     struct rollout_client_group u;
@@ -306,14 +306,15 @@ void rollout_count_client_groups_per_wave(const struct rollout_plan *p,
     }
 }
 
-static bool is_smaller(const struct rollout_tally *a, const struct rollout_tally *b)
+static bool is_smaller(const struct rollout_client_group_counts *a,
+                       const struct rollout_client_group_counts *b)
 {
     return a->units != b->units ? a->units < b->units : span_compare(a->name, b->name) < 0;
 }
 
 size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
                                             const struct rollout_census *c,
-                                            struct rollout_tally *out, size_t max)
+                                            struct rollout_client_group_counts *out, size_t max)
 {
     struct rollout_client_group u;
     size_t n = 0;
@@ -326,11 +327,11 @@ size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
         if (i == max)
             return max + 1;
         if (i == n)
-            out[n++] = (struct rollout_tally){ .name = u.first->zone };
+            out[n++] = (struct rollout_client_group_counts){ .name = u.first->zone };
         add_to_tally(&out[i], &u);
     }
     for (size_t i = 1; i < n; i++) {
-        struct rollout_tally t = out[i];
+        struct rollout_client_group_counts t = out[i];
         size_t k = i;
         for (; k && is_smaller(&t, &out[k - 1]); k--)
             out[k] = out[k - 1];

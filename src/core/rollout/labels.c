@@ -96,10 +96,10 @@ const char *rollout_parse_labels_header(struct span header, struct arena *arena,
     return why;
 }
 
-struct span rollout_build_labels_from_client_hello(struct span client, struct span instance,
-                                                   struct span json, struct arena *arena)
+struct span rollout_build_client_labels(struct span client, struct span instance,
+                                        struct span labels_json, struct arena *arena)
 {
-    const struct jdoc *o = rollout_parse_json_object(json, arena);
+    const struct jdoc *o = rollout_parse_json_object(labels_json, arena);
     struct buf b;
     CHECK(client.len <= ROLLOUT_LABEL_MAX && instance.len <= ROLLOUT_LABEL_MAX);
     buf_open(&b, arena->alloc);

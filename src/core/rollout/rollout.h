@@ -81,8 +81,8 @@ enum {
  * NULL. */
 const char *rollout_parse_labels_header(struct span header, struct arena *arena, struct span *out);
 /* Builds the labels from a client's hello message. json is an object of strings, or empty. */
-struct span rollout_build_labels_from_client_hello(struct span client, struct span instance,
-                                                   struct span json, struct arena *arena);
+struct span rollout_build_client_labels(struct span client, struct span instance,
+                                        struct span labels_json, struct arena *arena);
 /* Returns the labels as a JSON object, without "client", "instance" and "boot_id". */
 struct span rollout_labels_to_json(struct span labels, struct arena *arena);
 /* Returns the label's value, or an empty span. */
@@ -340,8 +340,8 @@ struct rollout_client_bucket rollout_compute_client_bucket(const struct rollout_
  * does. */
 size_t rollout_first_wave_for_client(const struct rollout_state *s,
                                      struct rollout_client_bucket bucket);
-bool rollout_current_wave_targets_flag_users(const struct rollout_plan *p,
-                                             const struct rollout_state *s);
+bool rollout_current_wave_selects_end_users(const struct rollout_plan *p,
+                                            const struct rollout_state *s);
 
 struct rollout_view {
     const struct rollout_set *set;
@@ -399,10 +399,10 @@ void rollout_parse_key_environment_and_name(struct span key, struct span *enviro
 
 /* Builds one flag definition that gives the new definition to the users in the started waves and
  * the old one to all others. Returns an error message, or NULL. */
-const char *rollout_blend_old_and_new_flag_by_wave(const struct rollout_plan *p,
-                                                   const struct rollout_state *s,
-                                                   struct span old_flag, struct span new_flag,
-                                                   struct arena *arena, struct span *out);
+const char *rollout_build_percentage_split_flag(const struct rollout_plan *p,
+                                                const struct rollout_state *s, struct span old_flag,
+                                                struct span new_flag, struct arena *arena,
+                                                struct span *out);
 
 /* ---- the index: the set of active rollouts, updated on every change ---- */
 
@@ -417,7 +417,7 @@ void rollout_index_apply_changes(struct rollout_index *index, const struct kv *k
 const struct rollout_set *rollout_active_set(const struct rollout_index *index);
 /* Returns the rollouts that were active before the last rollout_index_apply_changes. The pointer
  * equals that of rollout_active_set if they did not change. */
-const struct rollout_set *rollout_previous_active_set(const struct rollout_index *index);
+const struct rollout_set *rollout_active_set_before_last_apply(const struct rollout_index *index);
 /* Returns the revision since which the set of active rollouts has not changed. */
 int64_t rollout_active_set_mod_revision(const struct rollout_index *index);
 /* Returns the rollouts that were active at a revision. The set is empty for a compacted
@@ -507,22 +507,22 @@ rollout_find_tracked_process(const struct rollout_tracked_processes *r,
 void rollout_encode_client_status(const struct rollout_client *c, struct buf *out);
 
 struct rollout_census {
-    struct rollout_client *clients; /* see rollout_sort_and_dedup_clients */
+    struct rollout_client *clients; /* see rollout_census_sort_and_dedup */
     size_t n, cap;
     struct span silent; /* name of a member that did not respond; empty if all did */
     uint32_t only;      /* if not 0, only clients with this environment hash are counted */
     /* The cluster version supports capping the hash range of a wave (struct rollout_selection). */
     bool limits;
-    /* After rollout_sort_and_dedup_clients: all clients, including those with ROLLOUT_UNCOUNTED. */
+    /* After rollout_census_sort_and_dedup: all clients, including those with ROLLOUT_UNCOUNTED. */
     const struct rollout_client *all;
     size_t n_all;
 };
 /* Decodes clients written by rollout_encode_client_status and adds copies. Returns false on
  * malformed input. */
-bool rollout_decode_and_add_clients(struct rollout_census *c, struct span bytes,
-                                    struct arena *arena);
+bool rollout_census_add_encoded_clients(struct rollout_census *c, struct span bytes,
+                                        struct arena *arena);
 /* Orders the clients by bucket and process, and drops outdated records of a process. */
-void rollout_sort_and_dedup_clients(struct rollout_census *c, struct arena *arena);
+void rollout_census_sort_and_dedup(struct rollout_census *c, struct arena *arena);
 struct span rollout_plan_zone_label_name(const struct rollout_plan *p);
 
 struct rollout_counts {
@@ -556,19 +556,18 @@ struct rollout_counts rollout_count_client_groups(const struct rollout_state *s,
 /* Counts of units (groups of clients that switch together) for a wave or a zone.
  * rollout_count_client_groups_per_wave counts a unit under the first wave that includes it,
  * assuming for future waves that the clients stay the same. */
-struct rollout_tally {
+struct rollout_client_group_counts {
     struct span name; /* name of the zone or region */
     int64_t units, in, running, failed;
 };
-void rollout_count_client_groups_per_wave(const struct rollout_plan *p,
-                                          const struct rollout_state *s,
-                                          const struct rollout_census *c,
-                                          struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX]);
+void rollout_count_client_groups_per_wave(
+    const struct rollout_plan *p, const struct rollout_state *s, const struct rollout_census *c,
+    struct rollout_client_group_counts out[ROLLOUT_ALL_WAVES_MAX]);
 /* Counts the units per zone, smallest zone first. Returns max + 1 if there are more than max
  * zones. */
 size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
                                             const struct rollout_census *c,
-                                            struct rollout_tally *out, size_t max);
+                                            struct rollout_client_group_counts *out, size_t max);
 struct rollout_regions {
     const struct span *names; /* the local region first */
     size_t n;
@@ -669,7 +668,7 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
 
 /* The latest report of a region. */
 struct rollout_region_report {
-    struct rollout_tally tally; /* tally.name is the region */
+    struct rollout_client_group_counts tally; /* tally.name is the region */
     int64_t revision;           /* revision of the report; 0 if there is none */
     int64_t wave, bound;        /* the wave number and its hash bound at the time of the report */
     /* Numbers of that region's client groups with the new values (`units`) and without them

@@ -44,8 +44,8 @@ static void setup(const char *members, int units)
                                     .flags = ROLLOUT_IS_UNIT };
         rollout_encode_client_status(&c, &b);
     }
-    CHECK(rollout_decode_and_add_clients(&census, arena_take(&arena, &b), &arena));
-    rollout_sort_and_dedup_clients(&census, &arena);
+    CHECK(rollout_census_add_encoded_clients(&census, arena_take(&arena, &b), &arena));
+    rollout_census_sort_and_dedup(&census, &arena);
 }
 
 /* Advances time, runs the engine, and makes every reached client acknowledge. */
@@ -239,7 +239,7 @@ TEST(rollout_a_reporter_survives_the_census_whatever_its_error)
         struct buf b;
         buf_open(&b, &heap);
         rollout_encode_client_status(&c, &b);
-        EXPECT(rollout_decode_and_add_clients(&census, buf_all(&b), &arena));
+        EXPECT(rollout_census_add_encoded_clients(&census, buf_all(&b), &arena));
         buf_close(&b);
         const struct rollout_client *got = &census.clients[census.n - 1];
         EXPECT(span_equal(got->user, c.user) && got->flags == c.flags);
@@ -347,8 +347,8 @@ TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
                     mix;
         setup("\"waves\":[{\"percent\":50,\"flags\":true},{\"flags\":true}]", 0);
         step(1);
-        EXPECT(!rollout_blend_old_and_new_flag_by_wave(&r.plan, &r.state, sides[0], sides[1],
-                                                       &arena, &mix));
+        EXPECT(!rollout_build_percentage_split_flag(&r.plan, &r.state, sides[0], sides[1], &arena,
+                                                    &mix));
         for (int user = 0; user < 16; user++) {
             bool in = flag_murmur3(arena_format_span(&arena, "su%d", user), 0) < 1U << 31;
             EXPECT(span_equal(variant_of(mix, user), variant_of(sides[in], user)));
@@ -432,7 +432,7 @@ TEST(rollout_a_process_that_several_members_know_is_listed_once)
             census.clients[1] = census.clients[0];
             census.clients[0].flags = records[a] | ROLLOUT_HAS_PROCESS;
             census.clients[1].flags = records[b] | ROLLOUT_HAS_PROCESS;
-            rollout_sort_and_dedup_clients(&census, &arena);
+            rollout_census_sort_and_dedup(&census, &arena);
             EXPECT(census.n == (a == b && a >= 3 ? 2U : 1U));
             EXPECT(census.clients[0].flags == (records[a > b ? a : b] | ROLLOUT_HAS_PROCESS));
         }

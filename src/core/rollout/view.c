@@ -72,8 +72,8 @@ size_t rollout_first_wave_for_client(const struct rollout_state *s,
     return 0;
 }
 
-bool rollout_current_wave_targets_flag_users(const struct rollout_plan *p,
-                                             const struct rollout_state *s)
+bool rollout_current_wave_selects_end_users(const struct rollout_plan *p,
+                                            const struct rollout_state *s)
 {
     return s->n_waves && p->waves[s->n_waves - 1].flags;
 }
@@ -258,10 +258,10 @@ static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w
     buf_text(out, "]}");
 }
 
-const char *rollout_blend_old_and_new_flag_by_wave(const struct rollout_plan *p,
-                                                   const struct rollout_state *s,
-                                                   struct span old_flag, struct span new_flag,
-                                                   struct arena *arena, struct span *out)
+const char *rollout_build_percentage_split_flag(const struct rollout_plan *p,
+                                                const struct rollout_state *s, struct span old_flag,
+                                                struct span new_flag, struct arena *arena,
+                                                struct span *out)
 {
     struct buf rule, mix;
     *out = new_flag;

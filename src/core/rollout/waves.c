@@ -209,9 +209,9 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-int64_t rollout_find_bucket_to_pause_wave_at(const struct rollout_plan *p,
-                                             const struct rollout_state *s,
-                                             const struct rollout_census *c)
+int64_t rollout_find_mid_wave_pause_bucket(const struct rollout_plan *p,
+                                           const struct rollout_state *s,
+                                           const struct rollout_census *c)
 {
     int64_t lowest = ROLLOUT_BOUND_ALL;
     for (struct rollout_census one = *c; next_environment(&one);)
@@ -293,7 +293,7 @@ struct wave_builder {
     struct arena *arena;
     struct rollout_regions regions;
     struct span label; /* the client label whose distinct values fill the `zones` array */
-    struct rollout_tally zones[ROLLOUT_WAVES_MAX];
+    struct rollout_client_group_counts zones[ROLLOUT_WAVES_MAX];
     struct rollout_wave waves[ROLLOUT_ALL_WAVES_MAX];
     /* `n` is the number of items in `waves`, and `end` is its current limit. The limit is set once
      * for the config waves and again for the flag waves. */
@@ -394,8 +394,7 @@ static bool groups_by(const struct rollout_plan *p, const char *label)
 static bool lacks_unit_labels(const struct rollout_plan *p, const struct rollout_client *x,
                               struct arena *arena)
 {
-    struct span bare =
-        rollout_build_labels_from_client_hello(x->client, SPAN(""), SPAN("{}"), arena);
+    struct span bare = rollout_build_client_labels(x->client, SPAN(""), SPAN("{}"), arena);
     return (p->n_by > 1 || !groups_by(p, "client")) &&
            rollout_compute_client_bucket(p, bare, SPAN_NONE).bucket == x->place.bucket;
 }

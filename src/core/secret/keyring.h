@@ -48,9 +48,9 @@ int64_t keyring_next_version(int64_t last, int64_t failover_epoch);
  * re-encrypted with another root key. */
 uint64_t keyring_key_fingerprint(const struct secret_key *k);
 /* True if `record`, the value of an entry below KEYRING_DELETED, lists the fingerprint. */
-bool keyring_deletion_record_has_fingerprint(struct span record, uint64_t fingerprint);
+bool keyring_deletion_marker_lists_fingerprint(struct span record, uint64_t fingerprint);
 /* True if `record` lists the fingerprint of at least one of `keys`. */
-bool keyring_deletion_record_has_any_key(struct span record, const struct secret_keys *keys);
+bool keyring_deletion_marker_lists_any_key(struct span record, const struct secret_keys *keys);
 /* True if the transit key `before` has a version that `after`, which may be empty, lacks. */
 bool keyring_update_drops_versions(struct span before, struct span after, struct arena *arena);
 

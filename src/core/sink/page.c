@@ -256,6 +256,6 @@ enum err sink_encode_change_feed_page(const struct kv *kv, const struct sink_que
         return e;
     f.page.cursor.stamp = revision_time(kv, f.page.cursor.revision);
     f.page.compacted = kv_compact_revision(kv) > 0 ? kv_compact_revision(kv) : 0;
-    feed_write_page_end(&f.page, out);
+    feed_write_page_trailer(&f.page, out);
     return ERR_OK;
 }

@@ -88,7 +88,7 @@ bool timeline_change_kind_filter_is_valid(struct span kinds)
         for (size_t i = 0; i < SOURCES; i++)
             known = known || span_is(name, sources[i].kind);
         for (int what = 1; what < JOURNAL_WHAT_END; what++)
-            known = known || span_is(name, journal_kind_name((uint8_t)what));
+            known = known || span_is(name, journal_event_object_type_name((uint8_t)what));
     }
     return known;
 }
@@ -306,7 +306,7 @@ static bool is_reencryption(const struct kv *kv, const struct kv_version *write)
     return span_is(author, "server") || span_starts(author, SPAN("server for "));
 }
 
-bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
+bool timeline_write_created_secret_version(const struct kv *kv, const struct kv_version *write,
                                            struct secret *record)
 {
     enum { COMMIT_MS_MAX = 5000 }; /* longest expected time from creating a version to its commit */
@@ -333,7 +333,7 @@ static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_
         const struct kv_version *v = w[i].version;
         bool read = read_secret(v, s);
         bool oldest = i + 1 == n;
-        bool edit = read && (oldest ? s->n && !timeline_did_write_add_secret_version(kv, v, s)
+        bool edit = read && (oldest ? s->n && !timeline_write_created_secret_version(kv, v, s)
                                     : read_secret(w[i + 1].version, before) &&
                                           before->current == s->current);
         if (edit && !oldest)
@@ -485,7 +485,7 @@ void timeline_add_journal_entries(struct timeline *t, const struct journal *j)
             .place = place, .line = l.what, .name = l.name, .more = l.more, .by = l.who
         };
         if (in_time_range(t->ask, c.place) && (!t->ask->has_by || span_equal(l.who, t->ask->by)) &&
-            wants_kind(t->ask, journal_kind_name(l.what)))
+            wants_kind(t->ask, journal_event_object_type_name(l.what)))
             add_change(t, c);
     }
 }
@@ -507,7 +507,7 @@ const struct timeline_change *timeline_get_sorted_changes(struct timeline *t, si
 const char *timeline_kind_name(const struct timeline_change *c)
 {
     if (c->line)
-        return journal_kind_name(c->line);
+        return journal_event_object_type_name(c->line);
     size_t i = 0;
     while (i < SOURCES && sources[i].row != c->row)
         i++;
@@ -520,5 +520,5 @@ const char *timeline_action_name(const struct timeline_change *c)
     static const char *const actions[] = { "created", "changed", "deleted" };
     if (!c->line && c->row == KEYS_ROLLOUT_STATE)
         return rollout_actions[c->action].action;
-    return c->line ? journal_action_name(c->line) : actions[c->action];
+    return c->line ? journal_event_action_name(c->line) : actions[c->action];
 }

@@ -62,9 +62,9 @@ bool crypto_rsa_oaep_encrypt_or_decrypt(const struct crypto_key_type *t, struct 
 /* The next two functions convert between a private key and its components as decimal numbers: x, y,
  * d for ECDSA; n, e, d, p, q, dp, dq, qinv for RSA. */
 enum { CRYPTO_NUMBERS_MAX = 8 };
-/* Copies the template `form` to `out`, replacing each # with the next component of the RSA or
+/* Copies the template `pattern` to `out`, replacing each # with the next component of the RSA or
  * elliptic curve key. */
 bool crypto_format_key_components(const struct crypto_key_type *t, struct span key,
-                                  const char *form, struct buf *out);
-bool crypto_key_from_components(const struct crypto_key_type *t, const char *const *numbers,
-                                struct buf *out);
+                                  const char *pattern, struct buf *out);
+bool crypto_key_from_components(const struct crypto_key_type *t,
+                                const char *const *decimal_components, struct buf *out);

@@ -211,16 +211,16 @@ static bool write_component(EVP_PKEY *pkey, const char *name, struct buf *out)
 }
 
 bool crypto_format_key_components(const struct crypto_key_type *t, struct span key,
-                                  const char *form, struct buf *out)
+                                  const char *pattern, struct buf *out)
 {
     const char *const *names = t->family == CRYPTO_RSA ? rsa_numbers : ec_numbers;
     EVP_PKEY *pkey = load_key(t, key);
     bool good = pkey != NULL;
-    for (; good && *form; form++)
-        if (*form == '#')
+    for (; good && *pattern; pattern++)
+        if (*pattern == '#')
             good = write_component(pkey, *names++, out);
         else
-            buf_u8(out, (uint8_t)*form);
+            buf_u8(out, (uint8_t)*pattern);
     return finish(pkey, NULL, good);
 }
 
@@ -243,16 +243,17 @@ static OSSL_PARAM *params_of(const struct crypto_key_type *t, BIGNUM *const *n)
     return params;
 }
 
-bool crypto_key_from_components(const struct crypto_key_type *t, const char *const *numbers,
-                                struct buf *out)
+bool crypto_key_from_components(const struct crypto_key_type *t,
+                                const char *const *decimal_components, struct buf *out)
 {
     bool rsa = t->family == CRYPTO_RSA, good = true;
     BIGNUM *n[CRYPTO_NUMBERS_MAX] = { 0 };
     EVP_PKEY *pkey = NULL;
     for (size_t i = 0; good && i < (rsa ? CRYPTO_NUMBERS_MAX : 3); i++) {
-        size_t digits = strspn(numbers[i], "0123456789");
+        size_t digits = strspn(decimal_components[i], "0123456789");
         n[i] = BN_secure_new();
-        good = digits <= DIGITS_MAX && !numbers[i][digits] && BN_dec2bn(&n[i], numbers[i]) > 0;
+        good = digits <= DIGITS_MAX && !decimal_components[i][digits] &&
+               BN_dec2bn(&n[i], decimal_components[i]) > 0;
     }
     OSSL_PARAM *params = good ? params_of(t, n) : NULL;
     EVP_PKEY_CTX *ctx = EVP_PKEY_CTX_new_from_name(NULL, rsa ? "RSA" : "EC", NULL);

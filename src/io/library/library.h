@@ -9,6 +9,6 @@
 #define LIBRARY_POINTER(name) __typeof__(name) *(name);
 #define LIBRARY_NAME(name) #name,
 
-/* Loads a library and fills the struct `pointers` with the functions in the NULL-terminated list of
- * names. The library stays loaded. Returns NULL, or an error message. */
-const char *library_load(const char *file, const char *const *names, void *pointers);
+/* Loads a library and fills the struct `function_table` with the functions in the NULL-terminated
+ * list of names. The library stays loaded. Returns NULL, or an error message. */
+const char *library_load(const char *file, const char *const *symbol_names, void *function_table);

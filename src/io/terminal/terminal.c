@@ -120,7 +120,7 @@ void terminal_enable_escaping(void)
 
 /* ---- columns ---- */
 
-const char *terminal_escape(const char *text)
+const char *terminal_escape_single_line(const char *text)
 {
     static char cells[CELLS][CELL_MAX];
     static unsigned next;

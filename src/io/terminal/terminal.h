@@ -16,7 +16,7 @@ void terminal_escape_controls(struct span *bytes, struct buf *out);
 /* Prepares text for a table cell or a single line. If stdout is a terminal, newlines and tabs are
  * escaped too, so that a value cannot forge a row. Returns one of a few rotating static buffers, or
  * the text itself. */
-const char *terminal_escape(const char *text);
+const char *terminal_escape_single_line(const char *text);
 
 bool terminal_stdout_is_tty(void); /* true if stdout is a terminal */
 /* Returns the number of columns to wrap text at: based on the terminal's width, or 80 without a

@@ -6,17 +6,17 @@
 
 enum { LEVEL = 1, PACK_BYTES_MIN = 64 };
 
-void feed_append_record(struct span record, struct buf *records)
+void region_batch_append_record(struct span record, struct buf *records)
 {
     buf_sized(records, record);
 }
 
-bool feed_next_record(struct span *records, struct span *out)
+bool region_batch_next_record(struct span *records, struct span *out)
 {
-    return records->len && span_sized(records, FEED_RECORDS_MAX, out);
+    return records->len && span_sized(records, REGION_FRAME_RECORDS_MAX, out);
 }
 
-void feed_batch_compress(struct span records, struct feed_batch *b, struct buf *room)
+void region_batch_compress(struct span records, struct region_frame_batch *b, struct buf *room)
 {
     b->size = 0;
     b->records = records;
@@ -32,12 +32,13 @@ void feed_batch_compress(struct span records, struct feed_batch *b, struct buf *
     b->records = buf_all(room);
 }
 
-enum err feed_batch_decompress(const struct feed_batch *b, struct buf *room, struct span *records)
+enum err region_batch_decompress(const struct region_frame_batch *b, struct buf *room,
+                                 struct span *records)
 {
     *records = b->records;
     if (!b->size)
         return ERR_OK;
-    if (b->size > FEED_RECORDS_MAX ||
+    if (b->size > REGION_FRAME_RECORDS_MAX ||
         ZSTD_getFrameContentSize(b->records.data, b->records.len) != b->size)
         return ERR_CORRUPT;
     buf_reset(room);

@@ -15,9 +15,9 @@
 #define TEXT(x, max) buf_put_length_prefixed(out, in->x, max);
 #define REFUSAL(number, NAME, name, text)
 #define FRAME(number, NAME, name, text, fields)                                                    \
-    static void encode_##name(struct buf *out, const struct feed_frame *f)                         \
+    static void encode_##name(struct buf *out, const struct region_frame *f)                       \
     {                                                                                              \
-        const struct feed_##name *in = &f->name;                                                   \
+        const struct region_frame_##name *in = &f->name;                                           \
         fields                                                                                     \
     }
 #include "link/region/region.def"
@@ -40,9 +40,9 @@
 #define BYTES(x, max) out->x = decoder_read_bytes(r, max);
 #define TEXT(x, max) out->x = decoder_read_bytes(r, max);
 #define FRAME(number, NAME, name, text, fields)                                                    \
-    static void decode_##name(struct decoder *r, struct feed_frame *f)                             \
+    static void decode_##name(struct decoder *r, struct region_frame *f)                           \
     {                                                                                              \
-        struct feed_##name *out = &f->name;                                                        \
+        struct region_frame_##name *out = &f->name;                                                \
         fields                                                                                     \
     }
 #include "link/region/region.def"
@@ -51,46 +51,47 @@
 /* ---- frames ---- */
 
 static const struct codec {
-    void (*encode)(struct buf *out, const struct feed_frame *f);
-    void (*decode)(struct decoder *r, struct feed_frame *f);
-} codecs[FEED_TYPES] = {
+    void (*encode)(struct buf *out, const struct region_frame *f);
+    void (*decode)(struct decoder *r, struct region_frame *f);
+} codecs[REGION_FRAME_TYPES] = {
 #define FRAME(number, NAME, name, text, fields) [number] = { encode_##name, decode_##name },
 #include "link/region/region.def"
 #undef FRAME
 #undef REFUSAL
 };
 
-void feed_encode_frame(const struct feed_frame *f, struct buf *out)
+void region_frame_encode(const struct region_frame *f, struct buf *out)
 {
-    CHECK(f->type > 0 && f->type < FEED_TYPES);
+    CHECK(f->type > 0 && f->type < REGION_FRAME_TYPES);
     buf_u8(out, (uint8_t)f->type);
     codecs[f->type].encode(out, f);
 }
 
-enum err feed_decode_frame(struct span bytes, struct feed_frame *out)
+enum err region_frame_decode(struct span bytes, struct region_frame *out)
 {
     struct decoder r = { .rest = bytes };
     uint8_t type = decoder_read_byte(&r, UINT8_MAX);
     if (r.bad || !type)
         return ERR_CORRUPT;
-    if (type >= FEED_TYPES)
+    if (type >= REGION_FRAME_TYPES)
         return ERR_FORMAT;
-    out->type = (enum feed_type)type;
+    out->type = (enum region_frame_type)type;
     codecs[type].decode(&r, out);
     return decoder_consumed_all_input(&r) ? ERR_OK : ERR_CORRUPT;
 }
 
 /* ---- refusals ---- */
 
-const char *feed_refusal_reason_to_text(unsigned reason)
+const char *region_refusal_reason_to_text(unsigned reason)
 {
-    static const char *const texts[FEED_REFUSALS] = {
+    static const char *const texts[REGION_REFUSALS] = {
 #define REFUSAL(number, NAME, name, text) [number] = text,
 #define FRAME(number, NAME, name, text, fields)
 #include "link/region/region.def"
 #undef REFUSAL
 #undef FRAME
     };
-    return reason < FEED_REFUSALS && texts[reason] ? texts[reason]
-                                                   : "for a reason that this version does not know";
+    return reason < REGION_REFUSALS && texts[reason]
+               ? texts[reason]
+               : "for a reason that this version does not know";
 }

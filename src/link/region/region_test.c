@@ -55,10 +55,10 @@ static struct span bytes(struct bench *b, size_t max)
 #define TEXT(x, max) out->x = bytes(b, max);
 #define REFUSAL(number, NAME, name, text)
 #define FRAME(number, NAME, name, text, fields)                                                    \
-    static void make_##name(struct bench *b, struct feed_frame *f)                                 \
+    static void make_##name(struct bench *b, struct region_frame *f)                               \
     {                                                                                              \
-        struct feed_##name *out = &f->name;                                                        \
-        f->type = FEED_##NAME;                                                                     \
+        struct region_frame_##name *out = &f->name;                                                \
+        f->type = REGION_FRAME_##NAME;                                                             \
         fields                                                                                     \
     }
 #include "link/region/region.def"
@@ -79,70 +79,70 @@ static struct span bytes(struct bench *b, size_t max)
 #define BYTES(x, max) &&span_equal(a->x, b->x)
 #define TEXT(x, max) &&span_equal(a->x, b->x)
 #define FRAME(number, NAME, name, text, fields)                                                    \
-    static bool same_##name(const struct feed_frame *f, const struct feed_frame *g)                \
+    static bool same_##name(const struct region_frame *f, const struct region_frame *g)            \
     {                                                                                              \
-        const struct feed_##name *a = &f->name, *b = &g->name;                                     \
+        const struct region_frame_##name *a = &f->name, *b = &g->name;                             \
         return f->type == g->type fields;                                                          \
     }
 #include "link/region/region.def"
 #undef FRAME
 
 static const struct {
-    void (*make)(struct bench *b, struct feed_frame *f);
-    bool (*same)(const struct feed_frame *a, const struct feed_frame *b);
-} kinds[FEED_TYPES] = {
+    void (*make)(struct bench *b, struct region_frame *f);
+    bool (*same)(const struct region_frame *a, const struct region_frame *b);
+} kinds[REGION_FRAME_TYPES] = {
 #define FRAME(number, NAME, name, text, fields) [number] = { make_##name, same_##name },
 #include "link/region/region.def"
 #undef FRAME
 #undef REFUSAL
 };
 
-TEST(feed_frames_come_back)
+TEST(region_frames_come_back)
 {
     struct bench b;
-    struct feed_frame f, g;
+    struct region_frame f, g;
     bench_open(&b);
-    for (unsigned type = 1; type < FEED_TYPES; type++)
+    for (unsigned type = 1; type < REGION_FRAME_TYPES; type++)
         for (int i = 0; i < ROUNDS; i++) {
             kinds[type].make(&b, &f);
             buf_reset(&b.bytes);
             buf_reset(&b.again);
-            feed_encode_frame(&f, &b.bytes);
-            EXPECT(feed_decode_frame(buf_all(&b.bytes), &g) == ERR_OK);
+            region_frame_encode(&f, &b.bytes);
+            EXPECT(region_frame_decode(buf_all(&b.bytes), &g) == ERR_OK);
             EXPECT(kinds[type].same(&f, &g));
-            feed_encode_frame(&g, &b.again);
+            region_frame_encode(&g, &b.again);
             EXPECT(span_equal(buf_all(&b.bytes), buf_all(&b.again)));
             for (size_t len = 0; len < b.bytes.len; len++)
-                EXPECT(feed_decode_frame(span_of(b.bytes.data, len), &g) == ERR_CORRUPT);
+                EXPECT(region_frame_decode(span_of(b.bytes.data, len), &g) == ERR_CORRUPT);
             buf_u8(&b.bytes, 0);
-            EXPECT(feed_decode_frame(buf_all(&b.bytes), &g) == ERR_CORRUPT);
+            EXPECT(region_frame_decode(buf_all(&b.bytes), &g) == ERR_CORRUPT);
         }
     EXPECT(bench_close(&b));
 }
 
-TEST(feed_frames_of_a_newer_release)
+TEST(region_frames_of_a_newer_release)
 {
     struct bench b;
-    struct feed_frame f;
-    uint8_t type = FEED_TYPES;
+    struct region_frame f;
+    uint8_t type = REGION_FRAME_TYPES;
     bench_open(&b);
-    EXPECT(feed_decode_frame(span_of(&type, 1), &f) == ERR_FORMAT);
-    EXPECT(feed_decode_frame(SPAN("\0"), &f) == ERR_CORRUPT);
-    EXPECT(feed_refusal_reason_to_text(0)[0] && feed_refusal_reason_to_text(255)[0]);
-    EXPECT(strcmp(feed_refusal_reason_to_text(FEED_REFUSED_VERSION),
-                  feed_refusal_reason_to_text(255)) != 0);
+    EXPECT(region_frame_decode(span_of(&type, 1), &f) == ERR_FORMAT);
+    EXPECT(region_frame_decode(SPAN("\0"), &f) == ERR_CORRUPT);
+    EXPECT(region_refusal_reason_to_text(0)[0] && region_refusal_reason_to_text(255)[0]);
+    EXPECT(strcmp(region_refusal_reason_to_text(REGION_REFUSED_VERSION),
+                  region_refusal_reason_to_text(255)) != 0);
     EXPECT(bench_close(&b));
 }
 
 /* Other builds send exactly these bytes. If they change, the protocol version must change too. */
-TEST(feed_bytes_are_for_ever)
+TEST(region_frame_bytes_are_for_ever)
 {
     struct bench b;
-    struct feed_frame f = { FEED_SUBSCRIBE, .subscribe = { 1, 2, 300, 5, 9 } };
+    struct region_frame f = { REGION_FRAME_SUBSCRIBE, .subscribe = { 1, 2, 300, 5, 9 } };
     static const uint8_t expected[] = { 7, 1, 2, 0, 0, 0, 0, 0, 0, 0, 0xac,
                                         2, 5, 0, 0, 0, 0, 0, 0, 0, 9 };
     bench_open(&b);
-    feed_encode_frame(&f, &b.bytes);
+    region_frame_encode(&f, &b.bytes);
     EXPECT(span_equal(buf_all(&b.bytes), span_of(expected, sizeof(expected))));
     EXPECT(bench_close(&b));
 }
@@ -151,23 +151,23 @@ TEST(feed_bytes_are_for_ever)
 
 static void expect_records(struct bench *b, struct span one, size_t count, bool packed)
 {
-    struct feed_batch batch = { .id = 1 };
+    struct region_frame_batch batch = { .id = 1 };
     struct span rest, record;
     size_t seen = 0;
     buf_reset(&b->bytes);
     for (size_t i = 0; i < count; i++)
-        feed_append_record(one, &b->bytes);
-    feed_batch_compress(buf_all(&b->bytes), &batch, &b->again);
+        region_batch_append_record(one, &b->bytes);
+    region_batch_compress(buf_all(&b->bytes), &batch, &b->again);
     EXPECT(!!batch.size == packed && (!packed || batch.records.len < b->bytes.len));
-    EXPECT(feed_batch_decompress(&batch, &b->room, &rest) == ERR_OK);
-    while (feed_next_record(&rest, &record)) {
+    EXPECT(region_batch_decompress(&batch, &b->room, &rest) == ERR_OK);
+    while (region_batch_next_record(&rest, &record)) {
         EXPECT(span_equal(record, one));
         seen++;
     }
     EXPECT(seen == count && !rest.len);
 }
 
-TEST(feed_records_packed_and_not)
+TEST(region_batch_records_packed_and_not)
 {
     struct bench b;
     bench_open(&b);
@@ -178,24 +178,24 @@ TEST(feed_records_packed_and_not)
     EXPECT(bench_close(&b));
 }
 
-TEST(feed_records_that_were_changed)
+TEST(region_batch_records_that_were_changed)
 {
     struct bench b;
-    struct feed_batch batch = { .id = 1 };
+    struct region_frame_batch batch = { .id = 1 };
     struct span records, record;
     bench_open(&b);
     for (int i = 0; i < 100; i++)
-        feed_append_record(SPAN("a record that comes a hundred times"), &b.bytes);
-    feed_batch_compress(buf_all(&b.bytes), &batch, &b.again);
+        region_batch_append_record(SPAN("a record that comes a hundred times"), &b.bytes);
+    region_batch_compress(buf_all(&b.bytes), &batch, &b.again);
     EXPECT(batch.size == b.bytes.len);
     batch.size++; /* claims more bytes than there are */
-    EXPECT(feed_batch_decompress(&batch, &b.room, &records) == ERR_CORRUPT);
+    EXPECT(region_batch_decompress(&batch, &b.room, &records) == ERR_CORRUPT);
     batch.size = UINT64_MAX;
-    EXPECT(feed_batch_decompress(&batch, &b.room, &records) == ERR_CORRUPT);
+    EXPECT(region_batch_decompress(&batch, &b.room, &records) == ERR_CORRUPT);
     batch.size = b.bytes.len;
     batch.records.len--;
-    EXPECT(feed_batch_decompress(&batch, &b.room, &records) == ERR_CORRUPT);
+    EXPECT(region_batch_decompress(&batch, &b.room, &records) == ERR_CORRUPT);
     records = SPAN("\5abc"); /* shorter than its length prefix */
-    EXPECT(!feed_next_record(&records, &record) && records.len);
+    EXPECT(!region_batch_next_record(&records, &record) && records.len);
     EXPECT(bench_close(&b));
 }

@@ -104,7 +104,7 @@ void sink_parse_message_version(struct span text, struct feed_change *out)
     out->updated_ms = last_number(text, SPAN(",\"timestamp\":"));
 }
 
-void sink_format_item_id(const struct feed_change *c, struct buf *out)
+void sink_format_config_or_flag_id(const struct feed_change *c, struct buf *out)
 {
     buf_span(out, c->flag ? SPAN("flag/") : SPAN("config/"));
     buf_span(out, c->environment);
@@ -112,7 +112,7 @@ void sink_format_item_id(const struct feed_change *c, struct buf *out)
     buf_span(out, c->key);
 }
 
-bool sink_parse_item_id(struct span id, struct feed_change *out)
+bool sink_parse_config_or_flag_id(struct span id, struct feed_change *out)
 {
     *out = (struct feed_change){ .flag = span_starts(id, SPAN("flag/")) };
     if (!out->flag && !span_starts(id, SPAN("config/")))

@@ -257,7 +257,7 @@ static bool is_kafka_url(const struct sink_url *u)
     return u->hosts[0] && n && n <= TOPIC_MAX && !u->path[n] && !u->query[0] && !u->user[0];
 }
 
-const char *sink_settings_finalize(struct sink_settings *s, struct arena *arena)
+const char *sink_settings_parse_url_and_validate(struct sink_settings *s, struct arena *arena)
 {
     if (!s->to)
         return "the setting \"to\" is missing: the address of the target";

@@ -31,7 +31,7 @@ struct sink_settings {
     int64_t check_s;
     bool flags, overwrite;
     uint32_t given; /* one bit for each setting that was given */
-    /* Filled in by sink_settings_finalize. */
+    /* Filled in by sink_settings_parse_url_and_validate. */
     enum sink_type type;
     struct sink_url url;
 };
@@ -42,7 +42,7 @@ const char *sink_settings_set(struct sink_settings *s, struct span name, struct 
                               struct arena *arena);
 const char *sink_settings_parse_json(struct sink_settings *s, struct span json,
                                      struct arena *arena);
-const char *sink_settings_finalize(struct sink_settings *s, struct arena *arena);
+const char *sink_settings_parse_url_and_validate(struct sink_settings *s, struct arena *arena);
 const char *sink_type_name(enum sink_type type);
 /* True if the change is within the environments and prefix that the sink exports. */
 bool sink_should_export_change(const struct sink_settings *s, const struct feed_change *c);
@@ -68,8 +68,8 @@ void sink_parse_message_version(struct span text, struct feed_change *out);
 /* Hashes a message's name, value, type and timestamp, to compare it with another one. */
 uint64_t sink_message_digest(struct span text);
 /* Appends an id such as "config/prod/app/timeout". */
-void sink_format_item_id(const struct feed_change *c, struct buf *out);
-bool sink_parse_item_id(struct span id, struct feed_change *out);
+void sink_format_config_or_flag_id(const struct feed_change *c, struct buf *out);
+bool sink_parse_config_or_flag_id(struct span id, struct feed_change *out);
 
 /* ---- a hash set of configs and feature flags, keyed by environment and name ---- */
 

@@ -30,10 +30,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         (void)sink_redis_write_commands(&settings, page.changes, page.n, true, &out);
     }
     if (!sink_settings_parse_json(&settings, in, &arena))
-        (void)sink_settings_finalize(&settings, &arena);
+        (void)sink_settings_parse_url_and_validate(&settings, &arena);
     (void)sink_url_parse(arena_text(&arena, in), &arena, &settings.url);
     (void)feed_cursor_parse(in, &page.cursor);
-    (void)sink_parse_item_id(in, &c);
+    (void)sink_parse_config_or_flag_id(in, &c);
     (void)sink_redis_parse_key(in, &arena, &c);
     sink_parse_message_version(in, &c);
     (void)sink_message_digest(in);

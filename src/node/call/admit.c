@@ -205,7 +205,7 @@ static bool visits_too_many(const struct call *call, const struct request *r,
         return false;
     /* Large read-only transactions are allowed if long_range.c runs and answers them in steps. */
     return v->compared > max || request_writes(r) || v->value_sorts > 2 || call_gateway(call) ||
-           !chunked_range_is_large_request(call, r);
+           !chunked_range_is_needed_for_request(call, r);
 }
 
 static enum err check_txn_cost(const struct call *call, const struct request *r)

@@ -3,7 +3,7 @@
 #include "api/mcp/mcp.h"
 #include "node/call/call_int.h"
 
-void call_accept_mcp(struct call *call, const struct http_request *r)
+void call_handle_mcp_request(struct call *call, const struct http_request *r)
 {
     struct http_request rest;
     struct mcp_call *c = ARENA_NEW(&call->arena, struct mcp_call);

@@ -439,7 +439,7 @@ void call_send_text(struct call *call, struct span text)
         return;
     }
     if (call->node->machine.regions && !c->net.websocket)
-        text = call_send_sse_id_region_prefix(call, text);
+        text = call_send_region_prefix_of_sse_event_id(call, text);
     call_write_text(call, text);
 }
 
@@ -660,14 +660,14 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
         arena_reset(&n->apply);
         return;
     }
-    if (chunked_range_is_large_request(call, r)) {
+    if (chunked_range_is_needed_for_request(call, r)) {
         chunked_range_begin(call, message);
         arena_reset(&n->apply);
         return;
     }
     replica_read_local(n, r, &n->apply, &reply);
     call_filter_list_by_permission(call, r, &n->apply, &reply);
-    if (chunked_range_is_large_reply(call, &reply)) {
+    if (chunked_range_is_needed_for_reply(call, &reply)) {
         chunked_range_begin(call, message);
         arena_reset(&n->apply);
         return;

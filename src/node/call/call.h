@@ -255,7 +255,7 @@ void conn_mark_sensitive(struct conn *c);
 /* Authenticates a REST request, and then calls call_dispatch_rest. */
 void call_accept_rest(struct call *call, const struct http_request *r);
 /* Translates an MCP tool call into a REST request, and processes it as such. */
-void call_accept_mcp(struct call *call, const struct http_request *r);
+void call_handle_mcp_request(struct call *call, const struct http_request *r);
 /* Parses call->http into call->rest, and starts the route's handler. */
 void call_dispatch_rest(struct call *call);
 void call_send_rest_to_store(struct call *call); /* dispatches call->rest->request */

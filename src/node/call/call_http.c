@@ -341,7 +341,7 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     }
     if (call_retry_if_stale(call, reply) ||
         (reply->err == ERR_OK &&
-         (bulk_flag_eval_try_begin(call) || export_stream_begin(call, reply))))
+         (bulk_flag_eval_try_begin(call) || export_stream_try_begin(call, reply))))
         return;
     n->metrics.requests_refused += reply->err != ERR_OK;
     call_count_refusal(n, reply->err);

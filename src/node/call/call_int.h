@@ -144,7 +144,7 @@ struct conn {
     const struct subsystem *own; /* the subsystem that owns the listener, or NULL */
     int64_t mesh_until_ms;       /* Unix time at which the mesh certificate is verified again */
     /* NULL unless the call was forwarded by another region, in which case there is no socket. */
-    struct relay *relay;
+    struct forwarded_call *relay;
     struct buf relayed; /* the response message of a relayed gRPC call */
     struct call *call;  /* the open call of an HTTP/1.1 or WebSocket connection */
     /* Handles WebSocket messages. If NULL, they are ignored. */
@@ -360,7 +360,7 @@ size_t call_build_consistency_headers(struct call *call, struct http_header *out
 void call_save_revision_and_consistency_headers(struct call *call);
 /* If this cluster is a region, the ID of a server-sent event starts with the region's name. Sends
  * that prefix and returns the rest of the event. */
-struct span call_send_sse_id_region_prefix(struct call *call, struct span event);
+struct span call_send_region_prefix_of_sse_event_id(struct call *call, struct span event);
 /* Reads the consistency level and the cross-region session token from a gRPC call's metadata. */
 enum err call_parse_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
 /* Returns the age of this member's state in ms, as text that is valid for this iteration. */

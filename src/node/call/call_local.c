@@ -17,7 +17,7 @@ static void status_of(struct node *n, struct reply *reply)
     reply->status.index = replica_last_index(n);
     reply->status.term = n->header.term;
     reply->status.applied_index = n->machine.applied_index;
-    reply->status.nospace = replica_is_out_of_space(n);
+    reply->status.nospace = replica_is_out_of_disk_or_memory(n);
     reply->status.alarms = &n->machine.alarms;
     reply->status.quota_bytes =
         n->params.quota_backend_bytes ? n->params.quota_backend_bytes : replica_store_bytes_max(n);

@@ -236,7 +236,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     struct node *n = call->node;
     struct arena scratch;
     struct request_fence fence = { 0 };
-    if (!guard_raw_write_touches_guardable_key(n->machine.kv, r))
+    if (!guard_raw_write_touches_config_flag_or_env(n->machine.kv, r))
         return ERR_OK;
     struct config_callbacks world = { .permits = auth_enabled(n->machine.auth) ? permits : NULL,
                                       .provides = has_provider,
@@ -246,7 +246,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
     if (guard_raw_write_needs_check(world.links, n->machine.kv, r))
         verdict = guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);
-    flag_add_env_parents_unchanged_compare(&world, n->machine.kv, r, &fence, &scratch);
+    flag_require_env_parents_unchanged(&world, n->machine.kv, r, &fence, &scratch);
     if (fence.condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE)
         *out = copy_fence(fence, &n->turn);
     arena_close(&scratch);

@@ -55,7 +55,7 @@ static void on_gone(struct net_conn *net)
     if (c->call)
         call_on_disconnect(c->call);
     conn_drop_postponed_calls(c);
-    net_release_conn(net);
+    net_release_closed_conn(net);
     buf_close(&c->from.certificate);
     buf_close(&c->from.author);
     login_on_conn_closed(&c->from);
@@ -151,7 +151,7 @@ static void on_oversized(struct net_conn *net, const struct http_request *head,
 static void on_input_over(struct net_conn *net)
 {
     struct conn *c = conn_of(net);
-    if (!c->call || !(c->call->standing_place || call_is_endless_stream(c->call)))
+    if (!c->call || !(c->call->standing_place || call_runs_until_client_disconnects(c->call)))
         return;
     if (c->from.tls)
         net_close_after_flush(net);

@@ -78,7 +78,7 @@ static size_t count_streams(const struct serve *s)
     return count;
 }
 
-bool export_stream_begin(struct call *call, const struct reply *reply)
+bool export_stream_try_begin(struct call *call, const struct reply *reply)
 {
     struct node *n = call->node;
     if (!call->rest || call->rest->route != ROUTE_EXPORT)

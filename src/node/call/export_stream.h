@@ -17,6 +17,6 @@ enum {
 };
 
 /* Starts an export whose first page is in `reply`. Returns false if the call is not an export. */
-bool export_stream_begin(struct call *call, const struct reply *reply);
+bool export_stream_try_begin(struct call *call, const struct reply *reply);
 /* Encodes pages for the streams with free queue space. Returns true if more work is ready. */
 bool export_streams_send_step(struct node *n);

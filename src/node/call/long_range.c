@@ -83,7 +83,7 @@ static const struct kv_op *ranges_of(const struct node *n, const struct kv_txn *
     return ops;
 }
 
-bool chunked_range_is_large_request(const struct call *call, const struct request *r)
+bool chunked_range_is_needed_for_request(const struct call *call, const struct request *r)
 {
     const struct node *n = call->node;
     const struct kv *kv = n->machine.kv;
@@ -103,7 +103,7 @@ bool chunked_range_is_large_request(const struct call *call, const struct reques
     return is_large(n, keys);
 }
 
-bool chunked_range_is_large_reply(const struct call *call, const struct reply *reply)
+bool chunked_range_is_needed_for_reply(const struct call *call, const struct reply *reply)
 {
     return call->method && !call_flagd(call) && !call->rest && !call->conn->relay &&
            reply->err == ERR_OK && reply->type == REQUEST_RANGE && reply->range.n > 1 &&

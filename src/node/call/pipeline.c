@@ -590,8 +590,8 @@ static const struct work_ops waiting_ops = { .replied = on_reply,
                                              .gone = on_gone,
                                              .endless = true };
 
-void call_accept_http(struct call *call, const struct http_request *http,
-                      const struct work_ops *protocol)
+void call_authenticate_and_decode_http(struct call *call, const struct http_request *http,
+                                       const struct work_ops *protocol)
 {
     call->handler.ops = protocol;
     if (http->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES) {
@@ -880,7 +880,7 @@ static void store_write(struct call *call, const struct request *r, struct span 
     bool needs_current_state =
         r->plain &&
         (call->waiter.dry_run || (n->machine.level >= MACHINE_LEVEL_GUARDS &&
-                                  guard_raw_write_touches_guardable_key(n->machine.kv, r)));
+                                  guard_raw_write_touches_config_flag_or_env(n->machine.kv, r)));
     if (needs_current_state && !replica_can_skip_read_index(n))
         store_barrier(call, message);
     else if (call_validate_write(call))

@@ -175,8 +175,8 @@ struct call_request {
 
 /* The entry point for HTTP-based protocols. Checks the body size, authenticates the headers, which
  * may be asynchronous, and then calls protocol->decode with call->http set. */
-void call_accept_http(struct call *call, const struct http_request *http,
-                      const struct work_ops *protocol);
+void call_authenticate_and_decode_http(struct call *call, const struct http_request *http,
+                                       const struct work_ops *protocol);
 
 /* Starts the pipeline for a request. A running request may submit a nested request on the same
  * call. */

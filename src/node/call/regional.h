@@ -86,12 +86,13 @@ bool call_resume_token_is_from_other_region(const struct call *call, struct span
 #define RELAY_GRPC "GRPC"
 enum { RELAY_GRPC_OK = 1000 }; /* offset added to the gRPC status */
 
-struct relay {
+struct forwarded_call {
     /* Called exactly once, even if the node stops. The call is invalid afterwards. */
-    void (*answered)(struct relay *r, const struct http_answer *a);
+    void (*answered)(struct forwarded_call *r, const struct http_answer *a);
 };
 /* Creates a call for a user whom another region has authenticated. */
-struct call *call_create_for_forwarded_request(struct node *n, struct relay *r, struct span user);
+struct call *call_create_for_forwarded_request(struct node *n, struct forwarded_call *r,
+                                               struct span user);
 /* Runs call->http, which must be allocated in the call's arena. Fails the call instead if `refusal`
  * is not ERR_OK. */
 void call_run_forwarded_request(struct call *call, enum err refusal);

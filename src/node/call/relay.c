@@ -2,7 +2,8 @@
  * API handlers treat it like any other call. */
 #include "node/call/call_int.h"
 
-struct call *call_create_for_forwarded_request(struct node *n, struct relay *r, struct span user)
+struct call *call_create_for_forwarded_request(struct node *n, struct forwarded_call *r,
+                                               struct span user)
 {
     struct call *call = call_new(&(struct conn){ .node = n });
     struct conn *c = call->conn = ARENA_NEW(&call->arena, struct conn);

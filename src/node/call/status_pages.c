@@ -22,8 +22,9 @@ static const char *why_behind(const struct node *n)
     if (replica_is_stalled(n) && replica_is_leader(n))
         return "it cannot write its log, and has fallen behind its followers";
     if (replica_is_stalled(n))
-        return replica_is_out_of_space(n) ? "it has no space, and has stopped following the leader"
-                                          : "it has stopped following the leader";
+        return replica_is_out_of_disk_or_memory(n)
+                   ? "it has no space, and has stopped following the leader"
+                   : "it has stopped following the leader";
     if (cluster_awaits_region(n))
         return "it has not been added as a region yet";
     if (!replica_has_caught_up_once(n))

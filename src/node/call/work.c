@@ -38,7 +38,7 @@ void call_pop_all_work_items(struct call *call)
     }
 }
 
-bool call_is_endless_stream(const struct call *call)
+bool call_runs_until_client_disconnects(const struct call *call)
 {
     for (const struct work *w = call->work; w != &call->handler; w = w->below)
         if (w->ops->endless)

@@ -18,8 +18,8 @@ struct reply;
  * stacked on it. */
 struct work_ops {
     const char *protocol; /* Protocol handlers only: the protocol's name in the audit log. */
-    /* Protocol handlers that use call_accept_http: decodes call->http, and submits or answers the
-     * request. */
+    /* Protocol handlers that use call_authenticate_and_decode_http: decodes call->http, and submits
+     * or answers the request. */
     void (*decode)(struct call *call);
     /* Protocol handlers only: authentication has finished, successfully or not, so input can be
      * processed. */
@@ -50,4 +50,4 @@ void call_push_work_item(struct call *call, struct work *w, const struct work_op
 void call_pop_work_item(struct call *call, struct work *w);
 /* Notifies and pops all items except the protocol handler, after the call has ended. */
 void call_pop_all_work_items(struct call *call);
-bool call_is_endless_stream(const struct call *call);
+bool call_runs_until_client_disconnects(const struct call *call);

@@ -111,11 +111,11 @@ static const char *rejection_text(struct node *n, const struct change_outcome *o
 static const char *make_step(struct node *n, const struct batch *b, const struct kv_version *next,
                              struct request *r)
 {
-    struct change_author asker = { n, kv_author(n->machine.kv, b->head) };
-    struct config_callbacks world = config_make_author_validation_callbacks(&asker);
+    struct change_author requester = { n, kv_author(n->machine.kv, b->head) };
+    struct config_callbacks world = config_make_author_validation_callbacks(&requester);
     struct config_write_options consent = { .judged = true,
                                             .judged_revision = kv_create_revision(b->head),
-                                            .judged_author = asker.author,
+                                            .judged_author = requester.author,
                                             .confirmed = true,
                                             .forced = true,
                                             .now = !b->without_now };
@@ -128,7 +128,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     r->txn.n_success -= 2;
     struct request unconditional = *r;
     unconditional.txn.n_compares = 0;
-    enum err e = authorize_request_as_change_author(&asker, &unconditional);
+    enum err e = authorize_request_as_change_author(&requester, &unconditional);
     if (e != ERR_OK)
         return err_native_text(e);
     config_validate_request(&world, &consent, NULL, false, n->machine.kv, r, &n->turn, &guards,
@@ -146,7 +146,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
            (r->txn.n_success - changes) * sizeof(*ops));
     r->txn.success = ops;
     r->txn.n_success += 2;
-    r->author = asker.author;
+    r->author = requester.author;
     r->auth_revision = REQUEST_BY_NODE;
     /* If the step would exceed the storage quota, fail it without raising the NOSPACE alarm. The
      * alarm would also block the write that marks the batch as stopped. */
@@ -169,7 +169,7 @@ static void put_state(struct node *n, const struct batch *b, enum batch_state st
                          .auth_revision = REQUEST_BY_NODE };
     next.state = state;
     next.why = why ? span_text(why) : SPAN_NONE;
-    batch_build_txn_to_store_main_record(&next, &n->turn, &r.txn);
+    batch_build_txn_to_store_metadata(&next, &n->turn, &r.txn);
     if (replica_propose(n, &r, NULL, 0) != ERR_OK ||
         running->ending_revision == b->head->mod_revision)
         return;

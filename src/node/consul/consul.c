@@ -224,7 +224,7 @@ static void read_catalog(struct consul_query *q, const struct catalog *c)
         q->call.wait_ms + q->call.wait_ms / 16 *
                               (int64_t)(prng_below(&q->owner->node->state.consul->prng, 256)) / 256;
     if (behind)
-        wait_ms = consul_remaining_wait_for_client_index_ms(q);
+        wait_ms = consul_remaining_catch_up_wait_ms(q);
     if (!q->call.blocks || q->request.timed_out || (behind ? wait_ms <= 0 : index != q->call.index))
         consul_respond_from_catalog(q, c);
     else
@@ -292,7 +292,7 @@ static void read_agent(struct consul_query *q, const struct catalog *c)
         http_answer_add_header(&a, CONSUL_READABLE_HEADER, select_readable(q, list));
     struct span hash = header_of(&a, "x-consul-contenthash");
     if (hash.len && span_equal(hash, q->call.hash) && !q->request.timed_out)
-        wait_for_change(q, consul_remaining_wait_ms(q));
+        wait_for_change(q, consul_remaining_blocking_wait_ms(q));
     /* Pass a read barrier before answering 404, because the instance may just have been registered
      * through another member. */
     else if (a.status != 404 || call_read_barrier(&q->request, CALL_AVAILABLE))
@@ -515,7 +515,7 @@ static void submit(struct consul_query *q)
     /* `writes` was guessed from the HTTP method before the request was decoded. Reset it;
      * call_submit sets it again if the request really is a write. */
     q->owner->writes = false;
-    if (consul_try_handle_config_read(q))
+    if (consul_try_read_mapped_configs(q))
         return;
     q->request = (struct call_request){ .ops = &query_ops,
                                         .context = q,
@@ -725,7 +725,7 @@ static void consul_open(struct call *call, const struct http_request *r)
      * refused before being decoded. */
     call->writes = http_method_in_list("PUT, POST, DELETE", r->method);
     adopt_consul_token(call, &http);
-    call_accept_http(call, &http, &protocol);
+    call_authenticate_and_decode_http(call, &http, &protocol);
 }
 
 void consul_run_forwarded_request(struct call *call, const struct http_request *r, enum err refusal)

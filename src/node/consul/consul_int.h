@@ -43,7 +43,7 @@ struct consul_query {
      * it is unknown. With it, the query need not scan the prefix for changes. */
     int64_t prefix_revision;
     int unready_ms;      /* time spent waiting for the catalog to be built */
-    int64_t deadline_ms; /* see consul_remaining_wait_ms; 0 before the first wait */
+    int64_t deadline_ms; /* see consul_remaining_blocking_wait_ms; 0 before the first wait */
     bool too_stale;      /* The read has exceeded ?max_stale, and now needs a quorum. */
     bool confirming;     /* The read is waiting for a quorum because it has exceeded ?max_stale. */
     bool zips;           /* the client accepts gzip */
@@ -118,10 +118,10 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
                                    struct span ns, struct span name, int64_t wait_ms);
 /* Returns how much of the client's ?wait time is left. A blocking query that wakes up and finds
  * nothing new waits again for this long. */
-int64_t consul_remaining_wait_ms(struct consul_query *q);
+int64_t consul_remaining_blocking_wait_ms(struct consul_query *q);
 /* Returns how much longer the query may wait for this member to reach the client's index. A query
- * uses either this function or consul_remaining_wait_ms, never both. */
-int64_t consul_remaining_wait_for_client_index_ms(struct consul_query *q);
+ * uses either this function or consul_remaining_blocking_wait_ms, never both. */
+int64_t consul_remaining_catch_up_wait_ms(struct consul_query *q);
 /* Forgets which keys have changed recently; call it after loading a checkpoint. Blocking queries
  * then assume that any key may have changed up to the checkpoint's revision. This is necessary
  * because a checkpoint does not show which keys were deleted, or which writes a restore has
@@ -234,9 +234,9 @@ void consul_propose(struct consul_query *q, struct request *r,
 /* Validates --consul-config-prefix, and logs the reason if it is invalid. */
 bool consul_validate_config_prefix_option(const struct node *n);
 /* If the query reads keys under --consul-config-prefix, submits or answers it and returns true. */
-bool consul_try_handle_config_read(struct consul_query *q);
+bool consul_try_read_mapped_configs(struct consul_query *q);
 /* True if the write or transaction has an operation on a key under --consul-config-prefix. */
-bool consul_ops_touch_config_prefix(const struct consul_query *q);
+bool consul_write_touches_mapped_configs(const struct consul_query *q);
 
 /* ---- events.c ---- */
 

@@ -164,8 +164,8 @@ static void respond_with_events(struct consul_query *q, const struct kv_range_re
     buf_open(&b, &q->owner->node->alloc);
     buf_u8(&b, '[');
     for (size_t i = found->n; i-- > 0;) {
-        if (!consul_is_valid_event_with_name(kv_value(found->items[i]),
-                                             name_in_key(kv_key(found->items[i])), b.alloc))
+        if (!consul_user_event_is_valid_and_has_name(kv_value(found->items[i]),
+                                                     name_in_key(kv_key(found->items[i])), b.alloc))
             continue;
         buf_text(&b, b.len > 1 ? "," : "");
         buf_span(&b, kv_value(found->items[i]));
@@ -193,7 +193,7 @@ void consul_list_events(struct consul_query *q)
     uint64_t index = found.n ? consul_blocking_index_for_event(kv_value(found.items[0])) : 1;
     if (q->call.blocks && !q->request.timed_out && q->call.index == index)
         consul_suspend_blocking_query(q, CONSUL_OF_TREE, SPAN_NONE, root,
-                                      consul_remaining_wait_ms(q));
+                                      consul_remaining_blocking_wait_ms(q));
     else
         respond_with_events(q, &found, index);
 }

@@ -276,7 +276,7 @@ static void read_keys(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
-    int64_t wait_ms = ahead ? consul_remaining_wait_for_client_index_ms(q) : q->call.wait_ms;
+    int64_t wait_ms = ahead ? consul_remaining_catch_up_wait_ms(q) : q->call.wait_ms;
     if (!q->call.blocks || q->request.timed_out ||
         (ahead ? wait_ms <= 0 : consul_query_keys_may_have_changed(q)) || is_stale_miss(q))
         respond_to_read(q);
@@ -688,7 +688,7 @@ void consul_keys_handle_request(struct consul_query *q)
         consul_fire_event(q);
     else if (is_read(q))
         read_keys(q);
-    else if (consul_ops_touch_config_prefix(q))
+    else if (consul_write_touches_mapped_configs(q))
         consul_respond_error(q->owner, ERR_CONSUL_READ_ONLY);
     else if (op == CONSUL_KV || op == CONSUL_TXN)
         plan_ops(q);

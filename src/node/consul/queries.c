@@ -284,7 +284,7 @@ void consul_handle_prepared_query(struct consul_query *q)
         write_definition(q);
     else if (must_wait(q))
         consul_suspend_blocking_query(q, CONSUL_OF_TREE, SPAN_NONE, SPAN(PREPARED_KEYS),
-                                      consul_remaining_wait_ms(q));
+                                      consul_remaining_blocking_wait_ms(q));
     else if (q->call.op == CONSUL_QUERIES)
         read_all(q);
     else

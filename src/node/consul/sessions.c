@@ -25,7 +25,7 @@ static bool needs_cleanup(struct node *n, struct span deleted, struct span *key)
     if (!span_starts(deleted, keys))
         return consul_kv_parse_lock_key(deleted, &session, key);
     *key = span_from(deleted, keys.len);
-    return key->len && consul_kv_deleted_key_left_metadata(n->machine.kv, *key, &n->turn);
+    return key->len && consul_kv_key_has_orphaned_metadata(n->machine.kv, *key, &n->turn);
 }
 
 void consul_sessions_on_applied(struct node *n, const struct machine_done *d)

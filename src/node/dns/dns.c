@@ -75,7 +75,7 @@ size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, 
     n->metrics.consul_query_failovers += asked.failed_over;
     if (asked.forward.name_len) {
         n->metrics.dns_forwarded++;
-        if (dns_forward_start(d, client, message, out, &asked.forward))
+        if (dns_forward_to_recursors(d, client, message, out, &asked.forward))
             return 0;
         n->metrics.dns_forward_failures++;
         len = dns_zone_merge_recursor_reply(&d->settings, message, SPAN_NONE, udp, out, out_size,

@@ -92,8 +92,9 @@ void dns_tcp_send_forwarded_response(struct dns_stream *s, size_t len);
 bool dns_forward_parse_recursors(struct dns_server *d, const char *text);
 /* Queries the recursors for the records that are missing from the response, and responds to the
  * client later. Returns false if a limit is reached or no recursor can be queried. */
-bool dns_forward_start(struct dns_server *d, const struct dns_client *client, struct span message,
-                       const uint8_t *response, const struct dns_zone_forward *forward);
+bool dns_forward_to_recursors(struct dns_server *d, const struct dns_client *client,
+                              struct span message, const uint8_t *response,
+                              const struct dns_zone_forward *forward);
 /* Call when the waiter's TCP connection has been closed. */
 void dns_forward_on_tcp_client_closed(struct dns_waiter *w);
 void dns_forward_cancel_all(struct dns_server *d); /* call after closing the streams */

@@ -182,7 +182,7 @@ static void ask_next(void *context)
  * ignored and the wait continues. */
 static void on_reply(struct dns_exchange *x, struct span reply)
 {
-    enum dns_reply kind = dns_check_reply(query_of(x), reply);
+    enum dns_reply kind = dns_classify_reply(query_of(x), reply);
     if (kind == DNS_REPLY_GOOD)
         finish(x, reply);
     else if (kind == DNS_REPLY_UNRELATED && !x->tcp)
@@ -257,8 +257,9 @@ static struct dns_exchange *exchange_for(struct dns_server *d, struct span query
     return NULL;
 }
 
-bool dns_forward_start(struct dns_server *d, const struct dns_client *client, struct span message,
-                       const uint8_t *response, const struct dns_zone_forward *forward)
+bool dns_forward_to_recursors(struct dns_server *d, const struct dns_client *client,
+                              struct span message, const uint8_t *response,
+                              const struct dns_zone_forward *forward)
 {
     uint8_t query[DNS_QUERY_BYTES];
     struct dns_question q;

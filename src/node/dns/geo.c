@@ -31,7 +31,7 @@ struct geo_files {
     /* `learned` is true if new measurements have arrived since the map was last compiled. */
     bool busy, learned;
     int64_t began_ms, relearn_ms;
-    struct geo_rtt_collector learner;
+    struct geo_client_rtts learner;
     const char *file; /* the file that the last error message refers to */
     char why[GEO_WHY_MAX];
 };
@@ -86,7 +86,7 @@ static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
     struct geo *map = g->next->map = geo_open(&g->next->heap, text, g->why);
     if (!map || (p->geo_database[0] && !read_file(g, p->geo_database, bytes)))
         return false;
-    if (!geo_add_measurements_to_map(&g->learner, map, &g->next->heap))
+    if (!geo_client_rtts_add_to_map(&g->learner, map, &g->next->heap))
         return fail(g, "there are too many measured networks");
     if (!p->geo_database[0] && geo_needs_geoip_database(map))
         return fail(g, "countries and continents need geo-database");
@@ -148,7 +148,7 @@ static void tick(struct node *n)
         return;
     uint64_t before = g->seen;
     g->seen = version_of(&n->params);
-    if (geo_is_rtt_learning_enabled(g->now->map) && geo_rtt_collector_tick(&g->learner))
+    if (geo_is_rtt_learning_enabled(g->now->map) && geo_client_rtts_tick(&g->learner))
         g->learned = true;
     bool due = g->seen != g->tried || (g->learned && loop_now_ms(n->loop) >= g->relearn_ms);
     if (g->seen != before || !due)
@@ -176,7 +176,7 @@ static bool open(struct node *n)
     g->worker = thread_pool_open(&n->alloc, n->loop, "geo", THREAD_BACKGROUND, 1);
     alloc_heap(&g->now->heap);
     alloc_heap(&g->next->heap);
-    geo_rtt_collector_open(&g->learner, n);
+    geo_client_rtts_open(&g->learner, n);
     load(&g->job);
     on_loaded(&g->job);
     return g->now->map != NULL;
@@ -188,7 +188,7 @@ static void end(struct node *n)
     if (!g)
         return;
     thread_close(g->worker);
-    geo_rtt_collector_close(&g->learner);
+    geo_client_rtts_close(&g->learner);
     unload(g->now);
     unload(g->next);
     mem_free(&n->alloc, g, sizeof(*g));

@@ -45,7 +45,7 @@ static uint8_t bits_of(const uint8_t address[16])
 
 static void sample(void *context, int fd)
 {
-    struct geo_rtt_collector *l = context;
+    struct geo_client_rtts *l = context;
     char peer[TCP_ADDRESS_MAX];
     struct tcp_address a;
     int64_t us = tcp_round_trip_us(fd);
@@ -75,7 +75,7 @@ static void sample(void *context, int fd)
     }
 }
 
-static void publish(struct geo_rtt_collector *l)
+static void publish(struct geo_client_rtts *l)
 {
     struct node *n = l->node;
     struct span key = key_of(n, regions_local_name(n->machine.regions), n->header.member_id);
@@ -136,11 +136,11 @@ static void gather(struct node *n, struct buf *out)
     }
 }
 
-bool geo_add_measurements_to_map(const struct geo_rtt_collector *collector, struct geo *map,
-                                 struct alloc *alloc)
+bool geo_client_rtts_add_to_map(const struct geo_client_rtts *rtts, struct geo *map,
+                                struct alloc *alloc)
 {
     VEC(struct sighting) all = { 0 };
-    struct span in = buf_all(&collector->published), value, network;
+    struct span in = buf_all(&rtts->published), value, network;
     struct sighting s;
     bool good = true;
     while (span_sized(&in, REGION_NAME_MAX, &s.region) && span_sized(&in, SIZE_MAX, &value))
@@ -157,7 +157,7 @@ bool geo_add_measurements_to_map(const struct geo_rtt_collector *collector, stru
         for (count = 0; i + count < all.n && !memcmp(all.items[i + count].network, n.bytes, 16);
              count++)
             names[count] = all.items[i + count].region;
-        good = geo_add_rtt_measured_client_network(map, &n, names, count);
+        good = geo_add_network_from_measured_rtts(map, &n, names, count);
     }
     mem_free(alloc, names, (all.n + 1) * sizeof(*names));
     VEC_CLOSE(&all, alloc);
@@ -166,27 +166,27 @@ bool geo_add_measurements_to_map(const struct geo_rtt_collector *collector, stru
 
 /* ---- lifecycle ---- */
 
-void geo_rtt_collector_open(struct geo_rtt_collector *collector, struct node *n)
+void geo_client_rtts_open(struct geo_client_rtts *rtts, struct node *n)
 {
-    *collector = (struct geo_rtt_collector){ .node = n };
-    buf_open(&collector->published, &n->alloc);
+    *rtts = (struct geo_client_rtts){ .node = n };
+    buf_open(&rtts->published, &n->alloc);
 }
 
-void geo_rtt_collector_close(struct geo_rtt_collector *collector)
+void geo_client_rtts_close(struct geo_client_rtts *rtts)
 {
-    VEC_CLOSE(&collector->measured, &collector->node->alloc);
-    buf_close(&collector->published);
+    VEC_CLOSE(&rtts->measured, &rtts->node->alloc);
+    buf_close(&rtts->published);
 }
 
-bool geo_rtt_collector_tick(struct geo_rtt_collector *collector)
+bool geo_client_rtts_tick(struct geo_client_rtts *rtts)
 {
-    struct node *n = collector->node;
-    conn_each_socket(n, SAMPLES_PER_SECOND, sample, collector);
-    if (!registry_remote_catalogs(n) || loop_now_ms(n->loop) < collector->publish_ms)
+    struct node *n = rtts->node;
+    conn_each_socket(n, SAMPLES_PER_SECOND, sample, rtts);
+    if (!registry_remote_catalogs(n) || loop_now_ms(n->loop) < rtts->publish_ms)
         return false;
-    uint64_t before = hash_bytes(buf_all(&collector->published), 1);
-    collector->publish_ms = loop_now_ms(n->loop) + PUBLISH_MS;
-    publish(collector);
-    gather(n, &collector->published);
-    return hash_bytes(buf_all(&collector->published), 1) != before;
+    uint64_t before = hash_bytes(buf_all(&rtts->published), 1);
+    rtts->publish_ms = loop_now_ms(n->loop) + PUBLISH_MS;
+    publish(rtts);
+    gather(n, &rtts->published);
+    return hash_bytes(buf_all(&rtts->published), 1) != before;
 }

@@ -9,18 +9,18 @@
 #include "node/replica/replica.h"
 #include "node/dns/dns.h"
 
-struct geo_rtt_collector {
+struct geo_client_rtts {
     struct node *node;
     VEC(struct measured) measured; /* sorted by network */
     int64_t publish_ms;
     struct buf published; /* the measurements of all regions */
 };
 
-void geo_rtt_collector_open(struct geo_rtt_collector *collector, struct node *n);
-void geo_rtt_collector_close(struct geo_rtt_collector *collector);
+void geo_client_rtts_open(struct geo_client_rtts *rtts, struct node *n);
+void geo_client_rtts_close(struct geo_client_rtts *rtts);
 /* True if there are new measurements. */
-bool geo_rtt_collector_tick(struct geo_rtt_collector *collector);
+bool geo_client_rtts_tick(struct geo_client_rtts *rtts);
 /* Adds the measurements to the map. May run on any thread, but not concurrently with
- * geo_rtt_collector_tick. Returns false if the map is full. */
-bool geo_add_measurements_to_map(const struct geo_rtt_collector *collector, struct geo *map,
-                                 struct alloc *alloc);
+ * geo_client_rtts_tick. Returns false if the map is full. */
+bool geo_client_rtts_add_to_map(const struct geo_client_rtts *rtts, struct geo *map,
+                                struct alloc *alloc);

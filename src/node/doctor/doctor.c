@@ -377,7 +377,7 @@ static void respond(struct survey *s)
     self->version = self->facts.version;
     c->now_ms = loop_wall_ms(n->loop);
     c->leader = replica_leader_id(n);
-    c->self_refuses_writes = replica_is_too_full_for_writes(n);
+    c->self_refuses_writes = replica_refuses_writes_for_lack_of_space(n);
     c->quorum_confirmed = read_barrier_has_passed(n, s->barrier);
     c->change_pending = reconfigure_is_pending(n);
     c->managed_ttl_s = doctor_auto_renewed_cert_lifetime_s(n);

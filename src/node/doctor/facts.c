@@ -48,7 +48,7 @@ void doctor_collect_facts(struct node *n, const struct facts_history *h, struct 
         .commit_index = replica_commit_index(n),
         .applied_index = (uint64_t)g.raft_applied_index,
         .loading = !cluster_can_serve_reads(n),
-        .nospace = replica_is_out_of_space(n),
+        .nospace = replica_is_out_of_disk_or_memory(n),
         .sealed = g.sealed != 0,
         .compacts = replica_compacts_automatically(n),
         .disk_free_bytes = (uint64_t)g.disk_free_bytes,

@@ -219,9 +219,9 @@ static void write_ca(struct enroll_call *c, const char *name, struct span certif
 static const char *find_outdated_machine(struct node *n, struct span fingerprint)
 {
     const struct cluster *cluster = replica_cluster(n);
-    struct kv_range_result admissions = enroll_list_records(n, KEYS_CLUSTER_JOIN);
+    struct kv_range_result pending_joins = enroll_list_records(n, KEYS_CLUSTER_JOIN);
     struct enroll_certificate has;
-    struct enroll_admission a;
+    struct enroll_pending_join a;
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
         if (!read_member_certificate(n, m->id, &has) ||
             !span_equal(has.ca_fingerprint, fingerprint))
@@ -229,8 +229,8 @@ static const char *find_outdated_machine(struct node *n, struct span fingerprint
                                 "member %llx (%.*s) has no certificate of the new CA in use; "
                                 "start, unseal or remove it, or see confman doctor",
                                 (unsigned long long)m->id, SPAN_ARG(m->info.name));
-    for (size_t i = 0; i < admissions.n; i++)
-        if (enroll_decode_unexpired_member_admission(n, admissions.items[i], &a))
+    for (size_t i = 0; i < pending_joins.n; i++)
+        if (enroll_decode_unexpired_pending_join(n, pending_joins.items[i], &a))
             return arena_format(&n->turn,
                                 "%.*s has joined but has not started; start it, or run confman "
                                 "join-token revoke %.*s",
@@ -283,8 +283,8 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
 {
     const struct cluster *cluster = replica_cluster(n);
     const struct region_table *t = regions_current_table(n->machine.regions);
-    struct kv_range_result admissions = enroll_list_records(n, KEYS_CLUSTER_JOIN);
-    struct enroll_admission a;
+    struct kv_range_result pending_joins = enroll_list_records(n, KEYS_CLUSTER_JOIN);
+    struct enroll_pending_join a;
     struct buf b;
     buf_open(&b, arena->alloc);
     /* Put localhost first. If the CA cannot issue a certificate for any host, the error message
@@ -294,10 +294,10 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
         enroll_append_hosts_from_addresses(m->info.peer_url, arena, &b);
         enroll_append_hosts_from_addresses(m->info.client_url, arena, &b);
     }
-    for (size_t i = 0; i < admissions.n; i++)
-        if (enroll_decode_unexpired_member_admission(n, admissions.items[i], &a))
+    for (size_t i = 0; i < pending_joins.n; i++)
+        if (enroll_decode_unexpired_pending_join(n, pending_joins.items[i], &a))
             enroll_append_hosts_from_addresses(
-                enroll_get_admitted_peer_address(admissions.items[i]), arena, &b);
+                enroll_get_pending_join_peer_address(pending_joins.items[i]), arena, &b);
     for (size_t i = 0; t && i < t->n_regions; i++)
         for (size_t j = 0; j < t->regions[i].n_urls; j++)
             enroll_append_hosts_from_addresses(t->regions[i].urls[j], arena, &b);
@@ -546,7 +546,7 @@ enum err enroll_rotate_ca(struct enroll_call *c)
      * constraints would also apply to the members' existing certificates, and this member does not
      * know all the names in those. If a member's certificate became invalid, the cluster could lose
      * the quorum that it needs to undo the change. */
-    if (x509_narrows_name_constraints(former.certificate, fresh.record.certificate))
+    if (x509_reissued_ca_narrows_name_constraints(former.certificate, fresh.record.certificate))
         return enroll_refuse(c, ERR_CLUSTER_CA_STATE,
                              "this certificate has the current CA's key but narrower name "
                              "constraints, which could disconnect members; keep every name that "
@@ -560,7 +560,7 @@ enum err enroll_rotate_ca(struct enroll_call *c)
     return e == ERR_OK ? store_ca(c, &fresh.record) : e;
 }
 
-void enroll_publish_region_ca_status(struct node *n)
+void enroll_announce_signing_ca_to_regions(struct node *n)
 {
     const struct regions *regions = n->machine.regions;
     struct span key = enroll_build_store_key(n, KEYS_CLUSTER_REGION, regions_local_name(regions));

@@ -2,8 +2,8 @@
  * admission of new members, and the renewal of this member's certificate.
  *
  * The CA's private key is in the store, encrypted by the seal, so each member can renew its own
- * certificate. `confman join` only stores an admission, a record that allows the machine to become
- * a member. The membership changes when the new server first connects. See
+ * certificate. `confman join` only stores a pending join, a record that allows the machine to
+ * become a member. The membership changes when the new server first connects. See
  * docs/internals/formats/enrollment.md. */
 #pragma once
 #include <stdbool.h>

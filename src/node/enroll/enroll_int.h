@@ -109,7 +109,7 @@ enum err enroll_issue_member_cert(struct node *n, const struct enroll_ca *ca, st
 enum err enroll_check_ca_permits_host(struct enroll_call *c, const struct enroll_ca *ca,
                                       const char *host) MUST_CHECK;
 /* Tells the other regions which CA has signed this region's certificates, if that has changed. */
-void enroll_publish_region_ca_status(struct node *n);
+void enroll_announce_signing_ca_to_regions(struct node *n);
 enum err enroll_get_trust_bundle(struct enroll_call *c);
 enum err enroll_get_status(struct enroll_call *c);
 enum err enroll_create_ca(struct enroll_call *c);
@@ -127,11 +127,11 @@ enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *
 
 /* ---- join.c ---- */
 
-/* Decodes an admission, the record that allows a machine to become a member after `confman join`.
+/* Decodes a pending join, the record that allows a machine to become a member after `confman join`.
  * Returns false if v is NULL, damaged or expired. */
-bool enroll_decode_unexpired_member_admission(const struct node *n, const struct kv_version *v,
-                                              struct enroll_admission *out);
-struct span enroll_get_admitted_peer_address(const struct kv_version *admission);
+bool enroll_decode_unexpired_pending_join(const struct node *n, const struct kv_version *v,
+                                          struct enroll_pending_join *out);
+struct span enroll_get_pending_join_peer_address(const struct kv_version *pending_join);
 enum err enroll_handle_join(struct enroll_call *c);
 /* Called when a new server at `peer_url` asks to join. The callback type member_admission describes
  * the result. */
@@ -147,7 +147,7 @@ enum err enroll_check_new_region(struct enroll_call *c, struct span name,
                                  struct span peer) MUST_CHECK;
 /* Decodes the record that allows a new region to join, even if it has expired. Returns false for
  * any other kind of record. */
-bool enroll_decode_region_admission(const struct kv_version *v, struct enroll_admission *out);
+bool enroll_decode_pending_region_join(const struct kv_version *v, struct enroll_pending_join *out);
 /* True while this region has a pending proposal to add a region with this address to the region
  * table. */
 bool enroll_is_region_add_pending(const struct node *n, struct span peer);

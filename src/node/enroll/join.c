@@ -1,22 +1,22 @@
 /* Admits new members in two steps. First, a join request exchanges a join token for a certificate
- * and the seal key. It also stores an admission, a record that allows the machine's peer address to
- * join. Second, the machine's server starts and contacts a member, which then adds it to the
+ * and the seal key. It also stores a pending join, a record that allows the machine's peer address
+ * to join. Second, the machine's server starts and contacts a member, which then adds it to the
  * cluster. A machine that is never started therefore never affects the quorum. */
 #include <stdio.h>
 #include "io/cipher/cipher.h"
 #include "node/enroll/enroll_int.h"
 #include "node/secrets/check.h"
 
-bool enroll_decode_unexpired_member_admission(const struct node *n, const struct kv_version *v,
-                                              struct enroll_admission *out)
+bool enroll_decode_unexpired_pending_join(const struct node *n, const struct kv_version *v,
+                                          struct enroll_pending_join *out)
 {
-    return v && enroll_decode_admitted_member(kv_value(v), out) && enroll_now_s(n) < out->until_s &&
+    return v && enroll_decode_pending_join(kv_value(v), out) && enroll_now_s(n) < out->until_s &&
            out->cluster == n->header.cluster_id;
 }
 
-struct span enroll_get_admitted_peer_address(const struct kv_version *admission)
+struct span enroll_get_pending_join_peer_address(const struct kv_version *pending_join)
 {
-    return span_from(kv_key(admission), keys_prefix(KEYS_CLUSTER_JOIN).len);
+    return span_from(kv_key(pending_join), keys_prefix(KEYS_CLUSTER_JOIN).len);
 }
 
 static bool is_running(const struct node *n, uint64_t id)
@@ -130,13 +130,13 @@ static enum err check_region(struct enroll_call *c, struct span region, struct s
  * started. Sets *repeated if the same machine has already joined with this join token, even at
  * another address. Another machine's pending join at the same address is no conflict, because this
  * join replaces it. */
-static enum err check_admissions(struct enroll_call *c, const struct enroll_admission *own,
-                                 struct span key, struct txn *t, bool *repeated)
+static enum err check_pending_joins(struct enroll_call *c, const struct enroll_pending_join *own,
+                                    struct span key, struct txn *t, bool *repeated)
 {
     struct kv_range_result found = enroll_list_records(c->node, KEYS_CLUSTER_JOIN);
-    struct enroll_admission a;
+    struct enroll_pending_join a;
     for (size_t i = 0; i < found.n; i++) {
-        if (!enroll_decode_unexpired_member_admission(c->node, found.items[i], &a))
+        if (!enroll_decode_unexpired_pending_join(c->node, found.items[i], &a))
             continue;
         bool same_address = span_equal(kv_key(found.items[i]), key);
         bool same_machine = span_equal(a.request_hash, own->request_hash);
@@ -221,7 +221,7 @@ static void write_region(struct enroll_call *c, struct span name)
         jsonw_put_text(&c->w, "seal_config", config);
 }
 
-static enum err write_response(struct enroll_call *c, const struct enroll_admission *a)
+static enum err write_response(struct enroll_call *c, const struct enroll_pending_join *a)
 {
     const char *hosts = arena_format(&c->arena, "%.*s", SPAN_ARG(c->args->host));
     struct enroll_ca ca;
@@ -267,15 +267,15 @@ enum err enroll_handle_join(struct enroll_call *c)
                                          (int)r->peer_port);
     struct span key = enroll_build_store_key(n, KEYS_CLUSTER_JOIN, peer);
     struct span token_key = enroll_build_store_key(n, KEYS_CLUSTER_TOKEN, c->token_id);
-    struct enroll_admission admission = { r->name,
-                                          c->token_id,
-                                          span_of(hash, sizeof(hash)),
-                                          0,
-                                          enroll_now_s(n) + ENROLL_ADMISSION_TTL_S,
-                                          n->header.cluster_id,
-                                          token.region,
-                                          token.founder };
-    e = check_admissions(c, &admission, key, &t, &repeated);
+    struct enroll_pending_join pending_join = { r->name,
+                                                c->token_id,
+                                                span_of(hash, sizeof(hash)),
+                                                0,
+                                                enroll_now_s(n) + ENROLL_PENDING_JOIN_TTL_S,
+                                                n->header.cluster_id,
+                                                token.region,
+                                                token.founder };
+    e = check_pending_joins(c, &pending_join, key, &t, &repeated);
     if (!repeated && token.used >= token.uses)
         return enroll_refuse(c, ERR_JOIN_TOKEN,
                              "the join token has already been used; get a new one with confman "
@@ -289,12 +289,12 @@ enum err enroll_handle_join(struct enroll_call *c)
                              "confman region withdraw",
                              SPAN_ARG(peer));
     if (e == ERR_OK && !token.region.len)
-        e = find_replaced(c, &admission.replaces);
+        e = find_replaced(c, &pending_join.replaces);
     if (e == ERR_OK)
         e = token.region.len ? check_region(c, token.region, peer)
-                             : check_members(c, peer, admission.replaces);
+                             : check_members(c, peer, pending_join.replaces);
     if (e == ERR_OK)
-        e = write_response(c, &admission);
+        e = write_response(c, &pending_join);
     if (e != ERR_OK)
         return e;
     token.used += !repeated;
@@ -304,7 +304,7 @@ enum err enroll_handle_join(struct enroll_call *c)
     enroll_encode_stored_token(&token, &b);
     txn_put(&t, token_key, &b);
     buf_open(&b, &n->alloc);
-    enroll_encode_admitted_member(&admission, &b);
+    enroll_encode_pending_join(&pending_join, &b);
     txn_put(&t, key, &b);
     return enroll_commit_and_respond(c, &t);
 }
@@ -314,7 +314,7 @@ enum err enroll_handle_join(struct enroll_call *c)
 /* Deletes the record that allowed this address to join, so that the member cannot use it to rejoin
  * after being removed. If this write is lost, the record is deleted when the member first reports
  * its certificate. */
-static void delete_admission(struct node *n, const char *peer_url)
+static void delete_pending_join(struct node *n, const char *peer_url)
 {
     struct txn t = { .arena = &n->turn };
     struct span key = enroll_build_store_key(n, KEYS_CLUSTER_JOIN, span_text(peer_url));
@@ -330,7 +330,7 @@ static void on_membership_changed(void *context, const struct reconfigured *r)
     struct enroll *s = n->state.enroll;
     s->change = NULL;
     if (r->err == ERR_OK && r->type == REQUEST_MEMBER_ADD)
-        delete_admission(n, s->change_peer);
+        delete_pending_join(n, s->change_peer);
     if (r->err == ERR_OK)
         slog(SLOG_INFO,
              r->type == REQUEST_MEMBER_ADD ? "added a member that joined with a token"
@@ -376,9 +376,9 @@ const char *enroll_admit_member(struct node *n, struct span peer_url)
     struct enroll *s = n->state.enroll;
     const struct cluster *cluster = replica_cluster(n);
     struct request r = { .author = SPAN("join"), .auth_revision = REQUEST_BY_NODE };
-    struct enroll_admission a;
+    struct enroll_pending_join a;
     if (n->state.stopping || transfer_is_loading_snapshot(n) ||
-        !enroll_decode_unexpired_member_admission(
+        !enroll_decode_unexpired_pending_join(
             n, kv_get(n->machine.kv, enroll_build_store_key(n, KEYS_CLUSTER_JOIN, peer_url), 0),
             &a) ||
         a.region.len)

@@ -93,9 +93,9 @@ static void start_change(struct node *n, struct region_change change)
 
 /* ---- new regions ---- */
 
-bool enroll_decode_region_admission(const struct kv_version *v, struct enroll_admission *out)
+bool enroll_decode_pending_region_join(const struct kv_version *v, struct enroll_pending_join *out)
 {
-    return enroll_decode_admitted_member(kv_value(v), out) && out->region.len;
+    return enroll_decode_pending_join(kv_value(v), out) && out->region.len;
 }
 
 bool enroll_is_region_add_pending(const struct node *n, struct span peer)
@@ -110,7 +110,7 @@ bool enroll_is_region_add_pending(const struct node *n, struct span peer)
     return false;
 }
 
-static bool delete_admission(struct node *n, const struct kv_version *v)
+static bool delete_pending_join(struct node *n, const struct kv_version *v)
 {
     struct txn t = { .arena = &n->turn };
     txn_require_mod_revision(&t, kv_key(v), v->mod_revision);
@@ -121,26 +121,26 @@ static bool delete_admission(struct node *n, const struct kv_version *v)
     return true;
 }
 
-static void end_admission(struct node *n, const struct kv_version *v, bool added)
+static void end_pending_join(struct node *n, const struct kv_version *v, bool added)
 {
-    if (!delete_admission(n, v))
+    if (!delete_pending_join(n, v))
         return;
     slog(added ? SLOG_INFO : SLOG_ERROR,
          added ? "added a region that joined with a token"
                : "a region that joined with a token is not added, because its name is taken",
-         "peer=%s", slog_quote(arena_text(&n->turn, enroll_get_admitted_peer_address(v))));
+         "peer=%s", slog_quote(arena_text(&n->turn, enroll_get_pending_join_peer_address(v))));
 }
 
-static void advance_admission(struct node *n, const struct kv_version *v,
-                              const struct enroll_admission *a)
+static void advance_pending_join(struct node *n, const struct kv_version *v,
+                                 const struct enroll_pending_join *a)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_table *next = regions_proposed_table(n->machine.regions);
     const struct region_changes *s = &n->state.enroll->regions;
-    struct span peer = enroll_get_admitted_peer_address(v);
+    struct span peer = enroll_get_pending_join_peer_address(v);
     int at = t ? region_find_index_by_name(t, a->region) : -1;
     if (at >= 0) {
-        end_admission(n, v, lists_address(&t->regions[at], peer));
+        end_pending_join(n, v, lists_address(&t->regions[at], peer));
         return;
     }
     bool answers = region_ping_address(n, peer);
@@ -156,15 +156,15 @@ static void advance_admission(struct node *n, const struct kv_version *v,
                                                 .n_urls = 1 });
 }
 
-/* Stops adding a region whose permission to join (its admission record `v`) was revoked or has
+/* Stops adding a region whose permission to join (its pending join record `v`) was revoked or has
  * expired. Any proposal to add the region is withdrawn before the record is deleted, because a new
  * leader needs the record to know what to withdraw. */
-static void abandon_admission(struct node *n, const struct kv_version *v,
-                              const struct enroll_admission *a)
+static void abandon_pending_join(struct node *n, const struct kv_version *v,
+                                 const struct enroll_pending_join *a)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_changes *s = &n->state.enroll->regions;
-    struct span peer = enroll_get_admitted_peer_address(v);
+    struct span peer = enroll_get_pending_join_peer_address(v);
     int at = t ? region_find_index_by_name(t, a->region) : -1;
     if (s->task) {
         if (s->adds && span_is(a->region, s->name))
@@ -172,7 +172,7 @@ static void abandon_admission(struct node *n, const struct kv_version *v,
     } else if (enroll_is_region_add_pending(n, peer)) {
         if (loop_now_ms(n->loop) >= s->retry_ms)
             start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
-    } else if (delete_admission(n, v) && at >= 0 && lists_address(&t->regions[at], peer)) {
+    } else if (delete_pending_join(n, v) && at >= 0 && lists_address(&t->regions[at], peer)) {
         slog(SLOG_WARN,
              "a region was added before its token was revoked or expired; to take it out, run "
              "confman region remove",
@@ -186,15 +186,15 @@ static void add_admitted_regions(struct node *n)
 {
     struct kv_range_result found = enroll_list_records(n, KEYS_CLUSTER_JOIN);
     size_t first = n->state.enroll->regions.attempts;
-    struct enroll_admission a;
+    struct enroll_pending_join a;
     for (size_t i = 0; i < found.n; i++) {
         const struct kv_version *v = found.items[(first + i) % found.n];
-        if (!enroll_decode_region_admission(v, &a))
+        if (!enroll_decode_pending_region_join(v, &a))
             continue;
-        if (enroll_decode_unexpired_member_admission(n, v, &a))
-            advance_admission(n, v, &a);
+        if (enroll_decode_unexpired_pending_join(n, v, &a))
+            advance_pending_join(n, v, &a);
         else if (!a.until_s || replica_clock_is_trusted(n))
-            abandon_admission(n, v, &a);
+            abandon_pending_join(n, v, &a);
     }
 }
 
@@ -240,7 +240,7 @@ void enroll_update_region_table_and_ca_status(struct node *n)
     const struct region_table *t = regions_current_table(n->machine.regions);
     if (!t || !n->params.managed_tls_dir[0])
         return;
-    enroll_publish_region_ca_status(n);
+    enroll_announce_signing_ca_to_regions(n);
     if (!s->task && loop_now_ms(n->loop) >= s->retry_ms &&
         !regions_proposed_table(n->machine.regions))
         update_addresses(n, t);

@@ -142,7 +142,7 @@ static bool report(struct renewal *r, int64_t until_s)
     struct node *n = r->node;
     struct txn t = { .arena = &n->turn };
     struct span key = enroll_member_store_key(n, n->header.member_id);
-    struct span admission =
+    struct span pending_join =
         enroll_build_store_key(n, KEYS_CLUSTER_JOIN, span_text(replica_peer_url(n)));
     struct enroll_certificate own = { x509_fingerprint(r->ca.certificate, &r->arena), until_s };
     const struct kv_version *stored = kv_get(n->machine.kv, key, 0);
@@ -155,8 +155,8 @@ static bool report(struct renewal *r, int64_t until_s)
     }
     txn_require_unchanged(&t, n->machine.kv, key);
     txn_put(&t, key, &b);
-    if (!stored && kv_get(n->machine.kv, admission, 0))
-        txn_delete(&t, admission, SPAN_NONE);
+    if (!stored && kv_get(n->machine.kv, pending_join, 0))
+        txn_delete(&t, pending_join, SPAN_NONE);
     delete_stale_reports(n, &t);
     if (replica_propose_txn(n, &t) == ERR_OK)
         node_request_loop_iteration(n);

@@ -88,7 +88,7 @@ enum err enroll_list_tokens(struct enroll_call *c)
     struct kv_range_result found = enroll_list_records(c->node, KEYS_CLUSTER_TOKEN);
     struct trusted_cas cas = read_trusted_cas(c);
     struct enroll_stored_token t;
-    struct enroll_admission a;
+    struct enroll_pending_join a;
     jsonw_put_array(&c->w, "tokens");
     for (size_t i = 0; i < found.n; i++) {
         if (!enroll_decode_stored_token(kv_value(found.items[i]), &t))
@@ -102,11 +102,11 @@ enum err enroll_list_tokens(struct enroll_call *c)
     found = enroll_list_records(c->node, KEYS_CLUSTER_JOIN);
     jsonw_put_array(&c->w, "unstarted");
     for (size_t i = 0; i < found.n; i++) {
-        if (!enroll_decode_unexpired_member_admission(c->node, found.items[i], &a))
+        if (!enroll_decode_unexpired_pending_join(c->node, found.items[i], &a))
             continue;
         jsonw_object(&c->w);
         jsonw_put_text(&c->w, "name", a.name);
-        jsonw_put_text(&c->w, "peer", enroll_get_admitted_peer_address(found.items[i]));
+        jsonw_put_text(&c->w, "peer", enroll_get_pending_join_peer_address(found.items[i]));
         jsonw_put_text_if_set(&c->w, "region", a.region);
         jsonw_put_text(&c->w, "token_id", a.token_id);
         jsonw_put_time(&c->w, "expires_at", a.until_s * 1000);
@@ -148,26 +148,26 @@ static void delete_if_unchanged(struct txn *t, const struct kv_version *v)
     txn_delete(t, kv_key(v), SPAN_NONE);
 }
 
-/* Adds operations to `t` that delete obsolete admission records, and join tokens that expired more
- * than ENROLL_ADMISSION_TTL_S ago. Returns the number of tokens that remain. This runs whenever a
- * token is created, so no background cleanup is needed. */
+/* Adds operations to `t` that delete obsolete pending joins, and join tokens that expired more
+ * than ENROLL_PENDING_JOIN_TTL_S ago. Returns the number of tokens that remain. This runs whenever
+ * a token is created, so no background cleanup is needed. */
 static size_t delete_old_records(struct node *n, struct txn *t)
 {
     struct kv_range_result tokens = enroll_list_records(n, KEYS_CLUSTER_TOKEN);
-    struct kv_range_result admissions = enroll_list_records(n, KEYS_CLUSTER_JOIN);
+    struct kv_range_result pending_joins = enroll_list_records(n, KEYS_CLUSTER_JOIN);
     struct enroll_stored_token token;
-    struct enroll_admission a;
+    struct enroll_pending_join a;
     if (!replica_clock_is_trusted(n))
         return tokens.n;
     for (size_t i = 0; i < tokens.n && t->n_ops < TXN_MAX / 2; i++)
         if (enroll_decode_stored_token(kv_value(tokens.items[i]), &token) &&
-            enroll_now_s(n) > token.until_s + ENROLL_ADMISSION_TTL_S)
+            enroll_now_s(n) > token.until_s + ENROLL_PENDING_JOIN_TTL_S)
             delete_if_unchanged(t, tokens.items[i]);
     size_t remaining = tokens.n - t->n_ops;
-    for (size_t i = 0; i < admissions.n && t->n_ops < TXN_MAX - 1; i++)
-        if (!enroll_decode_unexpired_member_admission(n, admissions.items[i], &a) &&
-            !enroll_decode_region_admission(admissions.items[i], &a))
-            delete_if_unchanged(t, admissions.items[i]);
+    for (size_t i = 0; i < pending_joins.n && t->n_ops < TXN_MAX - 1; i++)
+        if (!enroll_decode_unexpired_pending_join(n, pending_joins.items[i], &a) &&
+            !enroll_decode_pending_region_join(pending_joins.items[i], &a))
+            delete_if_unchanged(t, pending_joins.items[i]);
     return remaining;
 }
 
@@ -221,8 +221,8 @@ enum err enroll_create_token(struct enroll_call *c)
 
 /* Revokes the record that allows a machine or region to join. A region's record is only marked as
  * expired. The leader deletes it after withdrawing any proposal to add that region. */
-static void revoke_admission(struct node *n, struct txn *t, const struct kv_version *v,
-                             struct enroll_admission a)
+static void revoke_pending_join(struct node *n, struct txn *t, const struct kv_version *v,
+                                struct enroll_pending_join a)
 {
     struct buf b;
     if (!a.region.len) {
@@ -231,7 +231,7 @@ static void revoke_admission(struct node *n, struct txn *t, const struct kv_vers
     }
     a.until_s = 0;
     buf_open(&b, &n->alloc);
-    enroll_encode_admitted_member(&a, &b);
+    enroll_encode_pending_join(&a, &b);
     txn_require_mod_revision(t, kv_key(v), v->mod_revision);
     txn_put(t, kv_key(v), &b);
 }
@@ -244,17 +244,17 @@ enum err enroll_revoke_token(struct enroll_call *c)
                    "a token and its admissions fit a transaction");
     struct node *n = c->node;
     struct txn t = { .arena = &n->turn };
-    struct kv_range_result admissions = enroll_list_records(n, KEYS_CLUSTER_JOIN);
-    struct enroll_admission a;
+    struct kv_range_result pending_joins = enroll_list_records(n, KEYS_CLUSTER_JOIN);
+    struct enroll_pending_join a;
     const struct kv_version *v =
         kv_get(n->machine.kv, enroll_build_store_key(n, KEYS_CLUSTER_TOKEN, c->args->token_id), 0);
     if (!v)
         return enroll_refuse(c, ERR_NOT_FOUND, "there is no join token with this ID");
     delete_if_unchanged(&t, v);
-    for (size_t i = 0; i < admissions.n && t.n_ops < TXN_MAX; i++)
-        if (enroll_decode_admitted_member(kv_value(admissions.items[i]), &a) &&
+    for (size_t i = 0; i < pending_joins.n && t.n_ops < TXN_MAX; i++)
+        if (enroll_decode_pending_join(kv_value(pending_joins.items[i]), &a) &&
             span_equal(a.token_id, c->args->token_id))
-            revoke_admission(n, &t, admissions.items[i], a);
+            revoke_pending_join(n, &t, pending_joins.items[i], a);
     jsonw_put_text(&c->w, "id", c->args->token_id);
     jsonw_put_number(&c->w, "withdrawn", (int64_t)t.n_ops - 1);
     return enroll_commit_and_respond(c, &t);

@@ -337,7 +337,7 @@ void eureka_handle_request(struct call *call, const struct http_request *r)
     /* Guess from the HTTP method whether this is a write, so that it is audited even if it is
      * refused before being decoded. */
     call->writes = http_method_in_list("PUT, POST, DELETE", r->method);
-    call_accept_http(call, r, &protocol);
+    call_authenticate_and_decode_http(call, r, &protocol);
 }
 
 /* ---- lifecycle ---- */

@@ -28,7 +28,7 @@ static bool may_keep_house(const struct node *n)
 static void tick(struct node *n)
 {
     heartbeat_request_last_seen_from_peers(n);
-    registry_resync_blocking_query_indexes(n);
+    registry_align_members_blocking_indexes(n);
     if (may_keep_house(n))
         registry_purge_expired_instances_step(n);
 }

@@ -25,7 +25,7 @@ struct heartbeats {
     struct heartbeat_member members[RAFT_MEMBERS_MAX];
     /* A new leader asks each member how long ago it received each TTL check's last heartbeat. These
      * fields identify the request that this member is answering. */
-    uint64_t asker, question; /* the leader's ID (0 if none asked), and the request ID */
+    uint64_t requester, question; /* the leader's ID (0 if none asked), and the request ID */
     /* This member sends its heartbeat ages to the leader in pages. This is the position in the
      * catalog at which the next page starts. */
     struct buf told;
@@ -51,8 +51,8 @@ void heartbeat_request_last_seen_from_peers(struct node *n);
 bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Handles the result of probing the port of an instance whose TTL has expired. t is NULL if
  * the check no longer exists. */
-void heartbeat_on_overdue_instance_probe_result(struct node *n, struct catalog_check_timer *t,
-                                                enum catalog_status status);
+void heartbeat_on_port_probe_after_ttl_expiry(struct node *n, struct catalog_check_timer *t,
+                                              enum catalog_status status);
 
 /* ---- probe.c: running one health check on this member ---- */
 

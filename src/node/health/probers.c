@@ -66,7 +66,7 @@ static void run_check(struct node *n, struct catalog_check_timer *t)
 {
     CHECK(t->active);
     struct catalog *c = n->state.health->catalog;
-    int64_t now = registry_health_check_clock_ms(n);
+    int64_t now = registry_clock_excluding_stalls_ms(n);
     bool ours =
         !t->busy && is_assigned_here(n, t); /* a slow check is never run twice concurrently */
     if (ours && n->state.health->n_probes >= PROBES_MAX)
@@ -98,7 +98,7 @@ static bool run_due_checks(struct node *n)
     int64_t due = catalog_next_probe_ms(d->catalog);
     if (due != INT64_MAX)
         loop_timer_set(n->loop, &d->probers.timer,
-                       loop_now_ms(n->loop) + due - registry_health_check_clock_ms(n));
+                       loop_now_ms(n->loop) + due - registry_clock_excluding_stalls_ms(n));
     return false;
 }
 
@@ -107,7 +107,7 @@ static bool run_due_checks(struct node *n)
 static void adopt_instance(void *context, const struct catalog_instance *i)
 {
     struct catalog *c = context;
-    if (i->ttl && catalog_probe_just_moved_to_this_member(c, i))
+    if (i->ttl && catalog_probe_was_reassigned_to_self(c, i))
         catalog_schedule_reassigned_probes(c, i);
 }
 
@@ -138,8 +138,8 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
         return c->second;
-    if (catalog_mass_failure_guard_take_permit(d->guard, i, registry_health_check_clock_ms(n),
-                                               loop_wall_ms(n->loop)))
+    if (catalog_mass_failure_guard_admit_failure(d->guard, i, registry_clock_excluding_stalls_ms(n),
+                                                 loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
     return catalog_pick_prober_to_confirm_timeout(d->catalog, i, from);
@@ -159,7 +159,7 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_pr
         return;
     catalog_read_instance_record(i, &n->turn, &r);
     const struct catalog_check *check = &r.checks[f->at];
-    if (catalog_check_state_to_integer(check) != f->seen)
+    if (catalog_pack_check_status_and_counters(check) != f->seen)
         return;
     struct catalog_write_context x = health_make_catalog_write_context(n, i->agent);
     struct catalog_probe_result found = { .check = check->id,
@@ -202,7 +202,7 @@ void probers_on_result(struct node *n, struct catalog_probe_report *report)
         registry_catalog(n) ? catalog_find_instance_by_key(d->catalog, &place) : NULL;
     struct catalog_check_timer *t = catalog_find_check_timer(i, report->at);
     if (report->look && !registry_is_partitioned(n)) {
-        heartbeat_on_overdue_instance_probe_result(n, t, report->status);
+        heartbeat_on_port_probe_after_ttl_expiry(n, t, report->status);
         return;
     }
     if (t)
@@ -211,7 +211,7 @@ void probers_on_result(struct node *n, struct catalog_probe_report *report)
         return;
     /* The check or its instance's address has changed during the probe. */
     bool outdated = catalog_instance_mod_revision(i) != report->revision;
-    if (!outdated && registry_on_probe_result(n, i, report))
+    if (!outdated && registry_try_handle_probe_result_locally(n, i, report))
         return;
     bool needed = outdated || catalog_probe_result_changes_state(i, report->at, report->status);
     if (needed && t && t->active && !i->hidden)
@@ -220,7 +220,7 @@ void probers_on_result(struct node *n, struct catalog_probe_report *report)
         !(needed || catalog_should_store_check_output(d->catalog, i, report->at, report->output)))
         return;
     catalog_read_instance_record(i, &n->turn, &r);
-    report->seen = catalog_check_state_to_integer(&r.checks[report->at]);
+    report->seen = catalog_pack_check_status_and_counters(&r.checks[report->at]);
     if (is_ready_leader(n)) {
         record_result(n, n->header.member_id, report);
         return;
@@ -398,7 +398,7 @@ bool probers_run_due_checks_step(struct node *n)
     catalog_set_wall_clock(d->catalog, loop_wall_ms(n->loop));
     if (is_ready_leader(n) && now - d->probers.looked_ms >= PROBERS_LIVENESS_MS) {
         d->probers.looked_ms = now;
-        catalog_mass_failure_guard_tick(d->guard, registry_health_check_clock_ms(n));
+        catalog_mass_failure_guard_tick(d->guard, registry_clock_excluding_stalls_ms(n));
         if (n->machine.level >= MACHINE_LEVEL_CHECKS && catalog_has_registrations(d->catalog))
             update_assignment(n);
     }

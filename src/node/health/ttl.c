@@ -30,8 +30,8 @@ enum {
 void heartbeat_restart_ttl_tracking(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
-    registry_advance_health_check_clock(n);
-    h->began_ms = registry_health_check_clock_ms(n);
+    registry_advance_clock_excluding_stalls(n);
+    h->began_ms = registry_clock_excluding_stalls_ms(n);
     h->phase = HEARTBEAT_IDLE;
 }
 
@@ -61,7 +61,7 @@ static void note_connected_members(struct node *n)
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         uint64_t id = replica_cluster(n)->members[i].id;
         if (id != n->header.member_id && peers_connected(n, id))
-            member_of(h, id)->seen_ms = registry_health_check_clock_ms(n);
+            member_of(h, id)->seen_ms = registry_clock_excluding_stalls_ms(n);
     }
 }
 
@@ -75,7 +75,7 @@ struct page {
 static void encode_ages(void *context, const struct catalog_instance *i)
 {
     struct page *p = context;
-    int64_t now = registry_health_check_clock_ms(p->node);
+    int64_t now = registry_clock_excluding_stalls_ms(p->node);
     for (const struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (t->heard_ms && !t->active)
             catalog_encode_heartbeat(i, t->at, now - t->heard_ms, p->out);
@@ -88,20 +88,20 @@ static bool send_ages_page(struct node *n)
     struct peer_frame f = { .type = PEER_AGED };
     struct buf out;
     struct page page = { n, &out };
-    if (!h->asker || peers_queued_bytes(n, h->asker) > HEARTBEAT_QUEUE)
+    if (!h->requester || peers_queued_bytes(n, h->requester) > HEARTBEAT_QUEUE)
         return false;
     buf_open(&out, &n->alloc);
     bool more = registry_catalog(n) &&
                 catalog_visit_instances(d->catalog, &h->told, HEARTBEAT_PAGE, encode_ages, &page);
     f.aged.id = h->question;
     f.aged.running_ms =
-        registry_catalog(n) ? (uint64_t)(registry_health_check_clock_ms(n) - h->began_ms) : 0;
+        registry_catalog(n) ? (uint64_t)(registry_clock_excluding_stalls_ms(n) - h->began_ms) : 0;
     f.aged.last = !more;
     f.aged.heartbeats = buf_all(&out);
-    if ((more && !out.len) || peers_send(n, h->asker, &f))
-        h->asker = more ? h->asker : 0;
+    if ((more && !out.len) || peers_send(n, h->requester, &f))
+        h->requester = more ? h->requester : 0;
     else
-        h->asker = 0;
+        h->requester = 0;
     buf_close(&out);
     return true;
 }
@@ -170,11 +170,11 @@ static void receive_ages(struct node *n, uint64_t from, const struct peer_aged *
     receive_heartbeats(n, from, a->heartbeats);
     if (!a->last)
         return;
-    int64_t running = a->running_ms < (uint64_t)registry_health_check_clock_ms(n)
+    int64_t running = a->running_ms < (uint64_t)registry_clock_excluding_stalls_ms(n)
                           ? (int64_t)a->running_ms
-                          : registry_health_check_clock_ms(n);
-    if (registry_health_check_clock_ms(n) - running < h->known_ms)
-        h->known_ms = registry_health_check_clock_ms(n) - running;
+                          : registry_clock_excluding_stalls_ms(n);
+    if (registry_clock_excluding_stalls_ms(n) - running < h->known_ms)
+        h->known_ms = registry_clock_excluding_stalls_ms(n) - running;
     member_of(h, from)->answered = true;
 }
 
@@ -182,7 +182,7 @@ bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_fr
 {
     struct heartbeats *h = &n->state.health->heartbeats;
     if (f->type == PEER_AGES) {
-        h->asker = from;
+        h->requester = from;
         h->question = f->ages.id;
         buf_reset(&h->told);
         node_request_loop_iteration(n);
@@ -240,8 +240,9 @@ static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
     const struct catalog_instance *i = t->instance;
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
-           (alone || catalog_mass_failure_guard_take_permit(
-                         d->guard, i, registry_health_check_clock_ms(n), loop_wall_ms(n->loop)));
+           (alone || catalog_mass_failure_guard_admit_failure(d->guard, i,
+                                                              registry_clock_excluding_stalls_ms(n),
+                                                              loop_wall_ms(n->loop)));
 }
 
 /* Returns how long the check's expiry has been postponed, or 0 if it is not postponed. The start
@@ -281,7 +282,7 @@ static void handle_overdue(struct node *n, struct catalog_check_timer *t)
     struct health_checks *d = n->state.health;
     const struct catalog_instance *i = t->instance;
     CHECK(d->heartbeats.phase == HEARTBEAT_EXPIRING && !t->active);
-    int64_t now = registry_health_check_clock_ms(n), held = held_ms(n, t);
+    int64_t now = registry_clock_excluding_stalls_ms(n), held = held_ms(n, t);
     int64_t most = i->port ? HEARTBEAT_HELD_MS : t->ttl_ms;
     if (catalog_get_check_status(i, t->at) == CATALOG_CRITICAL) {
         catalog_timer_cancel(d->catalog, t);
@@ -303,17 +304,17 @@ static void handle_overdue(struct node *n, struct catalog_check_timer *t)
     }
 }
 
-void heartbeat_on_overdue_instance_probe_result(struct node *n, struct catalog_check_timer *t,
-                                                enum catalog_status status)
+void heartbeat_on_port_probe_after_ttl_expiry(struct node *n, struct catalog_check_timer *t,
+                                              enum catalog_status status)
 {
     struct health_checks *d = n->state.health;
     const struct catalog_instance *i = t ? t->instance : NULL;
     if (d->heartbeats.phase != HEARTBEAT_EXPIRING || !t || t->active ||
-        t->heard_ms + t->ttl_ms > registry_health_check_clock_ms(n) ||
+        t->heard_ms + t->ttl_ms > registry_clock_excluding_stalls_ms(n) ||
         catalog_get_check_status(i, t->at) == CATALOG_CRITICAL)
         return;
     if (status == CATALOG_PASSING)
-        catalog_timer_postpone(d->catalog, t, registry_health_check_clock_ms(n) + t->ttl_ms);
+        catalog_timer_postpone(d->catalog, t, registry_clock_excluding_stalls_ms(n) + t->ttl_ms);
     enum err e = status == CATALOG_PASSING ? postpone_expiry(n, i, t) : propose_expiry(n, t);
     n->metrics.heartbeats_missed += e == ERR_OK && status != CATALOG_PASSING;
     if (e != ERR_OK)
@@ -334,10 +335,10 @@ static bool handle_all_overdue(struct node *n)
             return true;
     }
     int64_t due = catalog_next_ttl_expiry(d->catalog);
-    if (due != INT64_MAX && due > registry_health_check_clock_ms(n))
+    if (due != INT64_MAX && due > registry_clock_excluding_stalls_ms(n))
         loop_timer_set(n->loop, &h->timer,
-                       loop_now_ms(n->loop) + due - registry_health_check_clock_ms(n));
-    return due <= registry_health_check_clock_ms(n);
+                       loop_now_ms(n->loop) + due - registry_clock_excluding_stalls_ms(n));
+    return due <= registry_clock_excluding_stalls_ms(n);
 }
 
 static void begin_term(struct node *n)
@@ -345,7 +346,7 @@ static void begin_term(struct node *n)
     struct heartbeats *h = &n->state.health->heartbeats;
     h->phase = HEARTBEAT_COLLECTING;
     h->term = n->header.term;
-    h->since_ms = registry_health_check_clock_ms(n);
+    h->since_ms = registry_clock_excluding_stalls_ms(n);
     h->known_ms = h->began_ms;
     for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++)
         h->members[i].answered = false;
@@ -370,7 +371,7 @@ static void probe_overdue_ports(struct node *n)
         if (!(t = catalog_next_expired_ttl(d->catalog)))
             return;
         catalog_timer_postpone(d->catalog, t,
-                               registry_health_check_clock_ms(n) + t->ttl_ms / 2 + 1);
+                               registry_clock_excluding_stalls_ms(n) + t->ttl_ms / 2 + 1);
         if (t->instance->port && !t->instance->hidden)
             probe_begin(n, t->instance, t->at, true);
     }
@@ -385,10 +386,10 @@ static bool run_as_leader(struct node *n)
         begin_term(n);
     if (h->phase == HEARTBEAT_COLLECTING) {
         if (!all_answered(n) &&
-            registry_health_check_clock_ms(n) - h->since_ms < HEARTBEAT_COLLECT_MS)
+            registry_clock_excluding_stalls_ms(n) - h->since_ms < HEARTBEAT_COLLECT_MS)
             /* Keep waiting. This runs again when a member replies, or at the next tick. */
             return false;
-        catalog_set_default_last_heartbeat_time(n->state.health->catalog, h->known_ms);
+        catalog_set_assumed_last_heartbeat_time(n->state.health->catalog, h->known_ms);
         h->phase = HEARTBEAT_EXPIRING;
     }
     return handle_all_overdue(n);
@@ -397,7 +398,7 @@ static bool run_as_leader(struct node *n)
 bool heartbeat_expire_ttl_checks_step(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
-    registry_advance_health_check_clock(n);
+    registry_advance_clock_excluding_stalls(n);
     bool more = send_ages_page(n);
     if (registry_is_partitioned(n))
         probe_overdue_ports(n);
@@ -410,7 +411,7 @@ bool heartbeat_expire_ttl_checks_step(struct node *n)
 
 void heartbeat_request_last_seen_from_peers(struct node *n)
 {
-    registry_advance_health_check_clock(n);
+    registry_advance_clock_excluding_stalls(n);
     note_connected_members(n);
     if (n->state.health->heartbeats.phase != HEARTBEAT_IDLE)
         request_all_ages(n);

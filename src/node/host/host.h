@@ -174,7 +174,7 @@ struct states {
     struct looks *looks;
     struct rollouts *rollouts;
     struct figures *figures;
-    struct region *region;
+    struct replication *region;
     struct federation *federation;
     struct secrets *secrets;
     struct vault_cache *providers;

@@ -29,7 +29,7 @@ static bool sign(struct node *n, struct span environment, struct span text, uint
 
 static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 {
-    struct bearer_origin o = credential_describe_caller_login(call, call->caller.said);
+    struct bearer_origin o = credential_make_token_origin_from_caller(call, call->caller.said);
     struct buf bytes;
     /* The ticket need not carry the credential's expiry time if the ticket expires first. For a
      * login session it must not: the session's expiry keeps advancing, so the ticket would keep

@@ -140,7 +140,7 @@ void mesh_delete_expired_join_tokens(struct node *n)
     struct ca_join_token join;
     if (loop_now_ms(n->loop) < n->state.mesh->tokens_ms)
         return;
-    mesh_list_keys(n, keys_prefix(KEYS_MESH_JOIN), &found);
+    mesh_list_store_keys(n, keys_prefix(KEYS_MESH_JOIN), &found);
     for (size_t i = 0; i < found.n && t.n_ops < TXN_MAX; i++)
         if (ca_decode_join_token(kv_value(found.items[i]), &join) &&
             mesh_now_s(n) > join.until_s + AUTHORITY_JOIN_KEPT_S)

@@ -22,7 +22,7 @@ void mesh_load_ca(struct node *n)
     ca_build_trust_bundle(&m->authority, &m->memory, &m->trust);
     mesh_load_regional_issuers(n);
     listen_set_mesh_ca_roots(n, m->trust.roots);
-    xds_invalidate_all(m->xds);
+    xds_invalidate_services_and_permissions(m->xds);
     mesh_schedule_xds_push(n);
 }
 
@@ -229,7 +229,7 @@ enum err mesh_revoke_certificate(struct mesh_call *c)
         return http_refuse(
             &c->detail, ERR_MESH_STATE,
             "1000 certificates are revoked already: remove the service, or replace the issuer");
-    mesh_denylist_add(c->node, c->ask->serial, &x.txn);
+    mesh_denylist_add_cert(c->node, c->ask->serial, &x.txn);
     return commit(c, &x, sign_all_revocations(&x));
 }
 

@@ -16,7 +16,7 @@ static const char *validate_certificate(struct node *n, struct span chain, bool 
         !span_equal(domain, m->authority.domain))
         return "the old certificate is not from this mesh's authority: join again";
     if (ca_is_serial_revoked_in_any_region(&m->authority, &m->regions, facts->serial) ||
-        mesh_denylist_has(n, facts->serial))
+        mesh_denylist_has_cert(n, facts->serial))
         return "the old certificate was revoked: join again";
     if (mesh_now_s(n) >= facts->until_s + (renewal ? AUTHORITY_GRACE_S : 0))
         return "the old certificate expired more than 7 days ago: join again";

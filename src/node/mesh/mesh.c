@@ -5,7 +5,7 @@
 #include "node/mesh/mesh_int.h"
 #include "node/resolver/resolver.h"
 
-void mesh_list_keys(struct node *n, struct span prefix, struct kv_range_result *out)
+void mesh_list_store_keys(struct node *n, struct span prefix, struct kv_range_result *out)
 {
     struct kv_range range = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
     enum err e = kv_range(n->machine.kv, &range, &n->turn, out);
@@ -76,7 +76,7 @@ bool mesh_is_service_registered(struct node *n, const struct mesh_name *name, st
 struct span mesh_validate_stored_config(const struct kv_version *v, struct arena *arena)
 {
     struct arena scratch;
-    struct mesh_reader r = { .arena = &scratch };
+    struct mesh_config_parser r = { .arena = &scratch };
     arena_open(&scratch, arena->alloc);
     mesh_validate_config(&r, span_from(kv_key(v), strlen(MESH_CONFIGS)), kv_value(v), false);
     struct span fault = arena_copy(arena, r.first);
@@ -101,7 +101,7 @@ static void config_changed(struct node *n, const struct kv_version *v)
         return;
     registry_resend_to_subscribers(n, name.ns, name.service);
     if (span_is(name.service, "*"))
-        xds_invalidate_all(m->xds);
+        xds_invalidate_services_and_permissions(m->xds);
     else
         xds_mark_service_changed(m->xds, name, true);
     mesh_schedule_xds_push(n);
@@ -138,7 +138,7 @@ static void follow_regions(struct node *n)
     for (size_t i = 0; others && i < others->n; i++)
         ranking = hash_bytes(others->items[i].name, ranking);
     if (ranking != m->ranking)
-        xds_invalidate_all(m->xds);
+        xds_invalidate_services_and_permissions(m->xds);
     m->ranking = ranking;
 }
 
@@ -168,7 +168,7 @@ static void on_state_installed(struct node *n)
     struct kv_range_result found;
     map_close(&m->invalid);
     map_open(&m->invalid, &n->alloc);
-    mesh_list_keys(n, SPAN(MESH_CONFIGS), &found);
+    mesh_list_store_keys(n, SPAN(MESH_CONFIGS), &found);
     for (size_t i = 0; i < found.n; i++)
         config_changed(n, found.items[i]);
     mesh_load_ca(n);
@@ -209,10 +209,10 @@ static void on_tick(struct node *n)
     mesh_schedule_xds_push(n);
     if (!cluster_can_serve_reads(n) || !registry_catalog(n) || n->machine.level < MESH_LEVEL)
         return;
-    mesh_persist_member_xds_client_summary(n);
+    mesh_store_summary_of_local_xds_clients(n);
     if (!replica_clock_is_trusted(n))
         return;
-    mesh_tick_regional_issuer(n);
+    mesh_ensure_regional_issuer(n);
     if (n->state.mesh->has_authority && replica_is_leader(n)) {
         mesh_tick_ca_rotation(n);
         mesh_delete_expired_join_tokens(n);

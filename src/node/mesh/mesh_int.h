@@ -45,7 +45,7 @@ struct mesh {
     struct arena memory;
     int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* next due time of each periodic task */
 
-    /* The value of xds_status_change_counter when the summary of this member's xDS clients was
+    /* The value of xds_session_status_generation when the summary of this member's xDS clients was
      * last stored. */
     uint64_t seen_version;
     int64_t seen_ms;
@@ -63,7 +63,7 @@ static inline int64_t mesh_now_s(const struct node *n)
 }
 /* Lists the keys with this prefix. The result is valid until the end of the event loop
  * iteration. */
-void mesh_list_keys(struct node *n, struct span prefix, struct kv_range_result *out);
+void mesh_list_store_keys(struct node *n, struct span prefix, struct kv_range_result *out);
 /* Returns the first validation error of a stored config, or an empty span if it is valid. */
 struct span mesh_validate_stored_config(const struct kv_version *v, struct arena *arena);
 /* True if the caller is allowed to read the service's instances. */
@@ -84,7 +84,7 @@ void mesh_visit_xds_client_status(struct node *n, xds_visit *visit, void *contex
 
 /* ---- seen.c: what the xDS clients of all members use and reject ---- */
 
-void mesh_persist_member_xds_client_summary(struct node *n);
+void mesh_store_summary_of_local_xds_clients(struct node *n);
 void mesh_write_xds_client_summary_json(const struct call_request *request, struct jsonw *w);
 
 /* ---- rest.c ---- */
@@ -141,15 +141,15 @@ enum err mesh_revoke_certificate(struct mesh_call *c);
 /* ---- regions.c: an issuer for each region ---- */
 
 void mesh_load_regional_issuers(struct node *n); /* called by mesh_load_ca */
-void mesh_tick_regional_issuer(struct node *n);
+void mesh_ensure_regional_issuer(struct node *n);
 void mesh_write_regional_ca_status(struct mesh_call *c);
 /* Handles `confman mesh revoke --local` and `confman mesh renew --local`. */
 enum err mesh_handle_regional_ca_revoke_or_renew(struct mesh_call *c);
 
 /* ---- revoked.c: revocations that survive a conflict between regions ---- */
 
-void mesh_denylist_add(struct node *n, struct span serial, struct txn *t);
-bool mesh_denylist_has(struct node *n, struct span serial);
+void mesh_denylist_add_cert(struct node *n, struct span serial, struct txn *t);
+bool mesh_denylist_has_cert(struct node *n, struct span serial);
 /* Adds the revoked serial numbers stored under KEYS_MESH_REVOKED to the revocation list of
  * `authority`, and returns how many were new. Also deletes expired entries from the store. */
 size_t mesh_merge_denylist_into_crl(struct node *n, struct ca_state *authority);

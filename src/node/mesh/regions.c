@@ -154,7 +154,7 @@ static enum err update_end(struct region_update *u)
     enum err e = sign_lists(u);
     if (e != ERR_OK)
         return e;
-    if (ca_update_own_region_record(&m->authority, &u->all, mesh_now_s(n)) &&
+    if (ca_update_local_region_rotation_state(&m->authority, &u->all, mesh_now_s(n)) &&
         loop_now_ms(n->loop) >= m->laggards_ms) {
         m->laggards_ms = loop_now_ms(n->loop) + MESH_UPKEEP_MS;
         own->done_epoch =
@@ -171,7 +171,7 @@ static enum err update_end(struct region_update *u)
     return ERR_OK;
 }
 
-void mesh_tick_regional_issuer(struct node *n)
+void mesh_ensure_regional_issuer(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     struct alloc wiping;
@@ -226,7 +226,7 @@ enum err mesh_handle_regional_ca_revoke_or_renew(struct mesh_call *c)
             &c->detail, ERR_MESH_STATE,
             "100 revocations wait for the home region already: bring it back, or move the home");
     else
-        mesh_denylist_add(n, c->ask->serial, &u.txn);
+        mesh_denylist_add_cert(n, c->ask->serial, &u.txn);
     if (e == ERR_OK)
         e = update_end(&u);
     jsonw_put_text(&c->w, "region", own->name);

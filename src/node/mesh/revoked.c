@@ -12,7 +12,7 @@ static struct span key_of(struct node *n, struct span serial)
     return ARENA_JOIN(&n->turn, keys_prefix(KEYS_MESH_REVOKED), serial);
 }
 
-void mesh_denylist_add(struct node *n, struct span serial, struct txn *t)
+void mesh_denylist_add_cert(struct node *n, struct span serial, struct txn *t)
 {
     struct buf until_ms;
     if (!regions_current_table(n->machine.regions))
@@ -23,7 +23,7 @@ void mesh_denylist_add(struct node *n, struct span serial, struct txn *t)
     txn_put(t, key_of(n, serial), &until_ms);
 }
 
-bool mesh_denylist_has(struct node *n, struct span serial)
+bool mesh_denylist_has_cert(struct node *n, struct span serial)
 {
     return kv_get(n->machine.kv, key_of(n, serial), 0) != NULL;
 }

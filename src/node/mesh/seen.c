@@ -120,15 +120,16 @@ static struct span key_of(struct node *n, uint64_t member)
 
 /* Stores the summary of this member's xDS clients. The write is repeated until the stored key
  * matches, because a proposal can be lost in a leader change. */
-void mesh_persist_member_xds_client_summary(struct node *n)
+void mesh_store_summary_of_local_xds_clients(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     struct txn t = { .arena = &n->turn };
     struct tree_path path;
     struct summary s;
     struct buf b;
-    if (m->seen_version == xds_status_change_counter(m->xds) || loop_now_ms(n->loop) < m->seen_ms ||
-        replica_cluster(n)->alone || !(replica_is_leader(n) || forward_can_reach_leader(n)))
+    if (m->seen_version == xds_session_status_generation(m->xds) ||
+        loop_now_ms(n->loop) < m->seen_ms || replica_cluster(n)->alone ||
+        !(replica_is_leader(n) || forward_can_reach_leader(n)))
         return;
     struct span key = key_of(n, n->header.member_id);
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
@@ -143,7 +144,7 @@ void mesh_persist_member_xds_client_summary(struct node *n)
     int64_t pause_ms = (int64_t)b.len / SEEN_BYTES_PER_MS;
     txn_put(&t, key, &b);
     if (same)
-        m->seen_version = xds_status_change_counter(m->xds);
+        m->seen_version = xds_session_status_generation(m->xds);
     else if (replica_propose_txn(n, &t) == ERR_OK)
         m->seen_ms = loop_now_ms(n->loop) + pause_ms;
 }

@@ -227,5 +227,5 @@ void mesh_streams_reauthorize(struct node *n)
 void mesh_visit_xds_client_status(struct node *n, xds_visit *visit, void *context)
 {
     for (struct mesh_stream *s = n->state.mesh->streams; s; s = s->next)
-        xds_session_visit_status(s->session, visit, context);
+        xds_session_for_each_status_item(s->session, visit, context);
 }

@@ -3,7 +3,7 @@
 
 enum { SPARES_MAX = 2, KEEP_BYTES = 256 << 10 };
 
-struct batch *net_get_or_create_open_batch(struct batches *b)
+struct net_batch *net_batches_get_or_create_current(struct net_batches *b)
 {
     if (!b->open && b->spares) {
         b->open = b->spares;
@@ -21,16 +21,16 @@ struct batch *net_get_or_create_open_batch(struct batches *b)
     return b->open;
 }
 
-void net_batch_post_to_mailbox(struct batches *b, struct mailbox *to)
+void net_batch_post_to_mailbox(struct net_batches *b, struct mailbox *to)
 {
-    /* Call net_get_or_create_open_batch although the batch exists, because it also updates whether
-     * the batch must wipe its memory when freed. */
+    /* Call net_batches_get_or_create_current although the batch exists, because it also updates
+     * whether the batch must wipe its memory when freed. */
     if (b->open)
-        mailbox_post(to, &net_get_or_create_open_batch(b)->letter);
+        mailbox_post(to, &net_batches_get_or_create_current(b)->letter);
     b->open = NULL;
 }
 
-static void batch_free(struct batch *b)
+static void batch_free(struct net_batch *b)
 {
     preparsed_list_free(&b->preparsed);
     arena_close(&b->arena);
@@ -40,7 +40,7 @@ static void batch_free(struct batch *b)
     mem_free(&heap, b, sizeof(*b));
 }
 
-void net_batch_recycle(struct batches *b, struct batch *spent)
+void net_batch_recycle(struct net_batches *b, struct net_batch *spent)
 {
     spent->heap.wipes = spent->heap.wipes || b->like->wipes;
     if (b->n_spares == SPARES_MAX || spent->records.cap * sizeof(struct record) > KEEP_BYTES) {
@@ -59,29 +59,29 @@ void net_batch_recycle(struct batches *b, struct batch *spent)
     b->n_spares++;
 }
 
-void net_batches_close(struct batches *b)
+void net_batches_close(struct net_batches *b)
 {
     while (b->open || b->spares) {
-        batch_free(net_get_or_create_open_batch(b));
+        batch_free(net_batches_get_or_create_current(b));
         b->open = NULL;
     }
 }
 
 /* ---- copies ---- */
 
-struct span net_batch_copy_span(struct batch *b, struct span s)
+struct span net_batch_copy_span(struct net_batch *b, struct span s)
 {
     b->copied += s.len;
     return arena_copy(&b->arena, s);
 }
 
-const char *net_batch_copy_string(struct batch *b, const char *text)
+const char *net_batch_copy_string(struct net_batch *b, const char *text)
 {
     return *text ? arena_text(&b->arena, span_text(text)) : "";
 }
 
-const struct http_header *net_batch_copy_headers(struct batch *b, const struct http_header *headers,
-                                                 size_t n)
+const struct http_header *net_batch_copy_headers(struct net_batch *b,
+                                                 const struct http_header *headers, size_t n)
 {
     return http_headers_copy(headers, n, &b->arena, &b->copied);
 }
@@ -99,7 +99,7 @@ static bool same_head(const struct http_request *a, const struct http_request *b
     return true;
 }
 
-const struct net_head *net_batch_copy_request_head(struct batch *b, const struct net_head *head)
+const struct net_head *net_batch_copy_request_head(struct net_batch *b, const struct net_head *head)
 {
     const struct http_request *from = head->http;
     if (b->head && same_head(b->head->http, from))

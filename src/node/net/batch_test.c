@@ -8,12 +8,12 @@ TEST(batch_counts_each_head_once_also_when_it_is_reused)
     static const uint8_t value[3000];
     struct alloc heap;
     alloc_heap(&heap);
-    struct batches batches = { .like = &heap };
+    struct net_batches batches = { .like = &heap };
     struct http_header header = { SPAN("x-long"), span_of(value, sizeof(value)) };
     struct http_request http = { .path = SPAN("/a"), .headers = &header, .header_count = 1 };
     const struct net_head head = { .http = &http };
     for (int round = 0; round < 2; round++) {
-        struct batch *b = net_get_or_create_open_batch(&batches);
+        struct net_batch *b = net_batches_get_or_create_current(&batches);
         EXPECT(batch_flow_control_cost(b) == 0);
         http.path = SPAN("/a");
         const struct net_head *first = net_batch_copy_request_head(b, &head);

@@ -145,7 +145,7 @@ void net_abort_conn(struct net_conn *c)
         net_thread_add_command(c, ORDER_DROP);
 }
 
-void net_release_conn(struct net_conn *c)
+void net_release_closed_conn(struct net_conn *c)
 {
     if (c->transport)
         transport_free(c->transport);

@@ -7,7 +7,7 @@ enum { RECORDS_PER_TIME_CHECK = 32 }; /* events between checks of the time budge
 
 /* ---- pre-parsed requests ---- */
 
-static struct net_preparsed *pop_preparsed(struct net_thread *t, struct batch *b)
+static struct net_preparsed *pop_preparsed(struct net_thread *t, struct net_batch *b)
 {
     struct net_preparsed *p = preparsed_list_pop(&b->preparsed);
     CHECK(p);
@@ -158,7 +158,7 @@ static void on_bytes_sent(struct net_thread *t, struct net_conn *c, int64_t take
     }
 }
 
-static void dispatch_event(struct net_thread *t, struct batch *b, const struct record *r)
+static void dispatch_event(struct net_thread *t, struct net_batch *b, const struct record *r)
 {
     const struct net_events *events = t->net->options.events;
     struct net_conn *c = r->conn;
@@ -222,7 +222,7 @@ static void on_mail(void *context)
 {
     struct net_thread *t = context;
     struct mailbox *from = runner_outbox(t->runner);
-    for (struct batch *b; (b = (struct batch *)mailbox_peek(from)) != NULL;) {
+    for (struct net_batch *b; (b = (struct net_batch *)mailbox_peek(from)) != NULL;) {
         while (b->replayed < b->records.n) {
             dispatch_event(t, b, &b->records.items[b->replayed++]);
             if (b->replayed % RECORDS_PER_TIME_CHECK == 0 && !loop_left(t->net->options.loop))
@@ -238,7 +238,7 @@ static void on_mail(void *context)
 
 static void post_commands(struct net_thread *t)
 {
-    net_get_or_create_open_batch(&t->batches)->credit = t->credit;
+    net_batches_get_or_create_current(&t->batches)->credit = t->credit;
     t->batches.open->preparsed = t->spent;
     t->credit = 0;
     t->spent = (struct preparsed_list){ 0 };
@@ -283,7 +283,7 @@ void net_thread_start(struct net_thread *t, struct net *net, int handshakers)
 void net_thread_abort_all_conns(struct net_thread *t)
 {
     /* The network thread ignores all commands after ORDER_END. */
-    batch_add_record(net_get_or_create_open_batch(&t->batches), ORDER_END);
+    batch_add_record(net_batches_get_or_create_current(&t->batches), ORDER_END);
     while (t->conns)
         on_gone(t, t->conns);
 }
@@ -293,7 +293,7 @@ void net_thread_join(struct net_thread *t)
     struct mailbox *from = runner_outbox(t->runner);
     post_commands(t);
     runner_join_thread(t->runner);
-    for (struct batch *b; (b = (struct batch *)mailbox_peek(from)) != NULL;) {
+    for (struct net_batch *b; (b = (struct net_batch *)mailbox_peek(from)) != NULL;) {
         mailbox_pop(from);
         net_batch_recycle(&t->batches, b);
     }

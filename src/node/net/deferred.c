@@ -4,7 +4,7 @@
 
 struct arena *net_get_arena_for_deferred_encoding(struct net_conn *c)
 {
-    return &net_get_or_create_open_batch(&c->thread->batches)->arena;
+    return &net_batches_get_or_create_current(&c->thread->batches)->arena;
 }
 
 static struct record *queue_deferred(struct net_conn *c, enum order_kind kind,
@@ -63,7 +63,7 @@ bool net_threads_have_finished_encoding(struct net *net)
     for (int i = 0; i < net->n_threads && !net->ended; i++) {
         struct net_thread *t = &net->threads[i];
         if (t->lent) {
-            batch_add_record(net_get_or_create_open_batch(&t->batches), ORDER_RECALL);
+            batch_add_record(net_batches_get_or_create_current(&t->batches), ORDER_RECALL);
             t->lent = false;
             t->recalls++;
         }

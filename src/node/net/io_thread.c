@@ -37,11 +37,11 @@ static void release_conn(struct io_thread_conn *c)
     *c->link = c->next;
     if (c->next)
         c->next->link = c->link;
-    net_release_conn(&c->local);
+    net_release_closed_conn(&c->local);
     mem_free(&c->far->heap, c, sizeof(*c));
 }
 
-static struct span bytes_of(const struct batch *b, const struct record *r)
+static struct span bytes_of(const struct net_batch *b, const struct record *r)
 {
     return span_of(b->bytes.data + r->number, r->data.len);
 }
@@ -78,7 +78,7 @@ static void answer_deferred(struct net_conn *c, const struct record *r)
     buf_close(&body);
 }
 
-static void run_stream_command(const struct batch *b, const struct record *r)
+static void run_stream_command(const struct net_batch *b, const struct record *r)
 {
     struct h2_stream *h2 = h2_stream_find(r->far->local.transport->h2, r->stream);
     if (!h2)
@@ -105,7 +105,7 @@ static void run_stream_command(const struct batch *b, const struct record *r)
     s->forgotten = s->forgotten || (ends && s->local.written <= NET_EARLY_CLOSE_BYTES_MAX);
 }
 
-static void run_conn_command(const struct batch *b, const struct record *r)
+static void run_conn_command(const struct net_batch *b, const struct record *r)
 {
     struct net_conn *c = &r->far->local;
     if (r->kind == ORDER_ANSWER && r->second_flag) {
@@ -141,7 +141,7 @@ static void on_tick(struct io_thread *f)
     preparsed_list_free(&f->spares);
 }
 
-static void run_command(struct io_thread *f, const struct batch *b, const struct record *r)
+static void run_command(struct io_thread *f, const struct net_batch *b, const struct record *r)
 {
     if (r->kind == ORDER_ADOPT)
         adopt_conn(f, r);
@@ -152,7 +152,7 @@ static void run_command(struct io_thread *f, const struct batch *b, const struct
     else if (r->kind == ORDER_END)
         f->ending = true;
     else if (r->kind == ORDER_RECALL)
-        batch_add_record(net_get_or_create_open_batch(&f->batches), EVENT_RECALLED);
+        batch_add_record(net_batches_get_or_create_current(&f->batches), EVENT_RECALLED);
     else if (r->kind == ORDER_RELEASE)
         release_conn(r->far);
     else if (r->kind == ORDER_SECRET)
@@ -177,7 +177,7 @@ static void publish_memory_use(struct io_thread *f)
 static void run_commands(struct io_thread *f)
 {
     struct mailbox *from = runner_inbox(f->runner);
-    for (struct batch *b; (b = (struct batch *)mailbox_peek(from)) != NULL;) {
+    for (struct net_batch *b; (b = (struct net_batch *)mailbox_peek(from)) != NULL;) {
         f->heap.wipes = f->pool.alloc.wipes = b->heap.wipes;
         for (size_t i = 0; i < b->records.n && !f->ending; i++)
             run_command(f, b, &b->records.items[i]);

@@ -2,16 +2,16 @@
 #include "base/check.h"
 #include "node/net/net_thread.h"
 
-static struct batch *batch_of(struct net_conn *local)
+static struct net_batch *batch_of(struct net_conn *local)
 {
-    return net_get_or_create_open_batch(&((struct io_thread_conn *)local)->far->batches);
+    return net_batches_get_or_create_current(&((struct io_thread_conn *)local)->far->batches);
 }
 
 /* Pre-parses a REST request into the batch. One read can hold thousands of requests, so those
  * beyond the batch's size limit are left to the core. */
 static bool add_preparsed(struct net_conn *local, const struct http_request *r, bool copy)
 {
-    struct batch *b = batch_of(local);
+    struct net_batch *b = batch_of(local);
     struct preparsed_list *spares = &((struct io_thread_conn *)local)->far->spares;
     struct net_preparsed *p =
         b->copied < NET_BACKLOG_BYTES_MAX ? preparse_request(spares, r, copy, b->heap.wipes) : NULL;
@@ -55,7 +55,7 @@ static void on_oversized(struct net_conn *c, const struct http_request *head,
                          struct span request_id)
 {
     struct record *r = add_event(c, EVENT_OVERSIZED);
-    struct batch *b = batch_of(c);
+    struct net_batch *b = batch_of(c);
     struct http_request *copy = ARENA_NEW(&b->arena, struct http_request);
     *copy = http_request_copy(head, &b->arena, &b->copied);
     r->request = copy;
@@ -120,7 +120,7 @@ static void on_data(struct net_stream *s, struct span data)
 static void on_message(struct net_stream *s, struct span message, struct request *decoded)
 {
     const struct grpc_method *method = ((struct io_thread_stream *)s)->method;
-    struct batch *b = batch_of(s->conn);
+    struct net_batch *b = batch_of(s->conn);
     struct record *r = add_stream_event(s, EVENT_MESSAGE);
     r->data = net_batch_copy_span(b, message);
     r->flag = s->reader.gzip;
@@ -149,7 +149,7 @@ static bool is_stream_event(const struct record *r, const struct net_stream *s,
  * otherwise, or if the request cannot be pre-parsed. */
 static bool merge_into_preparsed(struct net_stream *s)
 {
-    struct batch *b = batch_of(s->conn);
+    struct net_batch *b = batch_of(s->conn);
     size_t n = b->records.n;
     struct span body = SPAN_NONE;
     if (n && is_stream_event(&b->records.items[n - 1], s, EVENT_DATA))

@@ -93,7 +93,7 @@ bool net_did_last_flush_send_data(const struct net *net)
 static void command_all_threads(struct net *net, enum order_kind kind)
 {
     for (int i = 0; i < net->n_threads && !net->ended; i++)
-        batch_add_record(net_get_or_create_open_batch(&net->threads[i].batches), kind);
+        batch_add_record(net_batches_get_or_create_current(&net->threads[i].batches), kind);
 }
 
 void net_tick(struct net *net)

@@ -97,7 +97,7 @@ struct net_events {
     void (*drained)(
         struct net_conn *c); /* all output is sent, as net_notify_when_output_drained requested */
     /* Called last for a connection, after the `closed` callback of all its streams. The descriptor
-     * and the current request stay valid until net_release_conn. */
+     * and the current request stay valid until net_release_closed_conn. */
     void (*gone)(struct net_conn *c);
 
     struct net_stream *(*stream)(struct net_conn *c); /* allocates a zeroed stream */
@@ -189,7 +189,7 @@ void net_conn_enable_buffer_wiping(struct net_conn *c);
 void net_close_after_flush(struct net_conn *c);
 void net_abort_conn(struct net_conn *c); /* closes at once; no further request is delivered */
 /* Call after the connection's `gone` callback; then c may be freed. */
-void net_release_conn(struct net_conn *c);
+void net_release_closed_conn(struct net_conn *c);
 
 /* ---- deferred.c: responses that a connection's network thread encodes ----
  *

@@ -103,7 +103,7 @@ struct record {
     };
 };
 
-struct batch {
+struct net_batch {
     struct mailbox_message letter;
     struct alloc heap;
     struct arena arena;
@@ -119,26 +119,27 @@ struct batch {
     /* Pre-parsed requests: new ones travel to the core thread, and used ones back to the network
      * thread. */
     struct preparsed_list preparsed;
-    struct batch *next_spare;
+    struct net_batch *next_spare;
 };
 
 /* The batches that one thread fills, sends to the other thread, and reuses. */
-struct batches {
-    struct batch *open; /* being filled; NULL if there is nothing to send */
-    struct batch *spares;
+struct net_batches {
+    struct net_batch *open; /* being filled; NULL if there is nothing to send */
+    struct net_batch *spares;
     int n_spares;
     /* An allocator that serves only as a model: if it wipes freed memory, so do the batches. */
     const struct alloc *like;
 };
 
-struct batch *
-net_get_or_create_open_batch(struct batches *b); /* returns the open batch, creating it if needed */
-void net_batch_post_to_mailbox(struct batches *b, struct mailbox *to);
-void net_batch_recycle(struct batches *b, struct batch *spent);
-void net_batches_close(struct batches *b);
+struct net_batch *
+/* Returns the open batch, creating it if needed. */
+net_batches_get_or_create_current(struct net_batches *b);
+void net_batch_post_to_mailbox(struct net_batches *b, struct mailbox *to);
+void net_batch_recycle(struct net_batches *b, struct net_batch *spent);
+void net_batches_close(struct net_batches *b);
 
 /* Appends a record. The pointer is valid until the next one is added. */
-static inline struct record *batch_add_record(struct batch *b, unsigned kind)
+static inline struct record *batch_add_record(struct net_batch *b, unsigned kind)
 {
     VEC_RESERVE(&b->records, &b->heap, b->records.n + 1);
     struct record *r = &b->records.items[b->records.n++];
@@ -146,21 +147,22 @@ static inline struct record *batch_add_record(struct batch *b, unsigned kind)
     return r;
 }
 
-static inline size_t batch_flow_control_cost(const struct batch *b)
+static inline size_t batch_flow_control_cost(const struct net_batch *b)
 {
     return b->records.n * RECORD_COST + b->copied;
 }
 
-static inline size_t batch_bytes(const struct batch *b)
+static inline size_t batch_bytes(const struct net_batch *b)
 {
     return b ? b->bytes.len + b->copied : 0;
 }
 
-struct span net_batch_copy_span(struct batch *b, struct span s);
-const char *net_batch_copy_string(struct batch *b, const char *text);
-const struct http_header *net_batch_copy_headers(struct batch *b, const struct http_header *headers,
-                                                 size_t n);
-const struct net_head *net_batch_copy_request_head(struct batch *b, const struct net_head *head);
+struct span net_batch_copy_span(struct net_batch *b, struct span s);
+const char *net_batch_copy_string(struct net_batch *b, const char *text);
+const struct http_header *net_batch_copy_headers(struct net_batch *b,
+                                                 const struct http_header *headers, size_t n);
+const struct net_head *net_batch_copy_request_head(struct net_batch *b,
+                                                   const struct net_head *head);
 
 /* The state of a network thread. The core accesses only its atomic fields. */
 struct io_thread {
@@ -170,7 +172,7 @@ struct io_thread {
     struct alloc heap;
     struct pool pool;
     struct arena scratch; /* for encoding one deferred response */
-    struct batches batches;
+    struct net_batches batches;
     struct preparsed_list spares;
     struct io_thread_conn *conns; /* connections that are not released yet */
     /* Size (batch_flow_control_cost) of the events that the core has yet to process. */
@@ -187,7 +189,7 @@ struct net_thread {
     struct net *net;
     struct io_thread *far;
     struct runner *runner;
-    struct batches batches;
+    struct net_batches batches;
     struct net_conn *conns;
     int64_t conn_count;
     /* True if responses were handed to the network thread for encoding since the last ORDER_RECALL,
@@ -233,7 +235,8 @@ void net_thread_finish_stream(struct net_stream *s); /* called when the response
 
 static inline struct record *net_thread_add_command(struct net_conn *c, enum order_kind kind)
 {
-    struct record *r = batch_add_record(net_get_or_create_open_batch(&c->thread->batches), kind);
+    struct record *r =
+        batch_add_record(net_batches_get_or_create_current(&c->thread->batches), kind);
     r->far = c->far;
     return r;
 }
@@ -243,7 +246,7 @@ static inline struct record *net_thread_add_command(struct net_conn *c, enum ord
 static inline struct record *net_thread_match_last_command(struct net_stream *s,
                                                            enum order_kind kind)
 {
-    struct batch *b = net_get_or_create_open_batch(&s->conn->thread->batches);
+    struct net_batch *b = net_batches_get_or_create_current(&s->conn->thread->batches);
     struct record *r = b->records.n ? &b->records.items[b->records.n - 1] : NULL;
     return r && r->kind == kind && r->stream == s->id && r->far == s->conn->far ? r : NULL;
 }

@@ -10,9 +10,9 @@ static struct record *add_command(struct net_stream *s, enum order_kind kind)
     return r;
 }
 
-static struct batch *batch_of(const struct net_stream *s)
+static struct net_batch *batch_of(const struct net_stream *s)
 {
-    return net_get_or_create_open_batch(&s->conn->thread->batches);
+    return net_batches_get_or_create_current(&s->conn->thread->batches);
 }
 
 static void finish(struct net_stream *s)
@@ -26,7 +26,7 @@ static void finish(struct net_stream *s)
  * Consecutive writes are merged into one command. */
 static void queue_write(struct net_stream *s, size_t start, bool end)
 {
-    struct batch *b = batch_of(s);
+    struct net_batch *b = batch_of(s);
     struct record *r = net_thread_match_last_command(s, ORDER_WRITE);
     if (!r) {
         r = add_command(s, ORDER_WRITE);
@@ -133,7 +133,7 @@ void net_grpc_finish(struct net_stream *s, const struct net_status *status)
     } else if (is_plain_ok(status) && net_thread_match_last_command(s, ORDER_MESSAGE_DEFERRED)) {
         net_thread_match_last_command(s, ORDER_MESSAGE_DEFERRED)->flag = true;
     } else {
-        struct batch *b = batch_of(s);
+        struct net_batch *b = batch_of(s);
         struct net_status *copy = arena_alloc(&b->arena, sizeof(*copy));
         *copy = *status;
         copy->text = net_batch_copy_string(b, status->text);

@@ -8,12 +8,12 @@ enum {
     HEARTBEAT_BYTES = 1 << 20, /* frame size at which heartbeats are flushed early */
 };
 
-int64_t registry_health_check_clock_ms(const struct node *n)
+int64_t registry_clock_excluding_stalls_ms(const struct node *n)
 {
     return n->state.registry->clock_ms;
 }
 
-void registry_advance_health_check_clock(struct node *n)
+void registry_advance_clock_excluding_stalls(struct node *n)
 {
     struct registry *d = n->state.registry;
     int64_t now = loop_now_ms(n->loop), step = now - d->clock_read_ms;

@@ -166,7 +166,7 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     struct provisional *writes = registry_get_provisional_writes(n);
     int64_t wall_ms = loop_wall_now_ms();
     buf_open(&ages, &n->alloc);
-    provisional_answer_write_time_query(writes, a->versions, &ages);
+    provisional_answer_peer_write_time_query(writes, a->versions, &ages);
     if (peers_protocol_version(n, to) >= peer_since(f.type)) {
         f.arrivals_dated = (struct peer_arrivals_dated){
             .asked_ms = a->asked_ms, .wall_ms = wall_ms, .behind = behind, .ages = buf_all(&ages)

@@ -53,9 +53,9 @@ struct provisional *registry_get_mutable_provisional_writes(struct node *n)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
     if (self)
-        provisional_set_own_member_number(state(n)->entries,
-                                          (uint8_t)(self - replica_cluster(n)->members + 1));
-    registry_advance_health_check_clock(n);
+        provisional_set_own_member_list_position(state(n)->entries,
+                                                 (uint8_t)(self - replica_cluster(n)->members + 1));
+    registry_advance_clock_excluding_stalls(n);
     catalog_set_replaying_log(n->state.registry->catalog, false);
     catalog_clear_blocking_queries_to_wake(n->state.registry->catalog);
     return registry_get_provisional_writes(n);
@@ -195,12 +195,12 @@ static void send_ages(struct node *n)
     buf_reset(ages);
 }
 
-void registry_note_write_time_for_later_merge(struct node *n, const struct catalog_write *w,
-                                              const struct catalog_key_parts *key_parts,
-                                              int64_t accepted_ms, bool write_was_noop)
+void registry_record_write_time_for_merge(struct node *n, const struct catalog_write *w,
+                                          const struct catalog_key_parts *key_parts,
+                                          int64_t accepted_ms, bool write_was_noop)
 {
-    provisional_record_check_edit_time(registry_get_provisional_writes(n), w, key_parts,
-                                       accepted_ms);
+    provisional_record_health_check_edit_time(registry_get_provisional_writes(n), w, key_parts,
+                                              accepted_ms);
     provisional_record_write_accept_time(registry_get_provisional_writes(n), w->op, key_parts,
                                          accepted_ms, write_was_noop ? &state(n)->ages : NULL);
     send_ages(n);
@@ -222,9 +222,9 @@ static bool lacks_a_member(struct node *n)
  * If the status is not passing and some member is unreachable, the time is also broadcast at once,
  * because this member may stop before it is asked. A passing status is never broadcast: if the
  * frame were delayed, the status would look newer than it is and could override a later failure. */
-void registry_note_ttl_update_time_for_merge(struct node *n, const struct catalog_write *w,
-                                             const struct catalog_key_parts *key_parts,
-                                             int64_t accepted_ms)
+void registry_record_ttl_update_time_for_merge(struct node *n, const struct catalog_write *w,
+                                               const struct catalog_key_parts *key_parts,
+                                               int64_t accepted_ms)
 {
     bool shares = w->status != CATALOG_PASSING && lacks_a_member(n);
     provisional_record_ttl_update_time(registry_get_provisional_writes(n), w, key_parts,
@@ -259,8 +259,8 @@ void registry_on_heartbeat(struct node *n, const struct catalog_instance *i)
         provisional_on_heartbeat(registry_get_provisional_writes(n), i);
 }
 
-bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
-                              const struct catalog_probe_report *report)
+bool registry_try_handle_probe_result_locally(struct node *n, const struct catalog_instance *i,
+                                              const struct catalog_probe_report *report)
 {
     struct partition *p = state(n);
     bool good = report->status != CATALOG_CRITICAL,
@@ -289,11 +289,11 @@ static void tick(void *context)
     struct partition *p = state(n);
     if (!registry_catalog(n) || n->state.stopping)
         return;
-    provisional_show_pending_writes_in_catalog(registry_get_mutable_provisional_writes(n),
-                                               replica_leader_id(n) != 0);
+    provisional_refresh_overlay(registry_get_mutable_provisional_writes(n),
+                                replica_leader_id(n) != 0);
     registry_notify_of_provisional_changes(n);
     p->journal.failed = false;
-    registry_journal_write(n);
+    registry_journal_start_write(n);
     if (replica_leader_id(n)) {
         p->good = p->bad = 0;
         registry_journal_merge_tick(n);

@@ -37,7 +37,7 @@ struct registry_journal {
 };
 
 bool registry_journal_read(struct node *n); /* logs the reason and returns false on failure */
-void registry_journal_write(struct node *n);
+void registry_journal_start_write(struct node *n);
 /* Calls w->stored once all provisional writes accepted so far are on disk. */
 void registry_journal_await_sync(struct node *n, struct journal_wait *w);
 void registry_journal_cancel_wait(struct journal_wait *w);
@@ -114,13 +114,13 @@ void registry_broadcast_to_peers(struct node *n, const struct peer_frame *f);
  * the time to decide whether this write or a provisional one is newer. `write_was_noop` is true if
  * the write changed nothing. Such a write leaves no trace in the log, so its age is sent directly
  * to the other members. */
-void registry_note_write_time_for_later_merge(struct node *n, const struct catalog_write *w,
-                                              const struct catalog_key_parts *key_parts,
-                                              int64_t accepted_ms, bool write_was_noop);
-/* Like registry_note_write_time_for_later_merge, for a TTL check update that is not in the
+void registry_record_write_time_for_merge(struct node *n, const struct catalog_write *w,
+                                          const struct catalog_key_parts *key_parts,
+                                          int64_t accepted_ms, bool write_was_noop);
+/* Like registry_record_write_time_for_merge, for a TTL check update that is not in the
  * journal. */
-void registry_note_ttl_update_time_for_merge(struct node *n, const struct catalog_write *w,
-                                             const struct catalog_key_parts *key_parts,
-                                             int64_t accepted_ms);
+void registry_record_ttl_update_time_for_merge(struct node *n, const struct catalog_write *w,
+                                               const struct catalog_key_parts *key_parts,
+                                               int64_t accepted_ms);
 /* True if a member may still have provisional writes to merge. The leader calls it each second. */
 bool registry_may_have_unmerged_writes(struct node *n);

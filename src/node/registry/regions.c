@@ -136,8 +136,8 @@ static void publish_one(struct remote *r)
     struct stale *s = (struct stale *)tree_remove(&r->due, tree_first(&r->due));
     struct catalog_chunk_id of = { r->view.self, s->ns, s->service, 0 };
     struct kv_op *ops;
-    size_t count = catalog_build_service_export_ops(registry_catalog(n), n->machine.kv, &of,
-                                                    &r->scratch, &ops);
+    size_t count = catalog_build_ops_to_export_to_regions(registry_catalog(n), n->machine.kv, &of,
+                                                          &r->scratch, &ops);
     for (size_t i = 0; i < count; i++, r->writes++) {
         struct txn t = { .arena = &r->scratch, .ops = { ops[i] }, .n_ops = 1 };
         if (replica_propose_txn(n, &t) != ERR_OK)

@@ -15,7 +15,7 @@ static void dropped(struct node *n)
 static void installed(struct node *n)
 {
     catalog_begin_rebuild(n->state.registry->catalog);
-    registry_advance_health_check_clock(n);
+    registry_advance_clock_excluding_stalls(n);
     n->state.registry->state = true;
 }
 
@@ -32,7 +32,7 @@ struct catalog *registry_mutable_catalog(struct node *n)
 
 static void changed(struct node *n, const struct machine_done *d)
 {
-    registry_advance_health_check_clock(n);
+    registry_advance_clock_excluding_stalls(n);
     catalog_set_replaying_log(n->state.registry->catalog,
                               n->machine.applied_index <= replica_last_index_at_startup(n));
     catalog_apply_kv_changes(n->state.registry->catalog, n->machine.kv, d->own, d->n_own);
@@ -128,8 +128,8 @@ static bool rebuild(struct node *n)
         if (!loop_left(n->loop))
             return true;
     update_member_nodes(n);
-    provisional_show_pending_writes_in_catalog(registry_get_mutable_provisional_writes(n),
-                                               replica_leader_id(n) != 0);
+    provisional_refresh_overlay(registry_get_mutable_provisional_writes(n),
+                                replica_leader_id(n) != 0);
     registry_notify_of_provisional_changes(n);
     return false;
 }

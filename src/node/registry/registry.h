@@ -107,20 +107,20 @@ enum {
 struct catalog *registry_mutable_catalog(struct node *n);
 /* The clock of health checks. Time during which this process was stalled does not count, because
  * it could not receive heartbeats. */
-int64_t registry_health_check_clock_ms(const struct node *n);
-void registry_advance_health_check_clock(struct node *n);
+int64_t registry_clock_excluding_stalls_ms(const struct node *n);
+void registry_advance_clock_excluding_stalls(struct node *n);
 /* True if this member has been without a leader for so long that its writes are provisional. */
 bool registry_is_partitioned(const struct node *n);
 void registry_on_heartbeat(struct node *n, const struct catalog_instance *i);
 /* Handles the result `report` of an active health check on instance `i`. Returns true if the caller
  * must not report the result to the leader, because this member has no quorum or the instance is
  * only provisionally registered. In that case the caller must not use the pointer `i` again. */
-bool registry_on_probe_result(struct node *n, const struct catalog_instance *i,
-                              const struct catalog_probe_report *report);
+bool registry_try_handle_probe_result_locally(struct node *n, const struct catalog_instance *i,
+                                              const struct catalog_probe_report *report);
 /* Proposes writes that make the blocking indexes (X-Consul-Index) equal on all members again.
  * Provisional writes can raise this member's indexes above those of the others. Call it every
  * second on each member. */
-void registry_resync_blocking_query_indexes(struct node *n);
+void registry_align_members_blocking_indexes(struct node *n);
 /* Call these two functions only on the leader, once the catalog is ready. */
 void registry_propose_service_list_hash_updates(struct node *n);
 void registry_purge_expired_instances_step(struct node *n);

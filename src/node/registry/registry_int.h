@@ -65,8 +65,8 @@ struct registry {
     struct service_counts counted, counting; /* last complete pass, and current pass */
     struct buf counted_to;
     struct service_feeds feeds;
-    /* `clock_ms` is the clock for health checks (registry_health_check_clock_ms). `clock_read_ms`
-     * is the time at which that clock was last advanced. */
+    /* `clock_ms` is the clock for health checks (registry_clock_excluding_stalls_ms).
+     * `clock_read_ms` is the time at which that clock was last advanced. */
     int64_t clock_ms, clock_read_ms;
     /* Heartbeats received in this loop iteration, to be sent to the other members. */
     struct buf heartbeats;

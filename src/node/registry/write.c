@@ -94,7 +94,7 @@ static void record_heartbeat(struct node *n, const struct catalog_write *a)
     const struct catalog_instance *i =
         c ? catalog_find_instance_for_write(c, a, &at, &n->turn) : NULL;
     if (!i || a->op == CATALOG_DEREGISTER || a->op == CATALOG_MAINTAIN ||
-        catalog_write_would_change_other_service(c, a, &n->turn))
+        catalog_write_has_service_name_mismatch(c, a, &n->turn))
         return;
     for (const struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (a->op != CATALOG_CHECK_UPDATE || t->at == at)
@@ -116,7 +116,7 @@ static void finish(struct registry_work *w, enum err e)
         record_heartbeat(n, &w->ask);
         if (w->ask.op == CATALOG_CHECK_UPDATE && !w->stored.stored &&
             registry_allows_provisional_writes(n))
-            registry_note_ttl_update_time_for_merge(n, &w->ask, &w->place, w->accepted_ms);
+            registry_record_ttl_update_time_for_merge(n, &w->ask, &w->place, w->accepted_ms);
     }
     w->done(w->call, e);
 }
@@ -230,8 +230,8 @@ static void run_provisional(struct call_request *request)
     struct txn t = { 0 };
     enum err e = plan(w, &t);
     if (e == ERR_INSTANCE_NOT_FOUND && w->ask.op == CATALOG_DEREGISTER && w->ask.service.len &&
-        !catalog_write_would_change_other_service(registry_catalog(w->call->node), &w->ask,
-                                                  &w->call->arena))
+        !catalog_write_has_service_name_mismatch(registry_catalog(w->call->node), &w->ask,
+                                                 &w->call->arena))
         e = ERR_OK;
     if (e != ERR_OK) {
         finish(w, e);
@@ -334,7 +334,7 @@ static void succeed(struct registry_work *w, bool repeat)
         w->ask.record = NULL;
     if (w->ask.op != CATALOG_CHECK_UPDATE && registry_allows_provisional_writes(n) &&
         registry_catalog(n) && !w->call->waiter.dry_run)
-        registry_note_write_time_for_later_merge(n, &w->ask, &w->place, w->accepted_ms, repeat);
+        registry_record_write_time_for_merge(n, &w->ask, &w->place, w->accepted_ms, repeat);
     finish(w, ERR_OK);
 }
 

@@ -11,38 +11,40 @@
  * follower reports its staleness to them. */
 enum { CONFIRM_INTERVAL_MS = 200 };
 
-/* Advances to the time of `newest` once its index is applied. It remembers one index that is not
- * applied yet, and ignores newer ones meanwhile; otherwise a member that always lags slightly would
- * never appear to catch up. */
-void applied_time_advance(struct applied_time *t, struct raft_known newest, uint64_t applied)
+/* Advances to the time of `known_commit` once its index is applied. It remembers one index that is
+ * not applied yet, and ignores newer ones meanwhile; otherwise a member that always lags slightly
+ * would never appear to catch up. */
+void staleness_tracker_advance(struct staleness_tracker *t, struct raft_known known_commit,
+                               uint64_t applied_index)
 {
-    if (t->due.at_ms && t->due.index <= applied) {
+    if (t->due.at_ms && t->due.index <= applied_index) {
         t->at_ms = t->due.at_ms;
         t->due.at_ms = 0;
     }
     /* A new leader's read index can be an entry that is never committed, and the next leader's log
      * may stay shorter than that. A later index that is lower therefore replaces it. */
-    if (newest.at_ms > t->due.at_ms && newest.index < t->due.index)
+    if (known_commit.at_ms > t->due.at_ms && known_commit.index < t->due.index)
         t->due.at_ms = 0;
-    if (t->due.at_ms || newest.at_ms <= t->at_ms)
+    if (t->due.at_ms || known_commit.at_ms <= t->at_ms)
         return;
-    if (newest.index <= applied)
-        t->at_ms = newest.at_ms;
+    if (known_commit.index <= applied_index)
+        t->at_ms = known_commit.at_ms;
     else
-        t->due = newest;
+        t->due = known_commit;
 }
 
-void replica_update_staleness(struct node *n)
+void replica_recompute_staleness(struct node *n)
 {
     struct age *a = &n->state.replica->age;
     struct raft_known known = raft_known(n->state.replica->raft);
     /* While a Raft update is being handled, the stored role may be out of date. */
     bool leads = replica_is_leader(n) && !n->state.replica->taking;
-    applied_time_advance(&a->reported, known, n->machine.applied_index);
-    applied_time_advance(&a->confirmed, leads ? known : a->read_index, n->machine.applied_index);
+    staleness_tracker_advance(&a->reported, known, n->machine.applied_index);
+    staleness_tracker_advance(&a->confirmed, leads ? known : a->read_index,
+                              n->machine.applied_index);
 }
 
-void replica_refresh_staleness(struct node *n)
+void replica_request_read_index_for_staleness(struct node *n)
 {
     struct replica *r = n->state.replica;
     if (forward_can_reach_leader(n) &&
@@ -69,7 +71,7 @@ static int64_t stall_unit_ms(const struct node *n)
 static bool is_behind(const struct node *n)
 {
     const struct replica *r = n->state.replica;
-    const struct applied_time *t = replica_is_leader(n) ? &r->age.reported : &r->age.confirmed;
+    const struct staleness_tracker *t = replica_is_leader(n) ? &r->age.reported : &r->age.confirmed;
     int64_t before_ms = loop_lasting_ms() - BEHIND * stall_unit_ms(n);
     if (replica_is_leader(n))
         return t->due.at_ms && t->due.at_ms < before_ms && t->due.index > r->update.commit_index;
@@ -89,7 +91,7 @@ void replica_check_for_stall(struct node *n)
     struct age *a = &n->state.replica->age;
     int64_t now = loop_lasting_ms(), unit = stall_unit_ms(n);
     bool was = a->stalled;
-    replica_update_staleness(n);
+    replica_recompute_staleness(n);
     if (!is_behind(n) || (was ? cluster_is_leaderless(n) : !replica_leader_id(n))) {
         a->behind_ms = 0;
         a->stalled = false;
@@ -140,7 +142,7 @@ int64_t replica_staleness_ms(struct node *n)
     if (a->turn_ms != turn) {
         a->turn_ms = turn;
         a->now_ms = loop_lasting_ms();
-        replica_update_staleness(n);
+        replica_recompute_staleness(n);
     }
     if (n->state.replica->cluster.alone && n->state.replica->update.role == RAFT_LEADER)
         /* If this member is the only voter, its state is never stale: no client can have seen an

@@ -4,11 +4,11 @@
 
 TEST(age_advances_on_a_member_that_always_lags)
 {
-    struct applied_time t = { .at_ms = 0 };
-    applied_time_advance(&t, (struct raft_known){ 10, 1000 }, 9);
-    applied_time_advance(&t, (struct raft_known){ 20, 1200 }, 9);
+    struct staleness_tracker t = { .at_ms = 0 };
+    staleness_tracker_advance(&t, (struct raft_known){ 10, 1000 }, 9);
+    staleness_tracker_advance(&t, (struct raft_known){ 20, 1200 }, 9);
     EXPECT(t.at_ms == 0);
-    applied_time_advance(&t, (struct raft_known){ 30, 1400 }, 10);
+    staleness_tracker_advance(&t, (struct raft_known){ 30, 1400 }, 10);
     EXPECT(t.at_ms == 1000);
 }
 
@@ -16,10 +16,10 @@ TEST(age_advances_on_a_member_that_always_lags)
  * those entries, so its log ends at 11. */
 TEST(age_advances_after_a_read_index_that_is_never_committed)
 {
-    struct applied_time t = { .at_ms = 500 };
-    applied_time_advance(&t, (struct raft_known){ 101, 1000 }, 10);
-    applied_time_advance(&t, (struct raft_known){ 11, 3000 }, 10);
+    struct staleness_tracker t = { .at_ms = 500 };
+    staleness_tracker_advance(&t, (struct raft_known){ 101, 1000 }, 10);
+    staleness_tracker_advance(&t, (struct raft_known){ 11, 3000 }, 10);
     EXPECT(t.at_ms == 500);
-    applied_time_advance(&t, (struct raft_known){ 11, 3000 }, 11);
+    staleness_tracker_advance(&t, (struct raft_known){ 11, 3000 }, 11);
     EXPECT(t.at_ms == 3000);
 }

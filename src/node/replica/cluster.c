@@ -279,7 +279,7 @@ void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
         enum err e = proposer_step_raft_and_update(n, &event);
         CHECK(e == ERR_OK);
         if (n->state.replica->update.role == RAFT_FOLLOWER)
-            replica_update_staleness(n);
+            replica_recompute_staleness(n);
     } else if (f->type == PEER_DIGEST) {
         digest_on_leader_frame(n, from, &f->digest);
     } else if (f->type == PEER_ABOUT) {

@@ -363,7 +363,7 @@ void forward_process_reads(struct node *n)
         request_local_read_index(n);
     else if (f->gathered.n && forward_can_reach_leader(n))
         forward_queued_reads(n);
-    replica_update_staleness(n); /* so that the responses report the age of their read index */
+    replica_recompute_staleness(n); /* so that the responses report the age of their read index */
     serve_ready(n);
     if (replica_is_stalled(n))
         fail_stalled_reads(n);

@@ -31,7 +31,8 @@ struct region_conn_callbacks {
 /* Sets the callbacks for connections to other regions. With NULL, events stop and incoming
  * connections are rejected. */
 void region_conn_set_callbacks(struct node *n, const struct region_conn_callbacks *events);
-bool region_conn_has_listener(const struct node *n); /* true if this member listens for peers */
+/* True if this member listens for peers. */
+bool region_conn_can_accept_incoming(const struct node *n);
 
 /* Opens an outgoing connection to a member of another region. Returns NULL if url is not a valid
  * address. */

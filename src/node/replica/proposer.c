@@ -794,5 +794,5 @@ void proposer_on_raft_timer(void *context)
     }
     enum err e = proposer_step_raft_and_update(n, &event);
     CHECK(e == ERR_OK);
-    replica_update_staleness(n);
+    replica_recompute_staleness(n);
 }

@@ -157,7 +157,7 @@ static bool on_iteration(struct node *n)
     bool more = upkeep_step(n);
     proposer_process_pending(n);
     cluster_version_try_raise(n);
-    replica_refresh_staleness(n);
+    replica_request_read_index_for_staleness(n);
     member_health_on_iteration(n);
     reconfigure_membership_changes_step(n);
     cluster_propose_member_details(n);
@@ -301,7 +301,7 @@ static void measure(struct node *n, struct gauges *g)
 {
     const struct machine *m = &n->machine;
     measure_cluster(n, g);
-    g->nospace = store_space_is_exhausted(n) || replica_is_out_of_space(n);
+    g->nospace = store_space_is_exhausted(n) || replica_is_out_of_disk_or_memory(n);
     g->reserve_used_bytes = (double)n->state.replica->space.reserve_used_bytes;
     g->stalled = replica_is_stalled(n);
     g->lag_entries = (double)replica_count_unapplied_entries(n);

@@ -150,11 +150,11 @@ enum clock_state replica_clock_state(const struct node *n);
 
 /* ---- startup: the log on disk is applied before any client is served ---- */
 
-/* Call before replica_load_or_join. `segment_bytes` is the size of a log segment. `on_banned` is
+/* Call before replica_load_or_join. `segment_bytes` is the size of a log segment. `on_removed` is
  * called each time a peer reports that this member was removed or that its data directory was
  * replaced. */
-void replica_set_segment_size_and_ban_callback(struct node *n, uint32_t segment_bytes,
-                                               void (*on_banned)(struct node *n));
+void replica_set_segment_size_and_removal_hook(struct node *n, uint32_t segment_bytes,
+                                               void (*on_removed)(struct node *n));
 
 enum replica_start_result {
     REPLICA_STARTED, /* the state is loaded */
@@ -211,10 +211,10 @@ const char *replica_peer_url(const struct node *n); /* the address that other me
 /* ---- capacity ---- */
 
 /* True if writes are refused for lack of disk or memory. */
-bool replica_is_out_of_space(const struct node *n);
+bool replica_is_out_of_disk_or_memory(const struct node *n);
 /* True if this member refuses ordinary writes for lack of space. A follower with a full disk still
  * forwards writes for as long as it can keep up with the log. */
-bool replica_is_too_full_for_writes(const struct node *n);
+bool replica_refuses_writes_for_lack_of_space(const struct node *n);
 /* True if the write fits neither within --quota-backend-bytes nor in the reserve that a full store
  * keeps for emergency writes. */
 bool replica_is_over_quota(struct node *n, const struct request *r);

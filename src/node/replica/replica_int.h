@@ -71,7 +71,7 @@ struct compactor {
 };
 
 /* The time of the newest commit index that this member has applied. */
-struct applied_time {
+struct staleness_tracker {
     /* A known commit index that this member has not applied yet; due.at_ms is 0 if there is
      * none. */
     struct raft_known due;
@@ -81,10 +81,10 @@ struct applied_time {
 /* Tracks how stale this member's state may be (age.c). */
 struct age {
     /* All entries that were committed by this time have been applied here. */
-    struct applied_time confirmed;
+    struct staleness_tracker confirmed;
     /* On a follower: when the commit index arrived, however long it was in transit. This shows
      * whether the member keeps up with what it receives. */
-    struct applied_time reported;
+    struct staleness_tracker reported;
     struct raft_known read_index; /* the last one from a leader, and when it was requested */
     int64_t turn_ms, now_ms;      /* a loop time, and loop_lasting_ms cached at that time */
     int64_t behind_ms;       /* since when this follower has been behind; 0 if it is not */
@@ -220,7 +220,7 @@ struct replica {
     bool all_are_new;       /* --auto-join has found that the cluster does not exist yet */
     uint32_t segment_bytes; /* LOG_SEGMENT_BYTES, except in tests */
     /* Called when a peer reports that this member was removed or its data directory replaced. */
-    void (*banned)(struct node *n);
+    void (*on_removed)(struct node *n);
     struct loop_timer lease_timer, space_timer, raft_timer, commit_timer;
 };
 
@@ -284,10 +284,12 @@ void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);
 void proposer_on_commit_timer(void *context);
 
-void applied_time_advance(struct applied_time *t, struct raft_known newest, uint64_t applied);
-void replica_update_staleness(struct node *n); /* called when Raft may know a newer commit index */
+void staleness_tracker_advance(struct staleness_tracker *t, struct raft_known known_commit,
+                               uint64_t applied_index);
+/* Called when Raft may know a newer commit index. */
+void replica_recompute_staleness(struct node *n);
 /* On a follower: requests a read index if none was requested recently. */
-void replica_refresh_staleness(struct node *n);
+void replica_request_read_index_for_staleness(struct node *n);
 void replica_check_for_stall(struct node *n);  /* called every second */
 
 /* ---- space.c ---- */

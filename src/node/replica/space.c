@@ -8,7 +8,7 @@ static struct space *space_of(const struct node *n)
     return &n->state.replica->space;
 }
 
-bool replica_is_out_of_space(const struct node *n)
+bool replica_is_out_of_disk_or_memory(const struct node *n)
 {
     return space_of(n)->disk_low || space_of(n)->store_full;
 }
@@ -27,9 +27,9 @@ static bool defers_to_leader(const struct node *n)
 /* True if this member refuses writes for lack of space. The leader also refuses them when too few
  * members have disk space to form a quorum. Otherwise ordinary writes would use up the log space
  * that the full members need for deletes and emergency writes. */
-bool replica_is_too_full_for_writes(const struct node *n)
+bool replica_refuses_writes_for_lack_of_space(const struct node *n)
 {
-    return (replica_is_out_of_space(n) || space_of(n)->quorum_low) && !defers_to_leader(n);
+    return (replica_is_out_of_disk_or_memory(n) || space_of(n)->quorum_low) && !defers_to_leader(n);
 }
 
 /* Returns the size that counts towards the store's limits. Tombstones at the compact revision are
@@ -57,8 +57,8 @@ static bool exceeds_backend_quota(const struct node *n, int64_t cost)
 
 bool store_space_is_exhausted(const struct node *n)
 {
-    return replica_is_too_full_for_writes(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE) ||
-           exceeds_backend_quota(n, 1);
+    return replica_refuses_writes_for_lack_of_space(n) ||
+           alarm_any(&n->machine.alarms, ALARM_NOSPACE) || exceeds_backend_quota(n, 1);
 }
 
 /* ---- the reserve ---- */
@@ -108,7 +108,7 @@ enum err store_space_admit_write(struct node *n, const struct request *r)
         return fits_reserve(n, r, cost) ? ERR_OK : ERR_NOSPACE;
     /* The NOSPACE alarm is not checked here. The state machine enforces it, after it has checked
      * permissions. */
-    return replica_is_too_full_for_writes(n) ? ERR_NOSPACE : ERR_OK;
+    return replica_refuses_writes_for_lack_of_space(n) ? ERR_NOSPACE : ERR_OK;
 }
 
 /* Adds back to the emergency reserve the space that deletes and compaction have freed in the store.
@@ -176,7 +176,7 @@ void store_space_update_usage(struct node *n, bool segment_alloc_failed)
     s->quorum_low = replica_is_leader(n) && replica_full_disks_prevent_quorum(n);
     if (!transfer_is_loading_snapshot(n))
         refill_reserve(n);
-    bool full = replica_is_out_of_space(n) || s->quorum_low;
+    bool full = replica_is_out_of_disk_or_memory(n) || s->quorum_low;
     if (full && !s->logged && defers_to_leader(n))
         slog(SLOG_ERROR,
              "no space: this member will stop following the leader; free disk or delete keys and "
@@ -184,7 +184,7 @@ void store_space_update_usage(struct node *n, bool segment_alloc_failed)
              "disk_free_bytes=%llu", (unsigned long long)free_bytes);
     else if (full && !s->logged)
         slog(SLOG_ERROR,
-             replica_is_out_of_space(n)
+             replica_is_out_of_disk_or_memory(n)
                  ? "no space: writes are refused until there is room; free disk or delete keys "
                    "and compact"
                  : "no space: writes are refused, because the disks of too many members are full",

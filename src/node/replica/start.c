@@ -44,7 +44,7 @@ static void on_refused(struct node *n, uint64_t id, unsigned reason, struct span
                "restored twice, stop the members of the earlier restore instead",
          "member=%llx refused_by=%llx", (unsigned long long)n->header.member_id,
          (unsigned long long)id);
-    n->state.replica->banned(n);
+    n->state.replica->on_removed(n);
 }
 
 void replica_set_join_admission_hook(struct node *n, member_admission *admission)
@@ -198,11 +198,11 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
     return true;
 }
 
-void replica_set_segment_size_and_ban_callback(struct node *n, uint32_t segment_bytes,
-                                               void (*banned)(struct node *n))
+void replica_set_segment_size_and_removal_hook(struct node *n, uint32_t segment_bytes,
+                                               void (*on_removed)(struct node *n))
 {
     n->state.replica->segment_bytes = segment_bytes;
-    n->state.replica->banned = banned;
+    n->state.replica->on_removed = on_removed;
 }
 
 enum replica_start_result replica_load_or_join(struct node *n)

@@ -104,7 +104,9 @@ static void vote_on_clock(struct node *n)
     const struct cluster *c = &n->state.replica->cluster;
     struct clock_verdict *verdict = &vitals_of(n)->clock;
     int64_t bases_ms[RAFT_MEMBERS_MAX];
-    struct clock_poll poll = { .now_ms = loop_lasting_ms(), .bases_ms = bases_ms, .electorate = 1 };
+    struct clock_readings poll = { .now_ms = loop_lasting_ms(),
+                                   .bases_ms = bases_ms,
+                                   .electorate = 1 };
     poll.own_base_ms = loop_wall_now_ms() - poll.now_ms;
     for (const struct member *m = c->members; m < c->members + c->n; m++) {
         if (!is_other_voter(n, m))
@@ -114,7 +116,7 @@ static void vote_on_clock(struct node *n)
             bases_ms[poll.n_bases++] = v->clock_base_ms;
         poll.electorate += v || can_be_asked(n, m->id) || n->machine.level >= MACHINE_LEVEL_VITALS;
     }
-    clock_update_trust_from_peer_clocks(verdict, &poll);
+    clock_check_against_peer_majority(verdict, &poll);
     loop_anchor_wall(n->loop, verdict->majority_base_ms,
                      verdict->has_majority ? CLOCK_TOLERANCE_MS : 0);
     log_clock_state(n, poll.own_base_ms);

@@ -27,7 +27,7 @@ struct raised {
     bool stands;
 };
 
-static struct raised *find_alarm(struct region *r, enum alarm_kind kind, struct span region)
+static struct raised *find_alarm(struct replication *r, enum alarm_kind kind, struct span region)
 {
     for (size_t i = 0; i < r->alarms.all.n; i++)
         if (r->alarms.all.items[i]->kind == kind && span_is(region, r->alarms.all.items[i]->region))
@@ -35,7 +35,7 @@ static struct raised *find_alarm(struct region *r, enum alarm_kind kind, struct 
     return NULL;
 }
 
-void region_alarms_raise(struct region *r, enum alarm_kind kind, struct span region,
+void region_alarms_raise(struct replication *r, enum alarm_kind kind, struct span region,
                          const char *format, ...)
 {
     struct raised *a = find_alarm(r, kind, region);
@@ -62,17 +62,19 @@ void region_alarms_raise(struct region *r, enum alarm_kind kind, struct span reg
              slog_quote(arena_text(&r->n->turn, buf_all(&a->text))));
 }
 
-void region_alarms_keep_until_key_deleted(struct region *r, enum alarm_kind kind,
-                                          struct span region, struct span key, int64_t since_ms)
+void region_alarms_require_manual_clear(struct replication *r, enum alarm_kind kind,
+                                        struct span region, struct span key_to_delete,
+                                        int64_t since_ms)
 {
     struct raised *a = find_alarm(r, kind, region);
     if (!a)
         return;
     a->since_ms = since_ms;
-    buf_format(&a->text, ". To clear this alarm, run here: confman del %.*s", SPAN_ARG(key));
+    buf_format(&a->text, ". To clear this alarm, run here: confman del %.*s",
+               SPAN_ARG(key_to_delete));
 }
 
-static void remove_alarm(struct region *r, size_t at)
+static void remove_alarm(struct replication *r, size_t at)
 {
     struct raised *a = r->alarms.all.items[at];
     r->alarms.all.items[at] = r->alarms.all.items[--r->alarms.all.n];
@@ -80,14 +82,14 @@ static void remove_alarm(struct region *r, size_t at)
     mem_free(&r->n->alloc, a, sizeof(*a));
 }
 
-void region_alarms_clear(struct region *r)
+void region_alarms_clear(struct replication *r)
 {
     while (r->alarms.all.n)
         remove_alarm(r, 0);
     VEC_CLOSE(&r->alarms.all, &r->n->alloc);
 }
 
-const struct region_alarm *region_alarms_list(const struct region *r, struct arena *arena,
+const struct region_alarm *region_alarms_list(const struct replication *r, struct arena *arena,
                                               size_t *n)
 {
     struct region_alarm *list = ARENA_ARRAY(arena, struct region_alarm, r->alarms.all.n + 1);
@@ -102,12 +104,12 @@ const struct region_alarm *region_alarms_list(const struct region *r, struct are
 
 /* ---- the checks ---- */
 
-static bool recent(const struct region *r, int64_t at_ms)
+static bool recent(const struct replication *r, int64_t at_ms)
 {
     return at_ms && region_now_ms(r) - at_ms < INCIDENT_MS;
 }
 
-static void check_health(struct region *r, struct span name, const struct smoothed_health *v)
+static void check_health(struct replication *r, struct span name, const struct smoothed_health *v)
 {
     const struct regions *regions = r->n->machine.regions;
     /* Raise no health alarm about our own region if it was removed from the federation. The alarm's
@@ -123,7 +125,7 @@ static void check_health(struct region *r, struct span name, const struct smooth
 
 /* Raises the alarm for two regions with different seal keys. The alarm names the region that cannot
  * decrypt its secrets. */
-static void raise_seal_alarm(struct region *r, const struct remote_region *x)
+static void raise_seal_alarm(struct replication *r, const struct remote_region *x)
 {
     struct span self = regions_local_name(r->n->machine.regions);
     if (seal_is_unsealed(r->n))
@@ -142,9 +144,9 @@ static void raise_seal_alarm(struct region *r, const struct remote_region *x)
 
 /* Raises an alarm if a region can connect to us, but we cannot connect to it. Its heartbeats still
  * arrive then, but its records do not, because they use only the connection that we dial. */
-static void check_outbound(struct region *r, const struct remote_region *x)
+static void check_outbound(struct replication *r, const struct remote_region *x)
 {
-    const struct channel *c = &x->channel;
+    const struct region_channel *c = &x->channel;
     if (remote_region_is_alive(r, x) && x->heard_ms - x->reached_ms > ONE_WAY_MS &&
         !(c->up && region_conn_has_partial_frame(c->line)))
         region_alarms_raise(
@@ -155,7 +157,7 @@ static void check_outbound(struct region *r, const struct remote_region *x)
             x->error[0] ? x->error : "no response");
 }
 
-static void check_remote(struct region *r, struct remote_region *x)
+static void check_remote(struct replication *r, struct remote_region *x)
 {
     struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
     const char *name = x->channel.name;
@@ -163,7 +165,7 @@ static void check_remote(struct region *r, struct remote_region *x)
     const struct remote_region *via = region_find_nearest_relay_region(r, x->name, 0);
     if (region_find_index_by_name(region_active_table(r), x->name) < 0)
         return;
-    if (x->refusal && x->refusal != FEED_REFUSED_NOT_READY)
+    if (x->refusal && x->refusal != REGION_REFUSED_NOT_READY)
         region_alarms_raise(r, TROUBLE_REFUSED, x->name, "%s refuses this region (%s)", name,
                             x->error);
     else if (silent_ms > REGION_AWAY_MS && via)
@@ -198,7 +200,7 @@ static void check_remote(struct region *r, struct remote_region *x)
                             s.auth ? "on" : "off", name);
 }
 
-static void check_gossip(struct region *r, const struct channel *c)
+static void check_gossip(struct replication *r, const struct region_channel *c)
 {
     if (c->word_err == ERR_REGION_SPLIT)
         region_alarms_raise(r, TROUBLE_SPLIT, span_text(c->name),
@@ -209,7 +211,7 @@ static void check_gossip(struct region *r, const struct channel *c)
                             span_text(c->name), "The region table of %s cannot be read", c->name);
 }
 
-static bool is_unreachable(const struct region *r, struct span home, uint32_t group)
+static bool is_unreachable(const struct replication *r, struct span home, uint32_t group)
 {
     const struct region_table *t = region_active_table(r);
     uint32_t mask = UINT32_C(1) << (region_group_find(t, group) - t->groups);
@@ -218,7 +220,7 @@ static bool is_unreachable(const struct region *r, struct span home, uint32_t gr
             !region_find_nearest_relay_region(r, home, mask));
 }
 
-static void check_homes(struct region *r, const struct region_table *t)
+static void check_homes(struct replication *r, const struct region_table *t)
 {
     struct span users = region_get_key_placement(r->n->machine.regions, SPAN("confman/")).home;
     if (users.len && replicated_users_are_too_stale(r))
@@ -238,7 +240,7 @@ static void check_homes(struct region *r, const struct region_table *t)
     }
 }
 
-static void check_flag_overrides(struct region *r)
+static void check_flag_overrides(struct replication *r)
 {
     int64_t count = kv_count(r->n->machine.kv, ROLLOUT_OVERRIDES,
                              kv_prefix_end(ROLLOUT_OVERRIDES, &r->n->turn));
@@ -248,7 +250,7 @@ static void check_flag_overrides(struct region *r)
                             (long long)count);
 }
 
-static void check_proposal(struct region *r)
+static void check_proposal(struct replication *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
     uint32_t awaited = regions_yet_to_ack_proposed_table_mask(r->n->machine.regions);
@@ -267,7 +269,7 @@ static void check_proposal(struct region *r)
                                 SPAN_ARG(next->regions[i].name));
 }
 
-static void check_self(struct region *r)
+static void check_self(struct replication *r)
 {
     struct node *n = r->n;
     struct span self = region_own_name(r);
@@ -310,7 +312,7 @@ static void check_self(struct region *r)
                             (long long)region_conflict_count(r));
 }
 
-void region_alarms_check(struct region *r)
+void region_alarms_check(struct replication *r)
 {
     if (region_active_table(r) &&
         regions_local_region_removal_reason(r->n->machine.regions) != REGION_END_LEFT) {

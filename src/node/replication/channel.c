@@ -1,14 +1,14 @@
 /* Manages connections with other regions: the handshake, and dispatching received frames. */
 #include "node/replication/replication_int.h"
 
-void region_channel_add(struct region *r, struct channel *c, struct span name)
+void region_channel_add(struct replication *r, struct region_channel *c, struct span name)
 {
     snprintf(c->name, sizeof(c->name), "%.*s", SPAN_ARG(name));
     buf_open(&c->word, &r->n->alloc);
     VEC_PUSH(&r->channels, &r->n->alloc, c);
 }
 
-static void channel_down(struct region *r, struct channel *c)
+static void channel_down(struct replication *r, struct region_channel *c)
 {
     c->up = c->current = c->misses_us = false;
     c->hears_us_ms = 0;
@@ -24,7 +24,7 @@ static void channel_down(struct region *r, struct channel *c)
         region_sync_on_disconnect(r->sync, c->remote->name);
 }
 
-void region_channel_remove(struct region *r, struct channel *c)
+void region_channel_remove(struct replication *r, struct region_channel *c)
 {
     channel_down(r, c);
     if (c->line)
@@ -39,7 +39,7 @@ void region_channel_remove(struct region *r, struct channel *c)
         mem_free(&r->n->alloc, c, sizeof(*c));
 }
 
-struct channel *region_channel_find_by_id(const struct region *r, uint64_t id)
+struct region_channel *region_channel_find_by_id(const struct replication *r, uint64_t id)
 {
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i]->id == id)
@@ -47,39 +47,41 @@ struct channel *region_channel_find_by_id(const struct region *r, uint64_t id)
     return NULL;
 }
 
-static void send_on(struct region *r, struct region_conn *l, const struct feed_frame *f)
+static void send_on(struct replication *r, struct region_conn *l, const struct region_frame *f)
 {
-    feed_encode_frame(f, &r->frame);
+    region_frame_encode(f, &r->frame);
     r->n->metrics.region_sent_bytes += r->frame.len;
     region_conn_send(l, buf_all(&r->frame));
-    if (f->type == FEED_ANSWER) /* the answer may contain a secret */
+    if (f->type == REGION_FRAME_ANSWER) /* the answer may contain a secret */
         mem_wipe(r->frame.data, r->frame.len);
     buf_shrink(&r->frame, KEEP_BYTES);
 }
 
-static uint8_t newest_version(const struct region *r)
+static uint8_t newest_version(const struct replication *r)
 {
-    return r->n->machine.level >= MACHINE_LEVEL_REGIONS ? FEED_VERSION : FEED_VERSION_MIN;
+    return r->n->machine.level >= MACHINE_LEVEL_REGIONS ? REGION_PROTOCOL_VERSION
+                                                        : REGION_PROTOCOL_VERSION_MIN;
 }
 
 /* Returns the oldest replication protocol version that we accept from a peer. The minimum rises as
  * soon as an upgrade of the region table's format is proposed, because older regions cannot read
  * the new format. */
-static uint8_t oldest_version(const struct region *r)
+static uint8_t oldest_version(const struct replication *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
     return regions_are_all_upgraded(r->n->machine.regions) || (next && next->upgraded)
-               ? FEED_VERSION_UPGRADED
-               : FEED_VERSION_MIN;
+               ? REGION_PROTOCOL_VERSION_UPGRADED
+               : REGION_PROTOCOL_VERSION_MIN;
 }
 
-void region_channel_drop_if_protocol_outdated(const struct region *r, struct channel *c)
+void region_channel_drop_if_protocol_outdated(const struct replication *r, struct region_channel *c)
 {
     if (c->version < oldest_version(r) || c->offered < newest_version(r))
         region_conn_disconnect(c->line, "reconnecting with a newer protocol version");
 }
 
-void region_channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f)
+void region_channel_send_frame(struct replication *r, struct region_channel *c,
+                               const struct region_frame *f)
 {
     if (c->version < oldest_version(r))
         /* The peer's protocol is too old, so region_channel_drop_if_protocol_outdated is about to
@@ -90,7 +92,7 @@ void region_channel_send_frame(struct region *r, struct channel *c, const struct
     send_on(r, c->line, f);
 }
 
-bool region_channel_is_trusted(const struct region *r, const struct channel *c)
+bool region_channel_is_trusted(const struct replication *r, const struct region_channel *c)
 {
     const struct region_table *t = region_active_table(r);
     return c->member || (t && t->federation == c->federation &&
@@ -100,7 +102,7 @@ bool region_channel_is_trusted(const struct region *r, const struct channel *c)
 
 /* ---- the handshake ---- */
 
-static void channel_up(struct region *r, struct channel *c)
+static void channel_up(struct replication *r, struct region_channel *c)
 {
     CHECK(!c->up);
     region_conn_finish_handshake(c->line);
@@ -113,74 +115,80 @@ static void channel_up(struct region *r, struct channel *c)
 
 static void on_up(struct node *n, struct region_conn *l)
 {
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     if (region_ping_find_by_conn(r, l)) {
-        send_on(r, l, &(struct feed_frame){ FEED_HELLO, .hello = region_ping_build_hello_frame() });
+        send_on(
+            r, l,
+            &(struct region_frame){ REGION_FRAME_HELLO, .hello = region_ping_build_hello_frame() });
         return;
     }
-    struct channel *c = l->owner;
+    struct region_channel *c = l->owner;
     if (!c)
         return;
     c->federation = region_federation_id(r);
     c->offered = newest_version(r);
-    struct feed_hello h = { .version_min = oldest_version(r),
-                            .version_max = c->offered,
-                            .federation = c->federation,
-                            .region = region_own_name(r),
-                            .wanted = span_text(c->name),
-                            .cluster = n->header.cluster_id,
-                            .member = n->header.member_id };
-    send_on(r, l, &(struct feed_frame){ FEED_HELLO, .hello = h });
+    struct region_frame_hello h = { .version_min = oldest_version(r),
+                                    .version_max = c->offered,
+                                    .federation = c->federation,
+                                    .region = region_own_name(r),
+                                    .wanted = span_text(c->name),
+                                    .cluster = n->header.cluster_id,
+                                    .member = n->header.member_id };
+    send_on(r, l, &(struct region_frame){ REGION_FRAME_HELLO, .hello = h });
 }
 
-static enum feed_refusal validate_hello(const struct region *r, const struct feed_hello *h)
+static enum region_refusal validate_hello(const struct replication *r,
+                                          const struct region_frame_hello *h)
 {
     const struct node *n = r->n;
     if (transfer_is_loading_snapshot(n) || n->state.stopping ||
         (node_is_copy(n) && h->cluster != n->header.cluster_id))
-        return FEED_REFUSED_NOT_READY;
+        return REGION_REFUSED_NOT_READY;
     if (n->machine.level < request_since(&(struct request){ .type = REQUEST_REGION }))
-        return FEED_REFUSED_LEVEL;
+        return REGION_REFUSED_LEVEL;
     if (h->version_min > newest_version(r) || h->version_max < oldest_version(r))
-        return FEED_REFUSED_VERSION;
+        return REGION_REFUSED_VERSION;
     if (!h->federation || (region_federation_id(r) && h->federation != region_federation_id(r)))
-        return FEED_REFUSED_FEDERATION;
+        return REGION_REFUSED_FEDERATION;
     if (!region_name_is_valid(h->region) ||
         (region_own_name(r).len && !span_equal(h->wanted, region_own_name(r))))
-        return FEED_REFUSED_REGION;
+        return REGION_REFUSED_REGION;
     bool ours = h->cluster == n->header.cluster_id && cluster_find_member(n, h->member);
-    return span_equal(h->region, h->wanted) && !ours ? FEED_REFUSED_REGION : 0;
+    return span_equal(h->region, h->wanted) && !ours ? REGION_REFUSED_REGION : 0;
 }
 
-static void on_hello(struct region *r, struct region_conn *l, const struct feed_hello *h)
+static void on_hello(struct replication *r, struct region_conn *l,
+                     const struct region_frame_hello *h)
 {
-    enum feed_refusal reason = validate_hello(r, h);
+    enum region_refusal reason = validate_hello(r, h);
     if (reason) {
-        struct feed_refuse no = { (uint8_t)reason, span_text(feed_refusal_reason_to_text(reason)) };
-        send_on(r, l, &(struct feed_frame){ FEED_REFUSE, .refuse = no });
+        struct region_frame_refuse no = { (uint8_t)reason,
+                                          span_text(region_refusal_reason_to_text(reason)) };
+        send_on(r, l, &(struct region_frame){ REGION_FRAME_REFUSE, .refuse = no });
         region_conn_flush(l);
         region_conn_disconnect(l, "it was refused");
         return;
     }
-    struct channel *c = l->owner = mem_zero(&r->n->alloc, sizeof(*c));
+    struct region_channel *c = l->owner = mem_zero(&r->n->alloc, sizeof(*c));
     c->line = l;
     c->federation = h->federation;
     c->member = span_equal(h->region, h->wanted) ? h->member : 0;
     region_channel_add(r, c, h->region);
     c->offered = newest_version(r);
     c->version = h->version_max < c->offered ? h->version_max : c->offered;
-    send_on(r, l, &(struct feed_frame){ FEED_WELCOME, .welcome = { c->version } });
+    send_on(r, l, &(struct region_frame){ REGION_FRAME_WELCOME, .welcome = { c->version } });
     channel_up(r, c);
 }
 
-static bool on_hello_reply(struct region *r, struct remote_region *x, const struct feed_frame *f)
+static bool on_hello_reply(struct replication *r, struct remote_region *x,
+                           const struct region_frame *f)
 {
-    if (f->type == FEED_REFUSE) {
+    if (f->type == REGION_FRAME_REFUSE) {
         x->refusal = f->refuse.reason;
-        region_conn_disconnect(x->channel.line, feed_refusal_reason_to_text(x->refusal));
+        region_conn_disconnect(x->channel.line, region_refusal_reason_to_text(x->refusal));
         return true;
     }
-    if (f->type != FEED_WELCOME || f->welcome.version < FEED_VERSION_MIN ||
+    if (f->type != REGION_FRAME_WELCOME || f->welcome.version < REGION_PROTOCOL_VERSION_MIN ||
         f->welcome.version > x->channel.offered)
         return false;
     x->channel.version = f->welcome.version;
@@ -195,22 +203,23 @@ static bool on_hello_reply(struct region *r, struct remote_region *x, const stru
 
 /* ---- frames ---- */
 
-static bool dispatch_outbound(struct region *r, struct remote_region *x, const struct feed_frame *f)
+static bool dispatch_outbound(struct replication *r, struct remote_region *x,
+                              const struct region_frame *f)
 {
     switch ((int)f->type) {
-    case FEED_BATCH:
+    case REGION_FRAME_BATCH:
         stream_receiver_on_batch(r, x, &f->batch);
         return true;
-    case FEED_GONE:
+    case REGION_FRAME_GONE:
         stream_receiver_on_records_missing(r, x, f->gone.id);
         return true;
-    case FEED_ANSWER:
+    case REGION_FRAME_ANSWER:
         region_on_forwarded_response(r, x->channel.id, &f->answer);
         return true;
-    case FEED_VOTE:
-        replication_on_quorum_vote(r, x, &f->vote);
+    case REGION_FRAME_VOTE:
+        global_quorum_on_vote_frame(r, x, &f->vote);
         return true;
-    case FEED_REPLY:
+    case REGION_FRAME_REPLY:
         region_sync_on_reply(r->sync, x->name, f->reply.bytes);
         r->sync_due = true;
         return true;
@@ -219,23 +228,24 @@ static bool dispatch_outbound(struct region *r, struct remote_region *x, const s
     }
 }
 
-static bool dispatch_inbound(struct region *r, struct channel *c, const struct feed_frame *f)
+static bool dispatch_inbound(struct replication *r, struct region_channel *c,
+                             const struct region_frame *f)
 {
     switch ((int)f->type) {
-    case FEED_SUBSCRIBE:
-    case FEED_CREDIT:
-    case FEED_QUESTION:
+    case REGION_FRAME_SUBSCRIBE:
+    case REGION_FRAME_CREDIT:
+    case REGION_FRAME_QUESTION:
         stream_sender_on_frame(r, c, f);
         return true;
-    case FEED_POLL:
-        replication_on_quorum_vote_request(r, c, &f->poll);
+    case REGION_FRAME_POLL:
+        global_quorum_on_vote_request_frame(r, c, &f->poll);
         return true;
-    case FEED_TABLE_RELAY:
-        region_table_relay_on_frame(r, c, &f->table_relay);
+    case REGION_FRAME_TABLE_RELAY:
+        region_on_relayed_gossip_frame(r, c, &f->table_relay);
         return true;
-    case FEED_RELAY:
-        return region_on_relay_frame(r, c, &f->relay);
-    case FEED_REQUEST:
+    case REGION_FRAME_RELAY:
+        return region_on_relayed_request_frame(r, c, &f->relay);
+    case REGION_FRAME_REQUEST:
         region_on_forwarded_request(r, c, &f->request);
         return true;
     default:
@@ -243,29 +253,29 @@ static bool dispatch_inbound(struct region *r, struct channel *c, const struct f
     }
 }
 
-static bool dispatch(struct region *r, struct channel *c, const struct feed_frame *f)
+static bool dispatch(struct replication *r, struct region_channel *c, const struct region_frame *f)
 {
     if (!c->up)
         return on_hello_reply(r, c->remote, f);
     if (region_federation_id(r) && c->federation != region_federation_id(r))
         return false; /* this cluster has joined another federation since the handshake */
     switch ((int)f->type) {
-    case FEED_HEARTBEAT:
+    case REGION_FRAME_HEARTBEAT:
         region_heartbeat_on_frame(r, c, &f->heartbeat);
         return true;
-    case FEED_VECTOR:
+    case REGION_FRAME_VECTOR:
         region_on_version_vector_frame(r, c, &f->vector);
         return true;
-    case FEED_PROGRESS:
-        region_on_progress_frame(r, c, &f->progress);
+    case REGION_FRAME_PROGRESS:
+        region_on_replication_progress_frame(r, c, &f->progress);
         return true;
-    case FEED_LEASE:
+    case REGION_FRAME_LEASE:
         home_lease_on_request(r, c, &f->lease);
         return true;
-    case FEED_GRANT:
+    case REGION_FRAME_GRANT:
         home_lease_on_grant(r, c, &f->grant);
         return true;
-    case FEED_TABLE:
+    case REGION_FRAME_TABLE:
         buf_reset(&c->word);
         buf_span(&c->word, f->table.word);
         c->word_due = true;
@@ -277,18 +287,18 @@ static bool dispatch(struct region *r, struct channel *c, const struct feed_fram
 
 static void on_frame(struct node *n, struct region_conn *l, struct span bytes)
 {
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     struct region_ping *probe = region_ping_find_by_conn(r, l);
-    struct feed_frame f;
+    struct region_frame f;
     n->metrics.region_received_bytes += bytes.len;
-    if (feed_decode_frame(bytes, &f) != ERR_OK)
+    if (region_frame_decode(bytes, &f) != ERR_OK)
         region_conn_disconnect(l, "it sent a frame that cannot be read");
     else if (probe)
         region_ping_on_frame(r, probe, &f);
-    else if (!l->owner && f.type == FEED_HELLO)
+    else if (!l->owner && f.type == REGION_FRAME_HELLO)
         on_hello(r, l, &f.hello);
-    else if (l->owner && ((struct channel *)l->owner)->is_fallback)
-        fallback_conn_on_frame(r, l->owner, &f);
+    else if (l->owner && ((struct region_channel *)l->owner)->is_fallback)
+        forward_fallback_conn_on_frame(r, l->owner, &f);
     else if (!l->owner || !dispatch(r, l->owner, &f))
         region_conn_disconnect(l, "it sent a frame out of place");
     region_schedule_replication_timer(r, 0);
@@ -296,13 +306,13 @@ static void on_frame(struct node *n, struct region_conn *l, struct span bytes)
 
 static void on_down(struct node *n, struct region_conn *l, const char *why)
 {
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     struct region_ping *probe = region_ping_find_by_conn(r, l);
-    struct channel *c = probe ? NULL : l->owner;
+    struct region_channel *c = probe ? NULL : l->owner;
     if (probe) {
         region_ping_on_disconnect(probe, why);
     } else if (c && c->is_fallback) {
-        fallback_conn_on_disconnect(r, c);
+        forward_fallback_conn_on_disconnect(r, c);
     } else if (c && c->remote) {
         channel_down(r, c);
         remote_region_on_disconnect(r, c->remote, why);

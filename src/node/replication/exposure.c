@@ -20,7 +20,7 @@ struct unreplicated_writes_query {
 /* Returns the highest record number of the writer `origin` that is known to have reached a region
  * other than `lost`. Regions whose history has diverged are ignored, because they have different
  * records under the same numbers. */
-static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint32_t group,
+static uint64_t highest_elsewhere(const struct replication *r, struct span lost, uint32_t group,
                                   uint64_t origin)
 {
     const struct region_table *t = region_active_table(r);
@@ -43,11 +43,11 @@ static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint
     return most;
 }
 
-static void count_exposed(struct region *r, struct unreplicated_writes_query *q, struct span lost,
-                          uint32_t group)
+static void count_exposed(struct replication *r, struct unreplicated_writes_query *q,
+                          struct span lost, uint32_t group)
 {
     bool self = span_equal(lost, region_own_name(r));
-    const struct progress *p =
+    const struct region_group_progress *p =
         remote_region_find_replication_progress(remote_region_find(r, lost), group);
     if (!self && !p) {
         /* The region has not reported its progress since this member started, so its unreplicated
@@ -77,7 +77,7 @@ struct unreplicated_writes_query *
 unreplicated_writes_query_start(struct node *n, struct span region, size_t writes_max,
                                 region_exposure_callback *done, void *context)
 {
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     const struct region_table *t = region_active_table(r);
     struct unreplicated_writes_query *q = mem_alloc(&n->alloc, sizeof(*q));
     *q = (struct unreplicated_writes_query){ .writes_max = writes_max,
@@ -112,7 +112,7 @@ static struct span key_of(const struct region_op *op)
 }
 
 /* Adds the record's writes to the list. Returns false if the list is full. */
-static bool list_record(struct region *r, struct unreplicated_writes_query *q,
+static bool list_record(struct replication *r, struct unreplicated_writes_query *q,
                         const struct unconfirmed *u, const struct region_record *rec)
 {
     for (size_t i = 0; i < rec->n_ops; i++) {
@@ -137,7 +137,7 @@ static bool list_record(struct region *r, struct unreplicated_writes_query *q,
 }
 
 /* Lists the writes in one block of the outbox. */
-static void list_next_block(struct region *r, struct unreplicated_writes_query *q)
+static void list_next_block(struct replication *r, struct unreplicated_writes_query *q)
 {
     struct unconfirmed *u = &q->ranges.items[q->range];
     struct region_record_id from = { u->origin, u->next };
@@ -151,7 +151,7 @@ static void list_next_block(struct region *r, struct unreplicated_writes_query *
         q->answer.complete = false;
         u->next = outbox_next_record_number(&r->outbox, u->group, from);
     }
-    for (; u->next <= u->last && feed_next_record(&records, &bytes); u->next++) {
+    for (; u->next <= u->last && region_batch_next_record(&records, &bytes); u->next++) {
         arena_reset(&r->arena);
         if (region_record_decode(bytes, &r->arena, &rec) != ERR_OK || !list_record(r, q, u, &rec)) {
             q->answer.complete = false;
@@ -162,7 +162,7 @@ static void list_next_block(struct region *r, struct unreplicated_writes_query *
     region_schedule_replication_timer(r, 0);
 }
 
-static void inquiry_free(struct region *r, struct unreplicated_writes_query *q)
+static void inquiry_free(struct replication *r, struct unreplicated_writes_query *q)
 {
     arena_close(&q->arena);
     VEC_CLOSE(&q->ranges, &r->n->alloc);
@@ -170,7 +170,7 @@ static void inquiry_free(struct region *r, struct unreplicated_writes_query *q)
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 
-void unreplicated_writes_queries_step(struct region *r)
+void unreplicated_writes_queries_step(struct replication *r)
 {
     for (size_t i = r->inquiries.n; i-- > 0;) {
         struct unreplicated_writes_query *q = r->inquiries.items[i];
@@ -187,7 +187,7 @@ void unreplicated_writes_queries_step(struct region *r)
     }
 }
 
-void unreplicated_writes_queries_close(struct region *r)
+void unreplicated_writes_queries_close(struct replication *r)
 {
     for (size_t i = 0; i < r->inquiries.n; i++)
         inquiry_free(r, r->inquiries.items[i]);

@@ -6,13 +6,13 @@
 enum { IDLE_MS = 60000 }; /* an unused connection is closed after this time */
 
 struct fallback {
-    struct channel channel; /* must be first; it is not in region.channels */
+    struct region_channel channel; /* must be first; it is not in region.channels */
     char url[REGION_URL_MAX + 1];
     bool connecting; /* the first attempt to connect has no result yet */
     int64_t needed_ms, sent_ms;
 };
 
-static struct fallback *find_or_open(struct region *r, struct span region, struct span url)
+static struct fallback *find_or_open(struct replication *r, struct span region, struct span url)
 {
     for (size_t i = 0; i < r->fallbacks.n; i++) {
         struct fallback *b = r->fallbacks.items[i];
@@ -29,10 +29,11 @@ static struct fallback *find_or_open(struct region *r, struct span region, struc
     return b;
 }
 
-struct channel *fallback_conn_pick_untried_region_member(struct region *r,
-                                                         const struct region_info *region,
-                                                         uint32_t *tried_mask, int64_t deadline_ms,
-                                                         bool *connecting)
+struct region_channel *forward_fallback_conn_pick_untried_member(struct replication *r,
+                                                                 const struct region_info *region,
+                                                                 uint32_t *tried_mask,
+                                                                 int64_t deadline_ms,
+                                                                 bool *connecting)
 {
     *connecting = false;
     for (size_t i = 0; i < region->n_urls; i++) {
@@ -53,24 +54,26 @@ struct channel *fallback_conn_pick_untried_region_member(struct region *r,
 
 /* Sends a heartbeat with our writer id, without which the peer refuses our requests. The heartbeat
  * claims to be infinitely stale (REGION_NEVER_MS), so that the peer ignores its other fields. */
-static void send_heartbeat(struct region *r, struct fallback *b)
+static void send_heartbeat(struct replication *r, struct fallback *b)
 {
-    struct feed_heartbeat h = { .age_ms = REGION_NEVER_MS,
-                                .origin = standby_mode_is_on(r)
-                                              ? 0
-                                              : regions_local_writer_id(r->n->machine.regions) };
+    struct region_frame_heartbeat h = {
+        .age_ms = REGION_NEVER_MS,
+        .origin = standby_mode_is_on(r) ? 0 : regions_local_writer_id(r->n->machine.regions)
+    };
     b->sent_ms = region_now_ms(r);
     region_channel_send_frame(r, &b->channel,
-                              &(struct feed_frame){ FEED_HEARTBEAT, .heartbeat = h });
+                              &(struct region_frame){ REGION_FRAME_HEARTBEAT, .heartbeat = h });
 }
 
-void fallback_conn_on_frame(struct region *r, struct channel *c, const struct feed_frame *f)
+void forward_fallback_conn_on_frame(struct replication *r, struct region_channel *c,
+                                    const struct region_frame *f)
 {
     CHECK(c->is_fallback);
     struct fallback *b = (struct fallback *)c;
     c->heard_ms = region_now_ms(r);
-    if (!c->up && (f->type != FEED_WELCOME || f->welcome.version < FEED_VERSION_MIN ||
-                   f->welcome.version > c->offered)) {
+    if (!c->up &&
+        (f->type != REGION_FRAME_WELCOME || f->welcome.version < REGION_PROTOCOL_VERSION_MIN ||
+         f->welcome.version > c->offered)) {
         region_conn_disconnect(c->line, "it refused the connection");
     } else if (!c->up) {
         region_conn_finish_handshake(c->line);
@@ -78,38 +81,38 @@ void fallback_conn_on_frame(struct region *r, struct channel *c, const struct fe
         c->id = ++r->last_id;
         c->version = f->welcome.version;
         send_heartbeat(r, b);
-    } else if (f->type == FEED_HEARTBEAT) {
+    } else if (f->type == REGION_FRAME_HEARTBEAT) {
         b->connecting = false;
         c->origin = f->heartbeat.origin;
         c->current = f->heartbeat.age_ms <= REGION_AWAY_MS && !f->heartbeat.drills;
-    } else if (f->type == FEED_ANSWER) {
+    } else if (f->type == REGION_FRAME_ANSWER) {
         region_on_forwarded_response(r, c->id, &f->answer);
     }
 }
 
-void fallback_conn_on_disconnect(struct region *r, struct channel *c)
+void forward_fallback_conn_on_disconnect(struct replication *r, struct region_channel *c)
 {
     CHECK(c->is_fallback);
     c->up = c->current = ((struct fallback *)c)->connecting = false;
     forwarded_requests_on_disconnect(r, c);
 }
 
-static void close_at(struct region *r, size_t at)
+static void close_at(struct replication *r, size_t at)
 {
     struct fallback *b = r->fallbacks.items[at];
     r->fallbacks.items[at] = r->fallbacks.items[--r->fallbacks.n];
-    fallback_conn_on_disconnect(r, &b->channel);
+    forward_fallback_conn_on_disconnect(r, &b->channel);
     if (b->channel.line)
         region_conn_close(b->channel.line);
     mem_free(&r->n->alloc, b, sizeof(*b));
 }
 
-void fallback_conns_tick(struct region *r)
+void forward_fallback_conns_tick(struct replication *r)
 {
     int64_t now = region_now_ms(r);
     for (size_t i = r->fallbacks.n; i-- > 0;) {
         struct fallback *b = r->fallbacks.items[i];
-        struct channel *c = &b->channel;
+        struct region_channel *c = &b->channel;
         if (now - b->needed_ms > IDLE_MS || (c->up && c->federation != region_federation_id(r))) {
             close_at(r, i);
         } else if (c->up && now - c->heard_ms > REGION_AWAY_MS &&
@@ -122,7 +125,7 @@ void fallback_conns_tick(struct region *r)
     }
 }
 
-void fallback_conns_close(struct region *r)
+void forward_fallback_conns_close(struct replication *r)
 {
     while (r->fallbacks.n)
         close_at(r, 0);

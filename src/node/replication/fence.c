@@ -10,7 +10,7 @@ enum {
     CLOCKS_MAX = REGIONS_MAX + RAFT_MEMBERS_MAX,
 };
 
-static int64_t own_base_ms(const struct region *r)
+static int64_t own_base_ms(const struct replication *r)
 {
     return loop_wall_ms(r->n->loop) - region_now_ms(r);
 }
@@ -20,29 +20,29 @@ static bool is_out_of_bounds(const struct fence *f, int64_t base_ms)
     return f->known && (base_ms < f->low_ms || base_ms > f->high_ms);
 }
 
-bool clock_skew_blocks_writes(const struct region *r)
+bool clock_skew_blocks_writes(const struct replication *r)
 {
     return is_out_of_bounds(&r->fence, own_base_ms(r)) && replica_is_leader(r->n);
 }
 
-int64_t clock_skew_to_peer_ms(const struct region *r, const struct channel *c)
+int64_t clock_skew_to_peer_ms(const struct replication *r, const struct region_channel *c)
 {
     return c->clock_ms ? c->clock_base_ms - own_base_ms(r) : 0;
 }
 
 /* True if this peer takes part in the vote on whether our wall clock is correct. Each member of
  * this cluster and each other region has one vote. */
-static bool has_vote(const struct region *r, const struct channel *c)
+static bool has_vote(const struct replication *r, const struct region_channel *c)
 {
     return (c->remote || c->member) && c->up && c->clock_ms &&
            region_now_ms(r) - c->clock_ms <= REGION_AWAY_MS && region_channel_is_trusted(r, c);
 }
 
-static void transfer_leadership(struct region *r)
+static void transfer_leadership(struct replication *r)
 {
     r->fence.handed_ms = region_now_ms(r);
     for (size_t i = 0; i < r->channels.n; i++) {
-        const struct channel *c = r->channels.items[i];
+        const struct region_channel *c = r->channels.items[i];
         if (c->member && has_vote(r, c) && !is_out_of_bounds(&r->fence, c->clock_base_ms) &&
             cluster_transfer_leadership(r->n, c->member)) {
             slog(SLOG_WARN, "this member's clock is wrong, so another one takes the lead",
@@ -53,12 +53,12 @@ static void transfer_leadership(struct region *r)
     }
 }
 
-void clock_skew_check(struct region *r)
+void clock_skew_check(struct replication *r)
 {
     int64_t sorted[CLOCKS_MAX];
     size_t count = 0;
     for (size_t i = 0; i < r->channels.n && count < CLOCKS_MAX; i++) {
-        const struct channel *c = r->channels.items[i];
+        const struct region_channel *c = r->channels.items[i];
         if (!has_vote(r, c))
             continue;
         size_t at = count++;

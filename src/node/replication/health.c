@@ -31,49 +31,49 @@ static bool has_disconnected_voter(const struct node *n)
     return false;
 }
 
-static uint8_t own_fault(struct region *r)
+static uint8_t own_fault(struct replication *r)
 {
     const struct node *n = r->n;
     if (r->overloads != n->metrics.requests_overloaded)
         r->overloaded_until_ms = region_now_ms(r) + NODE_TICK_MS;
     r->overloads = n->metrics.requests_overloaded;
     if (region_home_lease_state(n) == REGION_LEASE_LOST)
-        return FEED_FENCED;
+        return REGION_FAULT_FENCED;
     if (!replica_is_leader(n))
-        return r->leader ? r->leader->channel.fault : FEED_NO_FAULT;
-    if (replica_is_out_of_space(n))
-        return FEED_NO_SPACE;
+        return r->leader ? r->leader->channel.fault : REGION_FAULT_NONE;
+    if (replica_is_out_of_disk_or_memory(n))
+        return REGION_FAULT_NO_SPACE;
     if (clock_skew_blocks_writes(r))
-        return FEED_WRONG_CLOCK;
+        return REGION_FAULT_WRONG_CLOCK;
     if (region_now_ms(r) < r->overloaded_until_ms)
-        return FEED_OVERLOADED;
-    return has_disconnected_voter(n) ? FEED_MEMBER_DOWN : FEED_NO_FAULT;
+        return REGION_FAULT_OVERLOADED;
+    return has_disconnected_voter(n) ? REGION_FAULT_MEMBER_DOWN : REGION_FAULT_NONE;
 }
 
 /* ---- observations ---- */
 
 static struct region_health_status reported_health(uint8_t state, uint8_t fault)
 {
-    static const char *const faults[FEED_FAULTS] = { "", "a voting member is down",
-                                                     "its leader refuses requests for overload",
-                                                     "its leader has no space",
-                                                     "its leader's clock is wrong" };
-    if (state == FEED_OUT)
+    static const char *const faults[REGION_FAULTS] = { "", "a voting member is down",
+                                                       "its leader refuses requests for overload",
+                                                       "its leader has no space",
+                                                       "its leader's clock is wrong" };
+    if (state == REGION_REPORTED_OUT)
         return (struct region_health_status){ REGION_IS_DOWN, "it was removed" };
-    if (fault == FEED_FENCED)
+    if (fault == REGION_FAULT_FENCED)
         return (struct region_health_status){
             REGION_IS_DOWN, "it is a home and cannot reach a majority of regions"
         };
-    if (state == FEED_DRAINED)
+    if (state == REGION_REPORTED_DRAINED)
         return (struct region_health_status){ REGION_IS_DRAINING, "an operator has drained it" };
-    if (state == FEED_JOINING || state == FEED_RECOVERING)
+    if (state == REGION_REPORTED_JOINING || state == REGION_REPORTED_RECOVERING)
         return (struct region_health_status){ REGION_IS_RECOVERING, "it is catching up" };
     return (struct region_health_status){ fault ? REGION_IS_DEGRADED : REGION_IS_UP,
-                                          fault < FEED_FAULTS ? faults[fault]
-                                                              : "it reports a fault" };
+                                          fault < REGION_FAULTS ? faults[fault]
+                                                                : "it reports a fault" };
 }
 
-static struct region_health_status observe_health(const struct region *r,
+static struct region_health_status observe_health(const struct replication *r,
                                                   const struct remote_region *x, size_t place)
 {
     const struct region_table *t = region_active_table(r);
@@ -119,7 +119,7 @@ void region_health_update_with_hysteresis(struct smoothed_health *reported,
     reported->served |= serves;
 }
 
-static void update_and_log(struct region *r, struct smoothed_health *v, struct span name,
+static void update_and_log(struct replication *r, struct smoothed_health *v, struct span name,
                            struct region_health_status s)
 {
     struct smoothed_health before = *v;
@@ -134,11 +134,11 @@ static void update_and_log(struct region *r, struct smoothed_health *v, struct s
 static bool joins_a_prefix(const struct smoothed_health *v, uint8_t state,
                            struct region_health_status s)
 {
-    return v->served && v->standing.health <= REGION_IS_DEGRADED && state == FEED_JOINING &&
-           s.health == REGION_IS_RECOVERING;
+    return v->served && v->standing.health <= REGION_IS_DEGRADED &&
+           state == REGION_REPORTED_JOINING && s.health == REGION_IS_RECOVERING;
 }
 
-void region_health_tick(struct region *r)
+void region_health_tick(struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
     if (!t)
@@ -164,7 +164,7 @@ void region_health_tick(struct region *r)
 
 struct region_health_status region_health_status(const struct node *n, struct span name)
 {
-    const struct region *r = n->state.region;
+    const struct replication *r = n->state.region;
     const struct remote_region *x = remote_region_find(r, name);
     bool listed =
         x && region_active_table(r) && region_find_index_by_name(region_active_table(r), name) >= 0;

@@ -13,7 +13,7 @@ enum {
     PREFERRED_MS = 3 * HEARTBEAT_MS,
 };
 
-bool region_partition_drill_is_active(const struct region *r)
+bool region_partition_drill_is_active(const struct replication *r)
 {
     return r->leader ? r->leader->channel.drills && r->leader->channel.up
                      : region_now_ms(r) < r->drill_until_ms;
@@ -29,7 +29,7 @@ uint64_t region_local_staleness_ms(struct node *n)
 
 /* True if this member has restarted and may still be receiving the writes that other regions made
  * while it was down. */
-static bool is_behind(const struct region *r)
+static bool is_behind(const struct replication *r)
 {
     for (size_t i = 0; !r->verdict.served && i < r->remotes.n; i++) {
         const struct remote_region *x = r->remotes.items[i];
@@ -43,32 +43,32 @@ static bool is_behind(const struct region *r)
     return false;
 }
 
-static enum feed_state own_state(const struct region *r)
+static enum region_reported_state own_state(const struct replication *r)
 {
     const struct machine *m = &r->n->machine;
     const struct region_table *t = region_active_table(r);
     if (!t)
-        return FEED_JOINING;
+        return REGION_REPORTED_JOINING;
     if (regions_local_region_removal_reason(m->regions))
-        return FEED_OUT;
+        return REGION_REPORTED_OUT;
     if (regions_writer_id_change_reason(m->regions) || standby_mode_is_on(r))
-        return FEED_RECOVERING;
+        return REGION_REPORTED_RECOVERING;
     if (regions_local_region_is_drained(m->regions))
-        return FEED_DRAINED;
+        return REGION_REPORTED_DRAINED;
     for (size_t i = 0; i < t->n_rules; i++) {
         const struct region_prefix_rule *rule = &t->rules[i];
         if (!region_is_in_replication_group(t, region_own_name(r), rule->group))
             continue;
         if (regions_local_region_is_joining_group(m->regions, rule->group) ||
             !regions_get_home_region_status(m->regions, rule).open)
-            return FEED_JOINING;
+            return REGION_REPORTED_JOINING;
         if (region_is_catching_up(m->region, rule->group))
-            return FEED_RECOVERING;
+            return REGION_REPORTED_RECOVERING;
     }
-    return is_behind(r) ? FEED_RECOVERING : FEED_UP;
+    return is_behind(r) ? REGION_REPORTED_RECOVERING : REGION_REPORTED_UP;
 }
 
-static void send_vectors(struct region *r, struct channel *c)
+static void send_vectors(struct replication *r, struct region_channel *c)
 {
     const struct region_table *t = region_active_table(r);
     for (size_t i = 0; t && i < t->n_groups; i++) {
@@ -79,32 +79,34 @@ static void send_vectors(struct region *r, struct channel *c)
         buf_reset(&r->scratch);
         region_vector_encode(region_applied_version_vector(r->n->machine.region, group),
                              &r->scratch);
-        struct feed_vector v = { group, region_local_staleness_ms(r->n), buf_all(&r->scratch) };
-        region_channel_send_frame(r, c, &(struct feed_frame){ FEED_VECTOR, .vector = v });
+        struct region_frame_vector v = { group, region_local_staleness_ms(r->n),
+                                         buf_all(&r->scratch) };
+        region_channel_send_frame(r, c, &(struct region_frame){ REGION_FRAME_VECTOR, .vector = v });
     }
 }
 
 /* Sends the peer the newest record number of each region that the peer cannot reach. The peer
  * receives those regions' records through us, and needs the numbers to compute how stale its copy
  * is. */
-static void send_progress_of_others(struct region *r, struct channel *c)
+static void send_progress_of_others(struct replication *r, struct region_channel *c)
 {
     const struct region_table *t = region_active_table(r);
     for (size_t i = 0; regions_are_all_upgraded(r->n->machine.regions) && i < t->n_regions; i++) {
         const struct remote_region *x =
             c->unheard >> i & 1 ? remote_region_find(r, t->regions[i].name) : NULL;
         for (size_t k = 0; remote_region_is_alive(r, x) && k < x->groups.n; k++) {
-            const struct progress *p = &x->groups.items[k];
-            struct feed_progress f = { x->name, p->group, (uint64_t)(region_now_ms(r) - p->told_ms),
-                                       p->told.origin, p->told.number };
+            const struct region_group_progress *p = &x->groups.items[k];
+            struct region_frame_progress f = { x->name, p->group,
+                                               (uint64_t)(region_now_ms(r) - p->told_ms),
+                                               p->told.origin, p->told.number };
             if (region_is_in_replication_group(t, span_text(c->name), p->group))
-                region_channel_send_frame(r, c,
-                                          &(struct feed_frame){ FEED_PROGRESS, .progress = f });
+                region_channel_send_frame(
+                    r, c, &(struct region_frame){ REGION_FRAME_PROGRESS, .progress = f });
         }
     }
 }
 
-static void send_gossip(struct region *r, struct channel *c)
+static void send_gossip(struct replication *r, struct region_channel *c)
 {
     const struct regions *table = r->n->machine.regions;
     if (!regions_local_writer_id(table) || c->word_sent == regions_change_counter(table) + 1)
@@ -113,20 +115,20 @@ static void send_gossip(struct region *r, struct channel *c)
     buf_reset(&r->scratch);
     regions_gossip_encode(table, span_text(c->name), &r->scratch);
     region_channel_send_frame(
-        r, c, &(struct feed_frame){ FEED_TABLE, .table = { buf_all(&r->scratch) } });
+        r, c, &(struct region_frame){ REGION_FRAME_TABLE, .table = { buf_all(&r->scratch) } });
 }
 
-uint64_t region_count_requests_refused_by_partition(const struct region *r)
+uint64_t region_count_requests_refused_by_partition(const struct replication *r)
 {
     const struct metrics *m = &r->n->metrics;
     return r->refused + m->region_writes_fenced + m->region_sessions_refused;
 }
 
-void region_heartbeat_send(struct region *r, struct channel *c)
+void region_heartbeat_send(struct replication *r, struct region_channel *c)
 {
     struct node *n = r->n;
     const struct region_table *t = region_active_table(r);
-    struct feed_heartbeat h = {
+    struct region_frame_heartbeat h = {
         .clock_ms = loop_wall_ms(n->loop),
         .sent_ms = (uint64_t)region_now_ms(r),
         .echo_ms = c->sent_ms ? c->sent_ms + (uint64_t)(region_now_ms(r) - c->heard_ms) : 0,
@@ -155,7 +157,8 @@ void region_heartbeat_send(struct region *r, struct channel *c)
         region_encode_heartbeat(n->machine.region, span_text(c->name), &r->scratch);
     h.silences = span_of(r->scratch.data, silences);
     h.beat = span_from(buf_all(&r->scratch), silences);
-    region_channel_send_frame(r, c, &(struct feed_frame){ FEED_HEARTBEAT, .heartbeat = h });
+    region_channel_send_frame(r, c,
+                              &(struct region_frame){ REGION_FRAME_HEARTBEAT, .heartbeat = h });
     if (!speaks)
         return;
     send_vectors(r, c);
@@ -169,7 +172,8 @@ void region_heartbeat_send(struct region *r, struct channel *c)
  * ignore them. While our outbound connection to a region works, we ignore its inbound connections.
  * They come from different members, whose reports could make the region's state flip back and
  * forth. */
-static struct remote_region *represented_region(const struct region *r, const struct channel *c)
+static struct remote_region *represented_region(const struct replication *r,
+                                                const struct region_channel *c)
 {
     struct remote_region *x = c->member ? NULL : remote_region_find(r, span_text(c->name));
     if (x && !c->remote && x->channel.current &&
@@ -178,7 +182,8 @@ static struct remote_region *represented_region(const struct region *r, const st
     return x;
 }
 
-static bool measure_clock(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+static bool measure_clock(struct replication *r, struct region_channel *c,
+                          const struct region_frame_heartbeat *h)
 {
     int64_t now = loop_clock_us() / 1000;
     /* Add 1 ms to allow for rounding, because both ends measure in whole milliseconds. */
@@ -196,8 +201,8 @@ static bool measure_clock(struct region *r, struct channel *c, const struct feed
 /* True if the cluster at a region's address has no region table. Such a cluster has lost its data,
  * and must not be taken for the region. This is reported as an error only after a delay, because a
  * newly added region also has no table for a moment. */
-static bool is_empty_cluster(const struct region *r, struct channel *c,
-                             const struct feed_heartbeat *h)
+static bool is_empty_cluster(const struct replication *r, struct region_channel *c,
+                             const struct region_frame_heartbeat *h)
 {
     const struct region_table *t = region_active_table(r);
     if (h->epoch || !t || !c->remote || c->member ||
@@ -211,7 +216,8 @@ static bool is_empty_cluster(const struct region *r, struct channel *c,
     return true;
 }
 
-static void on_member_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+static void on_member_heartbeat(struct replication *r, struct region_channel *c,
+                                const struct region_frame_heartbeat *h)
 {
     if (c->sent_ms)
         r->refused_by_followers += h->refused - c->refused;
@@ -220,8 +226,8 @@ static void on_member_heartbeat(struct region *r, struct channel *c, const struc
     c->refused = h->refused;
 }
 
-static void on_region_heartbeat(struct region *r, const struct channel *c, struct remote_region *x,
-                                const struct feed_heartbeat *h)
+static void on_region_heartbeat(struct replication *r, const struct region_channel *c,
+                                struct remote_region *x, const struct region_frame_heartbeat *h)
 {
     struct span silences = h->silences;
     if (x->state != h->state || x->epoch != h->epoch || !remote_region_is_alive(r, x))
@@ -250,7 +256,8 @@ static void on_region_heartbeat(struct region *r, const struct channel *c, struc
         region_sync_set_rtt(r->sync, x->name, round_trip_us / 1000);
 }
 
-static uint32_t unheard_regions(const struct region_table *t, const struct feed_heartbeat *h)
+static uint32_t unheard_regions(const struct region_table *t,
+                                const struct region_frame_heartbeat *h)
 {
     struct span silences = h->silences;
     uint32_t mask = 0;
@@ -261,7 +268,8 @@ static uint32_t unheard_regions(const struct region_table *t, const struct feed_
     return mask;
 }
 
-void region_heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+void region_heartbeat_on_frame(struct replication *r, struct region_channel *c,
+                               const struct region_frame_heartbeat *h)
 {
     const struct region_table *t = region_active_table(r);
     uint64_t delay = h->echo_ms ? (uint64_t)region_now_ms(r) - h->echo_ms : 0;
@@ -271,7 +279,7 @@ void region_heartbeat_on_frame(struct region *r, struct channel *c, const struct
     bool timed = measure_clock(r, c, h);
     c->origin = h->origin;
     c->fault = h->fault;
-    c->recovering = h->state == FEED_RECOVERING;
+    c->recovering = h->state == REGION_REPORTED_RECOVERING;
     standby_on_heartbeat(r, c, h);
     c->unheard = unheard_regions(t, h);
     c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
@@ -290,19 +298,19 @@ void region_heartbeat_on_frame(struct region *r, struct channel *c, const struct
     } else if (x) {
         on_region_heartbeat(r, c, x, h);
         if (timed && c->current && h->beat.len)
-            region_sync_set_peer_state_time(r->sync, x->name,
-                                            region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
+            region_sync_set_peer_heartbeat_time(
+                r->sync, x->name, region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
     }
 }
 
-static void update_staleness(const struct region *r, struct progress *p)
+static void update_staleness(const struct replication *r, struct region_group_progress *p)
 {
     const struct region_state *s = r->n->machine.region;
     struct region_record_id last = p->told;
     if (region_last_applied(r, p->group, last.origin) >= last.number)
         p->complete_ms = p->told_ms;
     else if (region_last_applied(r, p->group, p->awaited.origin) >=
-             region_record_number_needed_by_dependency(s, p->group, p->awaited))
+             region_last_record_required_by_dependency(s, p->group, p->awaited))
         p->complete_ms = p->awaited_ms;
     else
         return;
@@ -310,16 +318,16 @@ static void update_staleness(const struct region *r, struct progress *p)
     p->awaited_ms = p->told_ms;
 }
 
-static struct progress *find_or_add_progress(struct region *r, struct remote_region *x,
-                                             uint32_t group)
+static struct region_group_progress *find_or_add_progress(struct replication *r,
+                                                          struct remote_region *x, uint32_t group)
 {
     if (!remote_region_find_replication_progress(x, group))
-        VEC_PUSH(&x->groups, &r->n->alloc, ((struct progress){ .group = group }));
+        VEC_PUSH(&x->groups, &r->n->alloc, ((struct region_group_progress){ .group = group }));
     return remote_region_find_replication_progress(x, group);
 }
 
-void region_on_progress_frame(struct region *r, const struct channel *c,
-                              const struct feed_progress *f)
+void region_on_replication_progress_frame(struct replication *r, const struct region_channel *c,
+                                          const struct region_frame_progress *f)
 {
     const struct region_table *t = region_active_table(r);
     struct remote_region *x = remote_region_find(r, f->region);
@@ -328,7 +336,7 @@ void region_on_progress_frame(struct region *r, const struct channel *c,
         !region_is_in_replication_group(t, x->name, (uint32_t)f->group) ||
         t->regions[region_find_index_by_name(t, x->name)].origin != f->origin)
         return;
-    struct progress *p = find_or_add_progress(r, x, (uint32_t)f->group);
+    struct region_group_progress *p = find_or_add_progress(r, x, (uint32_t)f->group);
     int64_t at_ms = region_now_ms(r) - (int64_t)f->age_ms - c->delay_ms;
     if (p->told_ms && at_ms <= p->told_ms)
         return;
@@ -337,8 +345,8 @@ void region_on_progress_frame(struct region *r, const struct channel *c,
     update_staleness(r, p);
 }
 
-void region_on_version_vector_frame(struct region *r, struct channel *c,
-                                    const struct feed_vector *v)
+void region_on_version_vector_frame(struct replication *r, struct region_channel *c,
+                                    const struct region_frame_vector *v)
 {
     const struct region_table *t = region_active_table(r);
     struct remote_region *x = c->current ? represented_region(r, c) : NULL;
@@ -352,7 +360,7 @@ void region_on_version_vector_frame(struct region *r, struct channel *c,
         region_conn_disconnect(c->line, "it sent a vector that cannot be read");
         return;
     }
-    struct progress *p = find_or_add_progress(r, x, (uint32_t)v->group);
+    struct region_group_progress *p = find_or_add_progress(r, x, (uint32_t)v->group);
     p->has.n = 0;
     for (size_t i = 0; i < has.n; i++)
         region_vector_set(&p->has, &r->n->alloc, has.items[i].origin, has.items[i].number);
@@ -366,7 +374,7 @@ void region_on_version_vector_frame(struct region *r, struct channel *c,
  * A follower normally leaves this to the leader, which has its own connection to every region in
  * the table. The follower proposes only if the leader may not get the message: the sender is new,
  * removed or unreachable, or may be a restored cluster at an unlisted address. */
-static void evaluate_gossip(struct region *r, struct channel *c)
+static void evaluate_gossip(struct replication *r, struct region_channel *c)
 {
     const struct remote_region *x = remote_region_find(r, span_text(c->name));
     bool news = false;
@@ -387,13 +395,14 @@ static void evaluate_gossip(struct region *r, struct channel *c)
         region_propose_command_with_cluster_id(r, word, c->federation, NULL);
 }
 
-void region_send_due_heartbeats(struct region *r)
+void region_send_due_heartbeats(struct replication *r)
 {
     int64_t now = region_now_ms(r);
     bool beats = now >= r->heartbeat_ms, vectors = r->vectors_due && now >= r->vectors_ms;
     if (beats) {
         r->state = (uint8_t)own_state(r);
-        r->heartbeat_ms = now + (r->state == FEED_JOINING || is_behind(r) ? TICK_MS : HEARTBEAT_MS);
+        r->heartbeat_ms =
+            now + (r->state == REGION_REPORTED_JOINING || is_behind(r) ? TICK_MS : HEARTBEAT_MS);
         region_relay_gossip_to_unreachable_regions(r);
     }
     if (vectors) {
@@ -403,7 +412,7 @@ void region_send_due_heartbeats(struct region *r)
         region_schedule_replication_timer(r, r->vectors_ms - now);
     }
     for (size_t i = 0; i < r->channels.n; i++) {
-        struct channel *c = r->channels.items[i];
+        struct region_channel *c = r->channels.items[i];
         if (c->word_due)
             evaluate_gossip(r, c);
         if (c->up && beats)

@@ -36,7 +36,7 @@ enum {
 /* Returns a hash of the prefixes that have `home` as their home region in this member's state, or 0
  * if there are none. Only prefixes that the region `witness` also stores are included, because
  * `witness` cannot confirm the home of any other prefix. */
-static uint64_t hash_homes(const struct region *r, struct span home, struct span witness)
+static uint64_t hash_homes(const struct replication *r, struct span home, struct span witness)
 {
     const struct region_table *t = region_active_table(r);
     uint64_t hash = 0;
@@ -55,7 +55,7 @@ static uint64_t hash_homes(const struct region *r, struct span home, struct span
 
 /* ---- whether failover is automatic ---- */
 
-static bool any_region_takes_homes(const struct region *r)
+static bool any_region_takes_homes(const struct replication *r)
 {
     bool any = r->n->params.region_failover_seconds != 0;
     for (size_t i = 0; i < r->remotes.n; i++)
@@ -65,7 +65,7 @@ static bool any_region_takes_homes(const struct region *r)
     return any;
 }
 
-static bool failover_is_recorded(const struct region *r)
+static bool failover_is_recorded(const struct replication *r)
 {
     return kv_get(r->n->machine.kv, keys_prefix(KEYS_FAILOVER), 0) != NULL;
 }
@@ -73,7 +73,7 @@ static bool failover_is_recorded(const struct region *r)
 /* Records in the store whether any region uses automatic failover. Runs on the leader. A home
  * region that restarts during a partition needs this flag, because it cannot ask the other
  * regions. */
-void home_lease_persist_auto_failover_setting(struct region *r)
+void home_lease_persist_auto_failover_setting(struct replication *r)
 {
     const struct region_table *table = region_active_table(r);
     bool automatic = any_region_takes_homes(r);
@@ -100,7 +100,7 @@ void home_lease_persist_auto_failover_setting(struct region *r)
  * does not write as a home before it has compared its records with each reachable region's. The
  * same wait lets it learn that another cluster has replaced this one while it was down. */
 
-static bool awaits_rollback_check(struct region *r)
+static bool awaits_rollback_check(struct replication *r)
 {
     bool starting = !r->first_tick_ms || region_now_ms(r) - r->first_tick_ms < FIRST_CONTACT_MS;
     bool awaits = false;
@@ -123,7 +123,7 @@ static bool awaits_rollback_check(struct region *r)
 
 /* ---- the lease ---- */
 
-static bool can_be_fenced(const struct region *r)
+static bool can_be_fenced(const struct replication *r)
 {
     return regions_are_all_upgraded(r->n->machine.regions) &&
            region_active_table(r)->n_regions >= FENCED_REGIONS_MIN &&
@@ -131,7 +131,7 @@ static bool can_be_fenced(const struct region *r)
 }
 
 /* Resets the lease if the set of prefixes whose home is this region has changed. */
-static void follow_homes(struct region *r)
+static void follow_homes(struct replication *r)
 {
     struct home_lease *l = &r->home_lease;
     uint64_t version = regions_change_counter(r->n->machine.regions) + 1;
@@ -148,7 +148,7 @@ static void follow_homes(struct region *r)
 }
 
 /* Returns how many regions confirm our home lease at the time `at_ms`, including this region. */
-static size_t count_confirmations(const struct region *r, int64_t at_ms)
+static size_t count_confirmations(const struct replication *r, int64_t at_ms)
 {
     const struct region_table *t = region_active_table(r);
     size_t count = 1;
@@ -158,7 +158,7 @@ static size_t count_confirmations(const struct region *r, int64_t at_ms)
     return count;
 }
 
-static enum region_lease lease_state(struct region *r)
+static enum region_lease lease_state(struct replication *r)
 {
     const struct home_lease *l = &r->home_lease;
     follow_homes(r);
@@ -176,7 +176,7 @@ static enum region_lease lease_state(struct region *r)
 
 enum region_lease region_home_lease_state(const struct node *n)
 {
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     if (transfer_is_loading_snapshot(n) || !region_active_table(r))
         return REGION_LEASE_HELD;
     enum region_lease state = lease_state(r);
@@ -187,12 +187,12 @@ enum region_lease region_home_lease_state(const struct node *n)
                : REGION_LEASE_HELD;
 }
 
-bool home_lease_is_required(const struct region *r)
+bool home_lease_is_required(const struct replication *r)
 {
     return can_be_fenced(r) && (any_region_takes_homes(r) || failover_is_recorded(r));
 }
 
-bool home_lease_lacks_quorum(const struct region *r)
+bool home_lease_lacks_quorum(const struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
     size_t heard = 1;
@@ -201,7 +201,7 @@ bool home_lease_lacks_quorum(const struct region *r)
     return heard <= t->n_regions / 2 && home_lease_is_required(r);
 }
 
-void home_lease_tick(struct region *r)
+void home_lease_tick(struct replication *r)
 {
     if (!r->first_tick_ms && region_active_table(r))
         r->first_tick_ms = region_now_ms(r);
@@ -215,26 +215,28 @@ void home_lease_tick(struct region *r)
 
 /* ---- frames ---- */
 
-void home_lease_request(struct region *r, struct channel *c)
+void home_lease_request(struct replication *r, struct region_channel *c)
 {
     follow_homes(r);
     if (!r->home_lease.homes)
         return;
-    struct feed_lease f = { (uint64_t)loop_lasting_ms(),
-                            hash_homes(r, region_own_name(r), span_text(c->name)) };
-    region_channel_send_frame(r, c, &(struct feed_frame){ FEED_LEASE, .lease = f });
+    struct region_frame_lease f = { (uint64_t)loop_lasting_ms(),
+                                    hash_homes(r, region_own_name(r), span_text(c->name)) };
+    region_channel_send_frame(r, c, &(struct region_frame){ REGION_FRAME_LEASE, .lease = f });
 }
 
-void home_lease_on_request(struct region *r, struct channel *c, const struct feed_lease *f)
+void home_lease_on_request(struct replication *r, struct region_channel *c,
+                           const struct region_frame_lease *f)
 {
-    struct feed_grant g = { f->sent_ms, region_local_staleness_ms(r->n) };
+    struct region_frame_grant g = { f->sent_ms, region_local_staleness_ms(r->n) };
     if (!c->member && region_channel_is_trusted(r, c) && !region_partition_drill_is_active(r) &&
         !regions_local_region_removal_reason(r->n->machine.regions) && g.age_ms < HOME_LEASE_MS &&
         f->homes == hash_homes(r, span_text(c->name), region_own_name(r)))
-        region_channel_send_frame(r, c, &(struct feed_frame){ FEED_GRANT, .grant = g });
+        region_channel_send_frame(r, c, &(struct region_frame){ REGION_FRAME_GRANT, .grant = g });
 }
 
-void home_lease_on_grant(struct region *r, const struct channel *c, const struct feed_grant *g)
+void home_lease_on_grant(struct replication *r, const struct region_channel *c,
+                         const struct region_frame_grant *g)
 {
     struct home_lease *l = &r->home_lease;
     struct remote_region *x = c->member ? NULL : remote_region_find(r, span_text(c->name));

@@ -13,7 +13,7 @@ static const enum alarm_kind alarm_of[LOSSES] = { TROUBLE_LOST,         TROUBLE_
                                                   TROUBLE_UNVERIFIED,   TROUBLE_DOUBTFUL_COPY,
                                                   TROUBLE_OVERRIDE_LOST };
 
-static struct span key_of(struct region *r, enum data_loss_kind loss, struct span region)
+static struct span key_of(struct replication *r, enum data_loss_kind loss, struct span region)
 {
     return arena_format_span(&r->n->turn, LOSS_KEYS "%.*s/%d", SPAN_ARG(region), (int)loss);
 }
@@ -55,8 +55,8 @@ static const char *describe(const struct unsaved_loss *u, struct arena *arena)
 
 /* ---- detecting ---- */
 
-void data_loss_record_event(struct region *r, enum data_loss_kind loss, struct span region,
-                            uint64_t count)
+void data_loss_queue_alarm(struct replication *r, enum data_loss_kind loss, struct span region,
+                           uint64_t count)
 {
     struct unsaved_loss u = {
         .loss = loss,
@@ -73,36 +73,36 @@ void data_loss_record_event(struct region *r, enum data_loss_kind loss, struct s
     VEC_PUSH(&r->losses, &r->n->alloc, u);
 }
 
-void data_loss_detect_and_queue_alarms(struct region *r)
+void data_loss_detect_and_queue_alarms(struct replication *r)
 {
     bool forked =
         r->term && regions_writer_id_change_reason(r->n->machine.regions) == REGION_END_FORKED;
     if (forked && !r->alarms.forked && !standby_is_resuming_after_replacement(r))
-        data_loss_record_event(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
+        data_loss_queue_alarm(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     r->alarms.forked = forked;
     for (size_t i = 0; i < r->remotes.n; i++) {
         struct remote_region *x = r->remotes.items[i];
         struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
         if (s.lost > x->lost)
-            data_loss_record_event(r, LOSS_LOST, x->name, s.lost);
+            data_loss_queue_alarm(r, LOSS_LOST, x->name, s.lost);
         if (s.left_behind > x->left_behind)
-            data_loss_record_event(r, LOSS_LEFT_BEHIND, x->name, s.left_behind);
+            data_loss_queue_alarm(r, LOSS_LEFT_BEHIND, x->name, s.left_behind);
         x->lost = s.lost;
         x->left_behind = s.left_behind;
     }
 }
 
-bool region_queue_alarm_if_gossip_resurrects(struct region *r, struct span gossip)
+bool region_queue_alarm_if_gossip_undoes_deletes(struct replication *r, struct span gossip)
 {
     const struct region_table *own = region_active_table(r);
     uint64_t origin = regions_local_writer_id(r->n->machine.regions);
     struct region_table t, next;
     if (!own || !regions_gossip_decode_tables(gossip, &r->n->turn, &t, &next) ||
         t.epoch <= own->epoch || region_find_by_writer_id(&t, origin) >= 0 ||
-        !region_sync_gossip_would_resurrect_keys(r->sync, gossip) ||
+        !region_sync_gossip_would_undo_deletes(r->sync, gossip) ||
         kv_get(r->n->machine.kv, key_of(r, LOSS_FORGOTTEN, region_own_name(r)), 0))
         return false;
-    data_loss_record_event(r, LOSS_FORGOTTEN, region_own_name(r), 0);
+    data_loss_queue_alarm(r, LOSS_FORGOTTEN, region_own_name(r), 0);
     return true;
 }
 
@@ -120,8 +120,8 @@ static void put_alarm(struct node *n, struct txn *t, struct span key, enum data_
     txn_put(t, key, &value);
 }
 
-void region_add_flag_override_end_alarm_to_txn(struct node *n, struct txn *t, struct span flag_key,
-                                               bool flag_deleted)
+void region_add_lost_flag_override_alarm(struct node *n, struct txn *t, struct span flag_key,
+                                         bool flag_deleted)
 {
     struct span flag = span_from(flag_key, keys_prefix(KEYS_FLAG).len);
     const char *text = arena_format(
@@ -133,7 +133,7 @@ void region_add_flag_override_end_alarm_to_txn(struct node *n, struct txn *t, st
 
 /* Proposes to store a data loss alarm, at most once per tick. Returns true once it is in the store,
  * whichever member wrote it. */
-static bool save(struct region *r, struct unsaved_loss *u)
+static bool save(struct replication *r, struct unsaved_loss *u)
 {
     struct node *n = r->n;
     struct span key = key_of(r, u->loss, span_text(u->region));
@@ -150,7 +150,7 @@ static bool save(struct region *r, struct unsaved_loss *u)
     return false;
 }
 
-bool data_loss_persist_alarms(struct region *r)
+bool data_loss_persist_alarms(struct replication *r)
 {
     bool saved = true;
     for (size_t i = r->losses.n; i-- > 0;)
@@ -173,12 +173,12 @@ static bool raise_stored(void *context, struct span key, const struct kv_version
     if (span_u8(&text, &loss) && loss < LOSSES && span_whole(&text, &wall_ms) &&
         span_sized(&text, REGION_NAME_MAX, &region)) {
         region_alarms_raise(context, alarm_of[loss], region, "%.*s", SPAN_ARG(text));
-        region_alarms_keep_until_key_deleted(context, alarm_of[loss], region, key, wall_ms);
+        region_alarms_require_manual_clear(context, alarm_of[loss], region, key, wall_ms);
     }
     return true;
 }
 
-void data_loss_raise_alarms(struct region *r)
+void data_loss_raise_alarms(struct replication *r)
 {
     for (size_t i = 0; i < r->losses.n; i++) {
         const struct unsaved_loss *u = &r->losses.items[i];

@@ -11,16 +11,16 @@ enum {
 struct region_ping {
     struct region_conn *line;
     char url[REGION_URL_MAX + 1];
-    char error[FEED_TEXT_MAX + 1]; /* the last error that was logged */
+    char error[REGION_FRAME_TEXT_MAX + 1]; /* the last error that was logged */
     int64_t asked_ms, answered_until_ms;
     bool answered; /* the peer has answered on the current connection */
 };
 
 bool region_ping_address(struct node *n, struct span url)
 {
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     struct region_ping *p = NULL;
-    if (!r->running || !region_conn_has_listener(n) || url.len > REGION_URL_MAX)
+    if (!r->running || !region_conn_can_accept_incoming(n) || url.len > REGION_URL_MAX)
         return false;
     for (size_t i = 0; i < r->probes.n; i++)
         if (span_is(url, r->probes.items[i]->url))
@@ -36,7 +36,8 @@ bool region_ping_address(struct node *n, struct span url)
     return region_now_ms(r) < p->answered_until_ms;
 }
 
-struct region_ping *region_ping_find_by_conn(const struct region *r, const struct region_conn *conn)
+struct region_ping *region_ping_find_by_conn(const struct replication *r,
+                                             const struct region_conn *conn)
 {
     for (size_t i = 0; i < r->probes.n; i++)
         if (r->probes.items[i]->line == conn)
@@ -44,17 +45,18 @@ struct region_ping *region_ping_find_by_conn(const struct region *r, const struc
     return NULL;
 }
 
-struct feed_hello region_ping_build_hello_frame(void)
+struct region_frame_hello region_ping_build_hello_frame(void)
 {
-    return (struct feed_hello){ .version_min = FEED_VERSION_MIN,
-                                .version_max = FEED_VERSION,
-                                .region = SPAN("probe"),
-                                .wanted = SPAN("probe") };
+    return (struct region_frame_hello){ .version_min = REGION_PROTOCOL_VERSION_MIN,
+                                        .version_max = REGION_PROTOCOL_VERSION,
+                                        .region = SPAN("probe"),
+                                        .wanted = SPAN("probe") };
 }
 
-void region_ping_on_frame(struct region *r, struct region_ping *p, const struct feed_frame *f)
+void region_ping_on_frame(struct replication *r, struct region_ping *p,
+                          const struct region_frame *f)
 {
-    p->answered = f->type == FEED_REFUSE && f->refuse.reason == FEED_REFUSED_FEDERATION;
+    p->answered = f->type == REGION_FRAME_REFUSE && f->refuse.reason == REGION_REFUSED_FEDERATION;
     if (p->answered)
         p->answered_until_ms = region_now_ms(r) + FRESH_MS;
     region_conn_disconnect(p->line, "the server is not ready");
@@ -67,13 +69,13 @@ void region_ping_on_disconnect(struct region_ping *p, const char *why)
     if (answered)
         return;
     p->answered_until_ms = 0;
-    if (strncmp(p->error, why, FEED_TEXT_MAX) != 0)
+    if (strncmp(p->error, why, REGION_FRAME_TEXT_MAX) != 0)
         slog(SLOG_INFO, "waiting for the first member of a new region", "url=%s error=%s",
              slog_quote(p->url), slog_quote(why));
     snprintf(p->error, sizeof(p->error), "%s", why);
 }
 
-void region_ping_close_unused(struct region *r)
+void region_ping_close_unused(struct replication *r)
 {
     for (size_t i = r->probes.n; i-- > 0;) {
         struct region_ping *p = r->probes.items[i];

@@ -1,16 +1,16 @@
-/* Transports the polls and votes of GLOBAL_QUORUM requests, and steps each request's state
+/* Transports the vote requests and votes of GLOBAL_QUORUM requests, and steps each request's state
  * machine. */
 #include "node/replication/replication_int.h"
 
 enum {
-    /* maximum number of quorum polls from other regions that wait for our vote */
-    POLLS_MAX = 10000,
+    /* maximum number of vote requests from other regions that wait for our vote */
+    VOTE_REQUESTS_MAX = 10000,
     LINGER_MS = 2,
 };
 
-struct region_quorum_request {
-    struct region_quorum *quorum;
-    region_quorum_callback *next; /* NULL once closed */
+struct global_quorum_request {
+    struct global_quorum_state *quorum;
+    global_quorum_callback *next; /* NULL once closed */
     void *context;
 };
 
@@ -23,7 +23,7 @@ struct poll {
     int64_t deadline_ms;
 };
 
-/* ---- sending polls ---- */
+/* ---- sending vote requests ---- */
 
 static uint64_t connection_id(void *context, struct span region)
 {
@@ -31,38 +31,40 @@ static uint64_t connection_id(void *context, struct span region)
     return x && x->channel.current ? x->channel.id : 0;
 }
 
-static void send_poll(void *context, struct span region, const struct region_poll *p)
+static void send_vote_request(void *context, struct span region,
+                              const struct region_vote_request *p)
 {
-    struct feed_poll f = { p->id, p->epoch, p->group, p->heads };
+    struct region_frame_poll f = { p->id, p->epoch, p->group, p->heads };
     region_channel_send_frame(context, &remote_region_find(context, region)->channel,
-                              &(struct feed_frame){ FEED_POLL, .poll = f });
+                              &(struct region_frame){ REGION_FRAME_POLL, .poll = f });
 }
 
-struct region_quorum_request *
-region_quorum_request_open(struct node *n, uint32_t group,
-                           struct region_quorum_requirement requirement, const uint8_t *request_id,
-                           region_quorum_callback *callback, void *context)
+struct global_quorum_request *
+global_quorum_request_open(struct node *n, uint32_t group,
+                           struct global_quorum_requirement requirement, const uint8_t *request_id,
+                           global_quorum_callback *callback, void *context)
 {
-    struct region *r = n->state.region;
-    struct region_voters voters = { r, connection_id, send_poll, &r->last_id };
-    struct region_quorum_request *q = mem_alloc(&n->alloc, sizeof(*q));
-    *q = (struct region_quorum_request){ region_quorum_open(r->sync, &voters, group, requirement,
-                                                            request_id, region_now_ms(r)),
+    struct replication *r = n->state.region;
+    struct region_voters voters = { r, connection_id, send_vote_request, &r->last_id };
+    struct global_quorum_request *q = mem_alloc(&n->alloc, sizeof(*q));
+    *q = (struct global_quorum_request){ region_global_quorum_open(r->sync, &voters, group,
+                                                                   requirement, request_id,
+                                                                   region_now_ms(r)),
                                          callback, context };
     VEC_PUSH(&r->quorums, &n->alloc, q);
     region_schedule_replication_timer(r, 0);
     return q;
 }
 
-void region_quorum_request_on_executed(struct node *n, struct region_quorum_request *q)
+void global_quorum_request_on_executed(struct node *n, struct global_quorum_request *q)
 {
     CHECK(q->next); /* The request is still open. */
-    region_quorum_on_request_executed(q->quorum, !transfer_is_loading_snapshot(n),
-                                      region_now_ms(n->state.region));
+    region_global_quorum_on_request_executed(q->quorum, !transfer_is_loading_snapshot(n),
+                                             region_now_ms(n->state.region));
     region_schedule_replication_timer(n->state.region, 0);
 }
 
-void region_quorum_request_close(struct node *n, struct region_quorum_request *q)
+void global_quorum_request_close(struct node *n, struct global_quorum_request *q)
 {
     CHECK(q->next);
     q->next = NULL;
@@ -77,20 +79,20 @@ bool region_may_lack_previous_home_writes(const struct node *n, struct span key)
     return !region_is_caught_up_after_failover(n->state.region->sync, group);
 }
 
-void replication_on_quorum_vote(struct region *r, const struct remote_region *remote,
-                                const struct feed_vote *v)
+void global_quorum_on_vote_frame(struct replication *r, const struct remote_region *remote,
+                                 const struct region_frame_vote *v)
 {
     for (size_t i = 0; !transfer_is_loading_snapshot(r->n) && i < r->quorums.n; i++)
-        region_quorum_on_vote(r->quorums.items[i]->quorum, remote->name, v->id, v->heads);
+        region_global_quorum_on_vote(r->quorums.items[i]->quorum, remote->name, v->id, v->heads);
 }
 
-static void step_request(struct region *r, struct region_quorum_request *q)
+static void step_request(struct replication *r, struct global_quorum_request *q)
 {
-    enum region_quorum_step next = region_quorum_step(q->quorum, region_now_ms(r));
+    enum global_quorum_step next = region_global_quorum_step(q->quorum, region_now_ms(r));
     bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
     r->n->metrics.region_quorums_failed += failed;
     r->n->metrics.region_quorums_early +=
-        next == REGION_QUORUM_RUN && region_quorum_request_ran_without_catch_up(q->quorum);
+        next == REGION_QUORUM_RUN && region_global_quorum_skipped_catch_up(q->quorum);
     r->refused += failed;
     if (next == REGION_QUORUM_LINGER)
         region_schedule_replication_timer(r, LINGER_MS);
@@ -98,7 +100,7 @@ static void step_request(struct region *r, struct region_quorum_request *q)
         q->next(q->context, next);
 }
 
-/* ---- answering polls ---- */
+/* ---- answering vote requests ---- */
 
 static void on_read_index(struct waiter *t, enum err e)
 {
@@ -111,11 +113,11 @@ static void on_read_index(struct waiter *t, enum err e)
 /* Queues another region's request for our vote on a GLOBAL_QUORUM request. In the catch-up round
  * (core/region/quorum.h), our vote reports the state of this whole region. This member may be
  * lagging, so it first waits for a read index. */
-void replication_on_quorum_vote_request(struct region *r, const struct channel *c,
-                                        const struct feed_poll *f)
+void global_quorum_on_vote_request_frame(struct replication *r, const struct region_channel *c,
+                                         const struct region_frame_poll *f)
 {
     static const struct waiter_ops ops = { .read = on_read_index };
-    if (r->polls.n >= POLLS_MAX || f->group > REGION_GROUPS_MAX)
+    if (r->polls.n >= VOTE_REQUESTS_MAX || f->group > REGION_GROUPS_MAX)
         return;
     struct poll *p = mem_alloc(&r->n->alloc, sizeof(*p));
     *p = (struct poll){ .reader = { { .ops = &ops }, r },
@@ -131,24 +133,24 @@ void replication_on_quorum_vote_request(struct region *r, const struct channel *
         forward_await_read_index(r->n, &p->reader.waiter, 0);
 }
 
-static bool try_finish_poll(struct region *r, const struct poll *p)
+static bool try_finish_vote_request(struct replication *r, const struct poll *p)
 {
-    struct channel *c = region_channel_find_by_id(r, p->channel);
+    struct region_channel *c = region_channel_find_by_id(r, p->channel);
     if (!c || region_now_ms(r) >= p->deadline_ms)
         return true;
-    struct region_poll asked = { p->id, p->epoch, p->group, buf_all(&p->heads) };
+    struct region_vote_request asked = { p->id, p->epoch, p->group, buf_all(&p->heads) };
     buf_reset(&r->scratch);
     if (!region_channel_is_trusted(r, c) ||
-        !region_answer_quorum_poll_if_ready(r->sync, span_text(c->name), &asked, &r->scratch))
+        !region_global_quorum_vote_if_caught_up(r->sync, span_text(c->name), &asked, &r->scratch))
         return false;
     region_channel_send_frame(
-        r, c, &(struct feed_frame){ FEED_VOTE, .vote = { p->id, buf_all(&r->scratch) } });
+        r, c, &(struct region_frame){ REGION_FRAME_VOTE, .vote = { p->id, buf_all(&r->scratch) } });
     return true;
 }
 
 /* ---- stepping and cleanup ---- */
 
-static void poll_free(struct region *r, size_t at)
+static void vote_request_free(struct replication *r, size_t at)
 {
     struct poll *p = r->polls.items[at];
     r->polls.items[at] = r->polls.items[--r->polls.n];
@@ -156,21 +158,22 @@ static void poll_free(struct region *r, size_t at)
     mem_free(&r->n->alloc, p, sizeof(*p));
 }
 
-static void quorum_free(struct region *r, size_t at)
+static void quorum_free(struct replication *r, size_t at)
 {
-    struct region_quorum_request *q = r->quorums.items[at];
+    struct global_quorum_request *q = r->quorums.items[at];
     r->quorums.items[at] = r->quorums.items[--r->quorums.n];
-    region_quorum_close(q->quorum);
+    region_global_quorum_close(q->quorum);
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 
-void region_quorum_requests_step(struct region *r)
+void global_quorum_requests_step(struct replication *r)
 {
     for (size_t i = r->polls.n; i-- > 0;)
-        if (!r->polls.items[i]->reader.waiter.waiting && try_finish_poll(r, r->polls.items[i]))
-            poll_free(r, i);
+        if (!r->polls.items[i]->reader.waiter.waiting &&
+            try_finish_vote_request(r, r->polls.items[i]))
+            vote_request_free(r, i);
     for (size_t i = r->quorums.n; i-- > 0;) {
-        struct region_quorum_request *q = r->quorums.items[i];
+        struct global_quorum_request *q = r->quorums.items[i];
         if (q->next)
             step_request(r, q);
         if (!q->next)
@@ -178,10 +181,10 @@ void region_quorum_requests_step(struct region *r)
     }
 }
 
-void quorum_requests_close(struct region *r)
+void global_quorum_requests_close(struct replication *r)
 {
     while (r->polls.n)
-        poll_free(r, 0);
+        vote_request_free(r, 0);
     while (r->quorums.n)
         quorum_free(r, 0);
     VEC_CLOSE(&r->polls, &r->n->alloc);

@@ -46,7 +46,7 @@ struct stream_receiver {
     uint64_t trouble_number;
 };
 
-static struct stream_receiver *find_receiver(const struct region *r, uint32_t group,
+static struct stream_receiver *find_receiver(const struct replication *r, uint32_t group,
                                              uint64_t origin)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
@@ -62,15 +62,17 @@ static struct span queued(const struct stream_receiver *in)
 
 /* ---- sources ---- */
 
-static void send_subscribe(struct region *r, const struct stream_receiver *in, int64_t credit)
+static void send_subscribe(struct replication *r, const struct stream_receiver *in, int64_t credit)
 {
-    struct feed_subscribe s = { in->group, in->origin, in->received, in->id, (uint64_t)credit };
+    struct region_frame_subscribe s = { in->group, in->origin, in->received, in->id,
+                                        (uint64_t)credit };
     if (in->source)
         region_channel_send_frame(r, &in->source->channel,
-                                  &(struct feed_frame){ FEED_SUBSCRIBE, .subscribe = s });
+                                  &(struct region_frame){ REGION_FRAME_SUBSCRIBE, .subscribe = s });
 }
 
-static void switch_source(struct region *r, struct stream_receiver *in, struct remote_region *x)
+static void switch_source(struct replication *r, struct stream_receiver *in,
+                          struct remote_region *x)
 {
     if (x == in->source)
         return;
@@ -81,7 +83,7 @@ static void switch_source(struct region *r, struct stream_receiver *in, struct r
     send_subscribe(r, in, in->granted);
 }
 
-static void choose_source(struct region *r, struct stream_receiver *in)
+static void choose_source(struct replication *r, struct stream_receiver *in)
 {
     const struct region_table *t = region_active_table(r);
     struct region_offer offers[REGIONS_MAX];
@@ -111,11 +113,11 @@ static void choose_source(struct region *r, struct stream_receiver *in)
                                    remote_region_last_applied_record(x, in->group, in->origin),
                                    usable, remote_region_is_alive(r, x) };
     }
-    int chosen = region_relay_choose_source(&in->relay, &c, region_now_ms(r));
+    int chosen = region_relay_choose_region_to_pull_from(&in->relay, &c, region_now_ms(r));
     switch_source(r, in, chosen < 0 ? NULL : remotes[chosen]);
 }
 
-void stream_receivers_on_disconnect(struct region *r, const struct remote_region *remote)
+void stream_receivers_on_disconnect(struct replication *r, const struct remote_region *remote)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->source == remote)
@@ -124,7 +126,7 @@ void stream_receivers_on_disconnect(struct region *r, const struct remote_region
 
 /* ---- the set of streams ---- */
 
-static void add_receiver(struct region *r, uint32_t group, uint64_t origin, uint64_t last)
+static void add_receiver(struct replication *r, uint32_t group, uint64_t origin, uint64_t last)
 {
     const struct machine *m = &r->n->machine;
     uint64_t applied = region_last_applied(r, group, origin);
@@ -143,7 +145,7 @@ static void add_receiver(struct region *r, uint32_t group, uint64_t origin, uint
     VEC_PUSH(&r->intakes.all, &r->n->alloc, in);
 }
 
-void stream_receivers_clear(struct region *r)
+void stream_receivers_clear(struct replication *r)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++) {
         struct stream_receiver *in = r->intakes.all.items[i];
@@ -154,7 +156,7 @@ void stream_receivers_clear(struct region *r)
     VEC_CLOSE(&r->intakes.all, &r->n->alloc);
 }
 
-static void restart_streams(struct region *r, const struct region_table *t)
+static void restart_streams(struct replication *r, const struct region_table *t)
 {
     stream_receivers_clear(r);
     r->intakes.stale = false;
@@ -170,7 +172,7 @@ static void restart_streams(struct region *r, const struct region_table *t)
     }
 }
 
-void stream_receivers_tick(struct region *r)
+void stream_receivers_tick(struct replication *r)
 {
     struct intakes *all = &r->intakes;
     if (!r->term || !region_active_table(r))
@@ -183,7 +185,7 @@ void stream_receivers_tick(struct region *r)
 
 /* ---- incoming frames ---- */
 
-static struct stream_receiver *find_subscription(const struct region *r,
+static struct stream_receiver *find_subscription(const struct replication *r,
                                                  const struct remote_region *x, uint64_t id)
 {
     for (size_t i = 0; !r->intakes.stale && i < r->intakes.all.n; i++)
@@ -192,7 +194,8 @@ static struct stream_receiver *find_subscription(const struct region *r,
     return NULL;
 }
 
-void stream_receiver_on_records_missing(struct region *r, struct remote_region *remote, uint64_t id)
+void stream_receiver_on_records_missing(struct replication *r, struct remote_region *remote,
+                                        uint64_t id)
 {
     struct stream_receiver *in = find_subscription(r, remote, id);
     if (!in)
@@ -203,8 +206,8 @@ void stream_receiver_on_records_missing(struct region *r, struct remote_region *
     r->sync_due = true;
 }
 
-void stream_receiver_on_batch(struct region *r, struct remote_region *remote,
-                              const struct feed_batch *b)
+void stream_receiver_on_batch(struct replication *r, struct remote_region *remote,
+                              const struct region_frame_batch *b)
 {
     struct stream_receiver *in = find_subscription(r, remote, b->id);
     struct span records, record;
@@ -216,7 +219,7 @@ void stream_receiver_on_batch(struct region *r, struct remote_region *remote,
     }
     /* A batch may be damaged, or too large if an older release sent it. Requesting it again would
      * return the same batch, so this region must catch up by anti-entropy. */
-    bool usable = feed_batch_decompress(b, &r->scratch, &records) == ERR_OK &&
+    bool usable = region_batch_decompress(b, &r->scratch, &records) == ERR_OK &&
                   records.len <= REGION_RECORD_BYTES_MAX;
     if (!usable)
         slog(SLOG_WARN, "a received record is damaged or too large; catching up by comparison",
@@ -227,16 +230,16 @@ void stream_receiver_on_batch(struct region *r, struct remote_region *remote,
     }
     in->granted -= (int64_t)records.len;
     region_relay_on_records_received(&in->relay);
-    for (; feed_next_record(&records, &record); in->received++) {
+    for (; region_batch_next_record(&records, &record); in->received++) {
         buf_u64(&in->queue, in->chain);
-        feed_append_record(record, &in->queue);
+        region_batch_append_record(record, &in->queue);
         in->chain = region_extend_chain_hash(in->chain, record);
     }
 }
 
 /* ---- proposing records ---- */
 
-static void schedule_restart(struct region *r)
+static void schedule_restart(struct replication *r)
 {
     r->intakes.stale = true;
     r->intakes.not_before_ms = region_now_ms(r) + TICK_MS;
@@ -244,7 +247,7 @@ static void schedule_restart(struct region *r)
 
 static void on_record_applied(struct waiter *t, const struct reply *reply)
 {
-    struct region *r = ((struct proposer *)t)->room;
+    struct replication *r = ((struct proposer *)t)->room;
     /* Remove this record from the count of proposed bytes. Individual sizes are not tracked, so use
      * the mean size of the records in flight. */
     r->intakes.logged_bytes -= r->intakes.logged_bytes / (t->waiting + 1);
@@ -253,7 +256,7 @@ static void on_record_applied(struct waiter *t, const struct reply *reply)
         schedule_restart(r);
 }
 
-void stream_receivers_open(struct region *r)
+void stream_receivers_open(struct replication *r)
 {
     static const struct waiter_ops ops = { .replied = on_record_applied };
     r->intakes.proposer = (struct proposer){ { .ops = &ops }, r };
@@ -277,10 +280,10 @@ static bool pause_for(struct stream_receiver *in, enum alarm_kind trouble, uint6
  * A full region must still accept emergency writes (core/reserve). It cannot pick out the records
  * that hold them, because records must be applied in order and may depend on other streams. So
  * while an emergency write is queued, it accepts every record, up to RESERVE_BYTES in total. */
-static bool has_space(const struct region *r)
+static bool has_space(const struct replication *r)
 {
     const struct intakes *all = &r->intakes;
-    if (!replica_is_out_of_space(r->n))
+    if (!replica_is_out_of_disk_or_memory(r->n))
         return true;
     for (size_t i = 0; i < all->all.n && all->reserve_used_bytes < RESERVE_BYTES; i++)
         if (all->all.items[i]->emergency > all->all.items[i]->logged)
@@ -288,7 +291,7 @@ static bool has_space(const struct region *r)
     return false;
 }
 
-static bool may_propose(struct region *r, struct stream_receiver *in, uint64_t chain,
+static bool may_propose(struct replication *r, struct stream_receiver *in, uint64_t chain,
                         const struct region_record *rec)
 {
     struct region_received_record a = {
@@ -318,15 +321,15 @@ static bool may_propose(struct region *r, struct stream_receiver *in, uint64_t c
     return false;
 }
 
-static bool read_queued_record(struct region *r, struct span *rest, struct region_command *c,
+static bool read_queued_record(struct replication *r, struct span *rest, struct region_command *c,
                                struct region_record *rec)
 {
     arena_reset(&r->arena);
-    return span_u64(rest, &c->chain) && feed_next_record(rest, &c->bytes) &&
+    return span_u64(rest, &c->chain) && region_batch_next_record(rest, &c->bytes) &&
            region_record_decode(c->bytes, &r->arena, rec) == ERR_OK;
 }
 
-static bool is_emergency(struct region *r, const struct region_record *rec)
+static bool is_emergency(struct replication *r, const struct region_record *rec)
 {
     for (const struct region_op *op = rec->ops; op < rec->ops + rec->n_ops; op++)
         if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ||
@@ -338,7 +341,7 @@ static bool is_emergency(struct region *r, const struct region_record *rec)
     return false;
 }
 
-static void find_emergencies(struct region *r, struct stream_receiver *in)
+static void find_emergencies(struct replication *r, struct stream_receiver *in)
 {
     struct span rest = queued(in), skipped;
     struct region_command c;
@@ -346,7 +349,7 @@ static void find_emergencies(struct region *r, struct stream_receiver *in)
     if (in->examined >= in->received)
         return;
     for (uint64_t number = in->logged + 1; number <= in->examined; number++)
-        if (!span_u64(&rest, &c.chain) || !feed_next_record(&rest, &skipped))
+        if (!span_u64(&rest, &c.chain) || !region_batch_next_record(&rest, &skipped))
             return;
     while (read_queued_record(r, &rest, &c, &rec))
         if (is_emergency(r, &rec))
@@ -354,7 +357,7 @@ static void find_emergencies(struct region *r, struct stream_receiver *in)
     in->examined = in->received;
 }
 
-static bool propose_next(struct region *r, struct stream_receiver *in)
+static bool propose_next(struct replication *r, struct stream_receiver *in)
 {
     struct region_command c = { .kind = REGION_DO_RECORD,
                                 .group = in->group,
@@ -375,7 +378,7 @@ static bool propose_next(struct region *r, struct stream_receiver *in)
     int64_t delay_ms = loop_wall_ms(r->n->loop) - region_hlc_ms(rec.hlc);
     histogram_add(&r->n->metrics.region_delay_seconds, delay_ms > 0 ? delay_ms * 1000 : 0);
     r->intakes.logged_bytes += c.bytes.len;
-    if (replica_is_out_of_space(r->n))
+    if (replica_is_out_of_disk_or_memory(r->n))
         r->intakes.reserve_used_bytes += c.bytes.len + RECORD_OVERHEAD_BYTES;
     CHECK(in->logged < in->received);
     in->head = in->queue.len - rest.len;
@@ -383,14 +386,14 @@ static bool propose_next(struct region *r, struct stream_receiver *in)
     return true;
 }
 
-static bool log_has_room(const struct region *r)
+static bool log_has_room(const struct replication *r)
 {
     unsigned logged = r->intakes.proposer.waiter.waiting;
     return !r->intakes.stale && logged < LOGGED_MAX && logged <= r->n->params.pending_max / 4 &&
            r->intakes.logged_bytes < LOGGED_BYTES_MAX;
 }
 
-static void give_credit(struct region *r, struct stream_receiver *in)
+static void give_credit(struct replication *r, struct stream_receiver *in)
 {
     CHECK(in->head <= in->queue.len);
     if (in->head > in->queue.len / 2) {
@@ -405,10 +408,10 @@ static void give_credit(struct region *r, struct stream_receiver *in)
     in->granted += more;
     region_channel_send_frame(
         r, &in->source->channel,
-        &(struct feed_frame){ FEED_CREDIT, .credit = { in->id, (uint64_t)more } });
+        &(struct region_frame){ REGION_FRAME_CREDIT, .credit = { in->id, (uint64_t)more } });
 }
 
-static bool propose_queued(struct region *r, struct stream_receiver *in)
+static bool propose_queued(struct replication *r, struct stream_receiver *in)
 {
     uint64_t before = in->logged;
     while (queued(in).len && log_has_room(r) && propose_next(r, in))
@@ -420,10 +423,10 @@ static bool propose_queued(struct region *r, struct stream_receiver *in)
 
 /* Proposes the queued records of all streams. It loops until no stream makes progress, because a
  * record of one stream may unblock another stream. */
-void stream_receivers_propose_records(struct region *r)
+void stream_receivers_propose_records(struct replication *r)
 {
     struct intakes *all = &r->intakes;
-    bool full = replica_is_out_of_space(r->n);
+    bool full = replica_is_out_of_disk_or_memory(r->n);
     if (!full)
         all->reserve_used_bytes = 0;
     for (size_t i = 0; full && i < all->all.n; i++)
@@ -437,7 +440,7 @@ void stream_receivers_propose_records(struct region *r)
 
 /* ---- alarms and metrics ---- */
 
-static void raise_stream_alarm(struct region *r, const struct stream_receiver *in)
+static void raise_stream_alarm(struct replication *r, const struct stream_receiver *in)
 {
     struct span name = region_name_for_writer_id(region_active_table(r), in->origin);
     unsigned long long number = in->trouble_number;
@@ -455,14 +458,14 @@ static void raise_stream_alarm(struct region *r, const struct stream_receiver *i
                         SPAN_ARG(name), (unsigned long long)in->logged + 1, what);
 }
 
-void stream_receivers_raise_alarms(struct region *r)
+void stream_receivers_raise_alarms(struct replication *r)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->trouble)
             raise_stream_alarm(r, r->intakes.all.items[i]);
 }
 
-size_t stream_receivers_queued_bytes(const struct region *r)
+size_t stream_receivers_queued_bytes(const struct replication *r)
 {
     size_t bytes = r->intakes.logged_bytes;
     for (size_t i = 0; i < r->intakes.all.n; i++)
@@ -470,7 +473,7 @@ size_t stream_receivers_queued_bytes(const struct region *r)
     return bytes;
 }
 
-int64_t stream_receivers_max_future_timestamp_ms(struct region *r)
+int64_t stream_receivers_max_future_record_time_ms(struct replication *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {

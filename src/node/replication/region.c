@@ -6,7 +6,7 @@
 
 enum { SYNC_US = 3000 }; /* time per event loop iteration for anti-entropy and similar work */
 
-void region_schedule_replication_timer(struct region *r, int64_t max_delay_ms)
+void region_schedule_replication_timer(struct replication *r, int64_t max_delay_ms)
 {
     /* If the module's timer callback reschedules itself without a delay, wait 1 ms. Otherwise it
      * could run repeatedly within one event loop iteration. */
@@ -15,7 +15,7 @@ void region_schedule_replication_timer(struct region *r, int64_t max_delay_ms)
         loop_timer_set(r->n->loop, &r->timer, at_ms);
 }
 
-uint64_t region_federation_id(const struct region *r)
+uint64_t region_federation_id(const struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
     if (!t)
@@ -23,16 +23,16 @@ uint64_t region_federation_id(const struct region *r)
     return t ? t->federation : 0;
 }
 
-enum err region_propose_command(struct region *r, const struct region_command *c,
+enum err region_propose_command(struct replication *r, const struct region_command *c,
                                 struct waiter *waiter)
 {
-    if (c->kind == REGION_DO_GOSSIP && region_queue_alarm_if_gossip_resurrects(r, c->bytes))
+    if (c->kind == REGION_DO_GOSSIP && region_queue_alarm_if_gossip_undoes_deletes(r, c->bytes))
         return ERR_REGION_PENDING;
     return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, waiter,
                            0);
 }
 
-enum err region_propose_command_with_cluster_id(struct region *r, struct region_command c,
+enum err region_propose_command_with_cluster_id(struct replication *r, struct region_command c,
                                                 uint64_t federation_id, struct waiter *waiter)
 {
     /* Adopting a table that supersedes our writer id would take the region over. */
@@ -60,7 +60,7 @@ void region_set_hooks(struct node *n, const struct region_hooks *hooks)
 
 static void sync_replied(struct waiter *t, const struct reply *reply)
 {
-    struct region *r = ((struct proposer *)t)->room;
+    struct replication *r = ((struct proposer *)t)->room;
     if (!r->term)
         return;
     region_sync_on_applied(r->sync);
@@ -72,28 +72,29 @@ static void sync_replied(struct waiter *t, const struct reply *reply)
 
 static void sync_propose(void *context, const struct region_command *c)
 {
-    struct region *r = context;
+    struct replication *r = context;
     r->sync_refused += region_propose_command(r, c, &r->sync_proposer.waiter) != ERR_OK;
 }
 
 static void sync_send_request(void *context, struct span region, struct span question)
 {
-    struct region *r = context;
+    struct replication *r = context;
     struct remote_region *x = remote_region_find(r, region);
     if (x && x->channel.up)
-        region_channel_send_frame(r, &x->channel,
-                                  &(struct feed_frame){ FEED_QUESTION, .question = { question } });
+        region_channel_send_frame(
+            r, &x->channel,
+            &(struct region_frame){ REGION_FRAME_QUESTION, .question = { question } });
 }
 
 static bool sync_lookup_chain(void *context, uint32_t group, uint64_t origin, uint64_t number,
                               uint64_t *out)
 {
-    struct region *r = context;
+    struct replication *r = context;
     return outbox_get_chain_hash(&r->outbox, r->n->machine.region, group,
                                  (struct region_record_id){ origin, number }, out);
 }
 
-static void update_sync_metrics(struct region *r)
+static void update_sync_metrics(struct replication *r)
 {
     struct region_sync_status s = region_sync_status(r->sync);
     uint64_t more = s.comparisons + s.repairs - r->synced.comparisons - r->synced.repairs;
@@ -104,17 +105,17 @@ static void update_sync_metrics(struct region *r)
     if (s.comparisons > r->synced.comparisons)
         slog(SLOG_INFO, "caught up by comparison", "region=%s", r->sync_source);
     if (s.rollbacks > r->synced.rollbacks)
-        data_loss_record_event(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
+        data_loss_queue_alarm(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     if (s.doubtful_copy_epoch > r->synced.doubtful_copy_epoch)
-        data_loss_record_event(r, LOSS_DOUBTFUL_COPY, region_own_name(r), 0);
+        data_loss_queue_alarm(r, LOSS_DOUBTFUL_COPY, region_own_name(r), 0);
     if (s.unverified > r->synced.unverified)
-        data_loss_record_event(r, LOSS_UNVERIFIED, region_own_name(r), 0);
+        data_loss_queue_alarm(r, LOSS_UNVERIFIED, region_own_name(r), 0);
     if (s.source.len)
         snprintf(r->sync_source, sizeof(r->sync_source), "%.*s", SPAN_ARG(s.source));
     r->synced = s;
 }
 
-static void sync_work(struct region *r)
+static void sync_work(struct replication *r)
 {
     loop_spend(r->n->loop, SYNC_US);
     do {
@@ -131,7 +132,7 @@ static void sync_work(struct region *r)
 
 /* ---- leadership ---- */
 
-static void step_down(struct region *r)
+static void step_down(struct replication *r)
 {
     if (!r->term)
         return;
@@ -144,7 +145,7 @@ static void step_down(struct region *r)
 /* Starts or stops the replication work that only the leader does. A new leader first proposes a
  * REGION_DO_CLOCK command with this cluster's id. If that differs from the recorded id, the state
  * machine knows that it was restored from a backup. */
-static void follow_leadership(struct region *r)
+static void follow_leadership(struct replication *r)
 {
     struct node *n = r->n;
     bool leads = replica_is_caught_up_leader(n) && !n->state.stopping && region_federation_id(r) &&
@@ -164,7 +165,7 @@ static void follow_leadership(struct region *r)
 
 /* ---- the timer ---- */
 
-static void tick(struct region *r)
+static void tick(struct replication *r)
 {
     r->tick_ms = region_now_ms(r) + TICK_MS;
     r->sync_due = true;
@@ -188,7 +189,7 @@ static void tick(struct region *r)
 
 static void on_timer(void *context)
 {
-    struct region *r = context;
+    struct replication *r = context;
     if (transfer_is_loading_snapshot(r->n)) {
         forwarded_requests_tick(r);
         region_schedule_replication_timer(r, TICK_MS);
@@ -204,7 +205,7 @@ static void on_timer(void *context)
     for (size_t i = 0; i < r->channels.n; i++)
         stream_sender_send_due_batches(r, r->channels.items[i]);
     region_send_due_heartbeats(r);
-    region_quorum_requests_step(r);
+    global_quorum_requests_step(r);
     if (r->local_requests)
         forwarded_requests_tick(r);
     region_admin_tasks_step(r);
@@ -222,7 +223,7 @@ static void on_timer(void *context)
 
 static bool is_low_on_space(const struct node *n)
 {
-    return replica_is_out_of_space(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE) ||
+    return replica_is_out_of_disk_or_memory(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE) ||
            replica_store_is_nearly_full(n);
 }
 
@@ -286,7 +287,7 @@ static void clock_request(struct node *n, struct request *out)
 }
 
 /* When another region changes a user or role, logins here are invalidated as for a local change. */
-static void follow_users(struct region *r)
+static void follow_users(struct replication *r)
 {
     size_t count;
     const struct span *users = region_get_users_to_log_out(r->n->machine.region, &count);
@@ -302,7 +303,7 @@ static void follow_users(struct region *r)
     r->auth_revision = auth_revision(r->n->machine.auth);
 }
 
-static void follow_state(struct region *r)
+static void follow_state(struct replication *r)
 {
     const struct machine *m = &r->n->machine;
     if (r->jumps == region_get_version_vector_reset_count(m->region) &&
@@ -319,7 +320,7 @@ static void follow_state(struct region *r)
 
 static void on_applied(struct node *n, const struct reply *reply)
 {
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     size_t count;
     const struct region_applied_record *records =
         region_get_applied_records(n->machine.region, &count);
@@ -353,7 +354,7 @@ static void on_loaded(void *context)
 
 static void on_outbox_failed(void *context, const char *why)
 {
-    struct region *r = context;
+    struct replication *r = context;
     r->n->metrics.region_outbox_errors++;
     r->alarms.outbox_ms = region_now_ms(r);
     snprintf(r->alarms.outbox_why, sizeof(r->alarms.outbox_why), "%s", why);
@@ -362,9 +363,9 @@ static void on_outbox_failed(void *context, const char *why)
 static bool open_subsystem(struct node *n)
 {
     static const struct waiter_ops ops = { .replied = sync_replied };
-    struct region *r = n->state.region = mem_zero(&n->alloc, sizeof(*r));
+    struct replication *r = n->state.region = mem_zero(&n->alloc, sizeof(*r));
     r->n = n;
-    r->state = FEED_JOINING;
+    r->state = REGION_REPORTED_JOINING;
     r->timer = (struct loop_timer){ .callback = on_timer, .context = r };
     r->sync_proposer = (struct proposer){ { .ops = &ops }, r };
     buf_open(&r->frame, &n->alloc);
@@ -382,7 +383,7 @@ static bool open_subsystem(struct node *n)
 
 static void installed(struct node *n)
 {
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     r->repaired = 0;
     r->home_lease.version = 0;
     r->advanced = true;
@@ -396,7 +397,7 @@ static bool begin(struct node *n)
 {
     static const struct replica_region_hooks hooks = { admit_request, clock_request, on_applied,
                                                        checkpoint };
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     struct spool_dir *d = &r->outbox.dir;
     *d = (struct spool_dir){ .alloc = &n->alloc,
                              .worker = replica_checkpoint_thread(n),
@@ -418,7 +419,7 @@ static bool begin(struct node *n)
     return true;
 }
 
-static void disconnect_all(struct region *r)
+static void disconnect_all(struct replication *r)
 {
     step_down(r);
     remote_regions_close(r);
@@ -436,7 +437,7 @@ static void dropped(struct node *n)
 
 static void end(struct node *n)
 {
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     r->running = false;
     loop_timer_clear(n->loop, &r->timer);
     forwarded_requests_close(r);
@@ -449,8 +450,8 @@ static void end(struct node *n)
 
 static void close_subsystem(struct node *n)
 {
-    struct region *r = n->state.region;
-    quorum_requests_close(r);
+    struct replication *r = n->state.region;
+    global_quorum_requests_close(r);
     region_admin_tasks_close(r);
     unreplicated_writes_queries_close(r);
     region_alarms_clear(r);

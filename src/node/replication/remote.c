@@ -17,7 +17,7 @@ enum {
     SILENCE_MS = 10000, /* a silent connection is closed after this, even if TCP is alive */
 };
 
-struct remote_region *remote_region_find(const struct region *r, struct span name)
+struct remote_region *remote_region_find(const struct replication *r, struct span name)
 {
     for (size_t i = 0; i < r->remotes.n; i++)
         if (span_equal(r->remotes.items[i]->name, name))
@@ -25,13 +25,13 @@ struct remote_region *remote_region_find(const struct region *r, struct span nam
     return NULL;
 }
 
-bool remote_region_is_alive(const struct region *r, const struct remote_region *remote)
+bool remote_region_is_alive(const struct replication *r, const struct remote_region *remote)
 {
     return remote && remote->ever_heard && region_now_ms(r) - remote->heard_ms <= REGION_AWAY_MS;
 }
 
-struct progress *remote_region_find_replication_progress(const struct remote_region *remote,
-                                                         uint32_t group)
+struct region_group_progress *
+remote_region_find_replication_progress(const struct remote_region *remote, uint32_t group)
 {
     for (size_t i = 0; remote && i < remote->groups.n; i++)
         if (remote->groups.items[i].group == group)
@@ -42,11 +42,11 @@ struct progress *remote_region_find_replication_progress(const struct remote_reg
 uint64_t remote_region_last_applied_record(const struct remote_region *remote, uint32_t group,
                                            uint64_t writer_id)
 {
-    const struct progress *p = remote_region_find_replication_progress(remote, group);
+    const struct region_group_progress *p = remote_region_find_replication_progress(remote, group);
     return p ? region_vector_get(&p->has, writer_id) : 0;
 }
 
-static uint64_t count_unacked(const struct region *r, struct span name, bool only_overdue)
+static uint64_t count_unacked(const struct replication *r, struct span name, bool only_overdue)
 {
     const struct region_table *t = region_active_table(r);
     uint64_t origin = regions_local_writer_id(r->n->machine.regions), count = 0;
@@ -58,7 +58,7 @@ static uint64_t count_unacked(const struct region *r, struct span name, bool onl
             remote_region_last_applied_record(remote_region_find(r, name), group, origin);
         uint64_t written = region_last_applied(r, group, origin),
                  confirmed = has > stable ? has : stable;
-        const struct progress *p =
+        const struct region_group_progress *p =
             remote_region_find_replication_progress(remote_region_find(r, name), group);
         if (only_overdue)
             written = p && p->written_origin == origin ? p->written[0] : 0;
@@ -68,21 +68,21 @@ static uint64_t count_unacked(const struct region *r, struct span name, bool onl
     return count;
 }
 
-uint64_t remote_region_count_unacked_records(const struct region *r, struct span name)
+uint64_t remote_region_count_unacked_records(const struct replication *r, struct span name)
 {
     return count_unacked(r, name, false);
 }
 
-uint64_t remote_region_count_overdue_records(const struct region *r, struct span name)
+uint64_t remote_region_count_old_unacked_records(const struct replication *r, struct span name)
 {
     return count_unacked(r, name, true);
 }
 
-static void sample_written(const struct region *r, struct remote_region *x)
+static void sample_written(const struct replication *r, struct remote_region *x)
 {
     uint64_t origin = regions_local_writer_id(r->n->machine.regions);
     for (size_t i = 0; i < x->groups.n; i++) {
-        struct progress *p = &x->groups.items[i];
+        struct region_group_progress *p = &x->groups.items[i];
         if (region_now_ms(r) - p->sampled_ms < WRITTEN_SAMPLE_MS)
             continue;
         for (size_t k = 0; k + 1 < WRITTEN_SAMPLES; k++)
@@ -95,7 +95,7 @@ static void sample_written(const struct region *r, struct remote_region *x)
 
 /* ---- connecting ---- */
 
-static const struct region_info *info_of(const struct region *r, struct span name)
+static const struct region_info *info_of(const struct replication *r, struct span name)
 {
     const struct region_table *tables[] = { regions_proposed_table(r->n->machine.regions),
                                             region_active_table(r) };
@@ -107,32 +107,33 @@ static const struct region_info *info_of(const struct region *r, struct span nam
     return NULL;
 }
 
-static void dial(struct region *r, struct remote_region *x, struct span url)
+static void dial(struct replication *r, struct remote_region *x, struct span url)
 {
-    struct channel *c = &x->channel;
+    struct region_channel *c = &x->channel;
     snprintf(x->url, sizeof(x->url), "%.*s", SPAN_ARG(url));
     if (node_is_copy(r->n) && !c->member)
         snprintf(x->error, sizeof(x->error), "this cluster is a test copy, and calls no region");
-    else if (!region_conn_has_listener(r->n))
+    else if (!region_conn_can_accept_incoming(r->n))
         snprintf(x->error, sizeof(x->error), "this member was started without --listen-peers");
     else if (c->line ? !region_conn_set_address(c->line, x->url)
                      : !(c->line = region_conn_open(r->n, x->url, c)))
         snprintf(x->error, sizeof(x->error), "%s is not host:port", x->url);
 }
 
-static void dial_next_url(struct region *r, struct remote_region *x)
+static void dial_next_url(struct replication *r, struct remote_region *x)
 {
     const struct region_info *info = x->channel.member ? NULL : info_of(r, x->name);
     if (info && info->n_urls)
         dial(r, x, info->urls[x->next_url++ % info->n_urls]);
 }
 
-void remote_region_on_disconnect(struct region *r, struct remote_region *remote, const char *why)
+void remote_region_on_disconnect(struct replication *r, struct remote_region *remote,
+                                 const char *why)
 {
     if (!remote->error[0] && !remote->channel.member)
         slog(SLOG_WARN, "no connection to a region", "region=%s url=%s error=%s",
              remote->channel.name, slog_quote(remote->url), slog_quote(why));
-    if (strcmp(why, feed_refusal_reason_to_text(remote->refusal)) != 0)
+    if (strcmp(why, region_refusal_reason_to_text(remote->refusal)) != 0)
         remote->refusal = 0;
     if (span_starts(span_text(why), span_text(remote->url)))
         snprintf(remote->error, sizeof(remote->error), "%s", why);
@@ -141,7 +142,7 @@ void remote_region_on_disconnect(struct region *r, struct remote_region *remote,
     dial_next_url(r, remote);
 }
 
-static struct remote_region *remote_open(struct region *r, struct span name)
+static struct remote_region *remote_open(struct replication *r, struct span name)
 {
     struct remote_region *x = mem_zero(&r->n->alloc, sizeof(*x));
     x->channel.remote = x;
@@ -154,7 +155,7 @@ static struct remote_region *remote_open(struct region *r, struct span name)
     return x;
 }
 
-static void remote_close(struct region *r, struct remote_region *x)
+static void remote_close(struct replication *r, struct remote_region *x)
 {
     region_channel_remove(r, &x->channel);
     for (size_t i = 0; i < x->groups.n; i++)
@@ -163,7 +164,7 @@ static void remote_close(struct region *r, struct remote_region *x)
     mem_free(&r->n->alloc, x, sizeof(*x));
 }
 
-static void dial_regions_of(struct region *r, const struct region_table *t)
+static void dial_regions_of(struct replication *r, const struct region_table *t)
 {
     for (size_t i = 0; t && i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
@@ -181,7 +182,7 @@ static void dial_regions_of(struct region *r, const struct region_table *t)
     }
 }
 
-static void dial_leader(struct region *r, uint64_t id)
+static void dial_leader(struct replication *r, uint64_t id)
 {
     const struct member *m =
         id && id != r->n->header.member_id ? cluster_find_member(r->n, id) : NULL;
@@ -196,14 +197,14 @@ static void dial_leader(struct region *r, uint64_t id)
     dial(r, r->leader, m->info.peer_url);
 }
 
-static bool is_still_needed(const struct region *r, const struct remote_region *x)
+static bool is_still_needed(const struct replication *r, const struct remote_region *x)
 {
-    bool knows = x->state == FEED_OUT || x->refusal == FEED_REFUSED_FEDERATION;
+    bool knows = x->state == REGION_REPORTED_OUT || x->refusal == REGION_REFUSED_FEDERATION;
     return info_of(r, x->name) ||
            (x->listed_ms && region_now_ms(r) - x->listed_ms < (knows ? FAREWELL_MS : FORMER_MS));
 }
 
-static void check_connection(struct region *r, struct channel *c)
+static void check_connection(struct replication *r, struct region_channel *c)
 {
     const struct region_info *info = c->remote && !c->member ? info_of(r, c->remote->name) : NULL;
     bool listed = !info;
@@ -220,9 +221,9 @@ static void check_connection(struct region *r, struct channel *c)
         region_conn_disconnect(c->line, "the member is silent");
 }
 
-void remote_regions_tick(struct region *r)
+void remote_regions_tick(struct replication *r)
 {
-    fallback_conns_tick(r);
+    forward_fallback_conns_tick(r);
     dial_regions_of(r, region_active_table(r));
     dial_regions_of(r, regions_proposed_table(r->n->machine.regions));
     dial_leader(r, region_federation_id(r) ? replica_leader_id(r->n) : 0);
@@ -239,10 +240,10 @@ void remote_regions_tick(struct region *r)
             check_connection(r, r->channels.items[i]);
 }
 
-void remote_regions_close(struct region *r)
+void remote_regions_close(struct replication *r)
 {
     dial_leader(r, 0);
-    fallback_conns_close(r);
+    forward_fallback_conns_close(r);
     while (r->remotes.n)
         remote_close(r, r->remotes.items[--r->remotes.n]);
     VEC_CLOSE(&r->remotes, &r->n->alloc);
@@ -252,15 +253,15 @@ void remote_regions_close(struct region *r)
 
 int64_t region_ms_since_heartbeat(const struct node *n, struct span name)
 {
-    const struct region *r = n->state.region;
+    const struct replication *r = n->state.region;
     const struct remote_region *x = remote_region_find(r, name);
     return x ? region_now_ms(r) - x->heard_ms : 0;
 }
 
 int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group)
 {
-    const struct region *r = n->state.region;
-    const struct progress *p =
+    const struct replication *r = n->state.region;
+    const struct region_group_progress *p =
         remote_region_find_replication_progress(remote_region_find(r, name), group);
     if (span_equal(name, region_own_name(r)))
         return 0;

@@ -38,8 +38,8 @@ int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if u
 /* Adds to `t` a put that raises the alarm `lost`. The alarm says that this region's override of the
  * flag `flag_key` has ended, because the home region deleted the flag (`flag_deleted`) or switched
  * it on again. */
-void region_add_flag_override_end_alarm_to_txn(struct node *n, struct txn *t, struct span flag_key,
-                                               bool flag_deleted);
+void region_add_lost_flag_override_alarm(struct node *n, struct txn *t, struct span flag_key,
+                                         bool flag_deleted);
 /* True if --region-trust-strict is set and this region's copy of the users and roles cannot be
  * trusted. That is the case if the copy is older than --region-trust, or this region has been
  * removed. */
@@ -87,14 +87,14 @@ enum region_lease region_home_lease_state(const struct node *n);
 /* The callback of the region_quorum_request functions, which run the cross-region quorum protocol
  * (core/region/quorum.h) for one request. It is called for each step that the caller must act on,
  * and never from inside one of those functions. */
-typedef void region_quorum_callback(void *context, enum region_quorum_step step);
-struct region_quorum_request;
-struct region_quorum_request *
-region_quorum_request_open(struct node *n, uint32_t group,
-                           struct region_quorum_requirement requirement, const uint8_t *request_id,
-                           region_quorum_callback *callback, void *context);
-void region_quorum_request_on_executed(struct node *n, struct region_quorum_request *q);
-void region_quorum_request_close(struct node *n, struct region_quorum_request *q);
+typedef void global_quorum_callback(void *context, enum global_quorum_step step);
+struct global_quorum_request;
+struct global_quorum_request *
+global_quorum_request_open(struct node *n, uint32_t group,
+                           struct global_quorum_requirement requirement, const uint8_t *request_id,
+                           global_quorum_callback *callback, void *context);
+void global_quorum_request_on_executed(struct node *n, struct global_quorum_request *q);
+void global_quorum_request_close(struct node *n, struct global_quorum_request *q);
 /* True if this region, the home of `key`, may be missing GLOBAL_QUORUM writes that were made in the
  * key's previous home region. */
 bool region_may_lack_previous_home_writes(const struct node *n, struct span key);
@@ -107,7 +107,8 @@ bool region_may_lack_previous_home_writes(const struct node *n, struct span key)
 
 /* Receives the response to a forwarded request; `a` is NULL on an error. ERR_REGION_UNREACHABLE
  * means that nothing was sent; ERR_TIMEOUT means that the outcome is unknown. */
-typedef void region_forward_callback(void *context, enum err e, const struct feed_answer *a);
+typedef void region_forward_callback(void *context, enum err e,
+                                     const struct region_frame_answer *a);
 struct region_forwarded_request;
 /* Sends a request to a member of the named region. If that is the local region, the request goes to
  * its leader; if the name is empty, it runs on this member. The request is copied and assigned an
@@ -118,7 +119,7 @@ struct region_forwarded_request;
  * within the regions that share it. */
 struct region_forwarded_request *
 region_forward_request(struct node *n, struct span region, uint32_t groups,
-                       const struct feed_request *r, int64_t timeout_ms,
+                       const struct region_frame_request *r, int64_t timeout_ms,
                        region_forward_callback *done, void *context);
 /* Cancels a forwarded request. Its callback will not be called. */
 void region_forward_cancel(struct node *n, struct region_forwarded_request *f);
@@ -131,14 +132,15 @@ struct region_hooks {
     /* Called when a request arrives from the region `from`. Its spans are valid only during the
      * call. */
     void (*request)(struct node *n, struct region_caller caller, struct span from,
-                    const struct feed_request *r);
+                    const struct region_frame_request *r);
     /* Optional. Called at the end of a loop iteration in which the version vectors or the region
      * table may have changed. */
     void (*advanced)(struct node *n);
 };
 /* Installs the hooks. Call it from a subsystem's open function. */
 void region_set_hooks(struct node *n, const struct region_hooks *hooks);
-void region_send_response(struct node *n, struct region_caller caller, const struct feed_answer *a);
+void region_respond_to_forwarded_request(struct node *n, struct region_caller caller,
+                                         const struct region_frame_answer *a);
 
 /* ---- operator tasks, run on the leader ---- */
 

@@ -35,7 +35,7 @@ struct stream_sender {
 };
 
 /* A connection with a member of another region, or between a follower and its own leader. */
-struct channel {
+struct region_channel {
     struct region_conn *line;
     struct remote_region *remote; /* the peer that we dialed; NULL for an inbound connection */
     uint64_t id;           /* changes with each reconnect */
@@ -53,7 +53,7 @@ struct channel {
     /* The regions that the peer has no contact with, as a bit mask of region table indexes. */
     uint32_t unheard;
     uint64_t refused;
-    uint8_t fault; /* enum feed_fault */
+    uint8_t fault; /* enum region_fault */
     uint64_t origin, sent_ms;
     int64_t up_ms, heard_ms, fresh_ms;
     /* True if the peer reports that it has not heard from an active cluster of our region for
@@ -62,7 +62,7 @@ struct channel {
     /* The time since which the peer has been reporting contact with another cluster that acts as
      * our region, or 0 if it reports none. Only used while this cluster is on standby. */
     int64_t hears_us_ms;
-    bool recovering;       /* the peer's last heartbeat had the state FEED_RECOVERING */
+    bool recovering;       /* the peer's last heartbeat had the state REGION_REPORTED_RECOVERING */
     int64_t delay_ms;      /* upper bound on the heartbeat's transit time */
     int64_t clock_base_ms; /* the peer's wall clock minus our monotonic clock */
     int64_t clock_ms;      /* when clock_base_ms was measured */
@@ -81,7 +81,7 @@ struct channel {
 enum { WRITTEN_SAMPLES = 3, WRITTEN_SAMPLE_MS = 5000 };
 
 /* Another region's replication progress in one group. */
-struct progress {
+struct region_group_progress {
     uint32_t group;
     struct region_vector has;
     struct region_record_id told; /* the last record that the region had written at told_ms */
@@ -109,7 +109,7 @@ struct smoothed_health {
 
 struct remote_region {
     struct span name;
-    struct channel channel;
+    struct region_channel channel;
     char url[REGION_URL_MAX + 1];
     size_t next_url;
     int64_t heard_ms; /* last heartbeat; initially when we began connecting */
@@ -130,7 +130,7 @@ struct remote_region {
     bool saw_no_rollback;
     /* When the region's confirmation of our home lease expires (home_lease.c). */
     int64_t confirmed_until_ms;
-    uint8_t state; /* enum feed_state */
+    uint8_t state; /* enum region_reported_state */
     uint8_t fault;
     struct smoothed_health verdict;
     unsigned refusal;
@@ -138,14 +138,14 @@ struct remote_region {
     /* For each other region, the seconds since this remote region last heard from it. The index is
      * the other region's position in this remote region's table. */
     uint64_t silences_s[REGIONS_MAX];
-    VEC(struct progress) groups;
-    char error[FEED_TEXT_MAX + 1];
+    VEC(struct region_group_progress) groups;
+    char error[REGION_FRAME_TEXT_MAX + 1];
 };
 
 /* Tracks the commands that one component has proposed until they are applied. */
 struct proposer {
     struct waiter waiter;
-    struct region *room;
+    struct replication *room;
 };
 
 struct intakes {
@@ -244,7 +244,7 @@ struct unsaved_loss {
     int64_t retry_ms;
 };
 
-struct region {
+struct replication {
     struct node *n;
     const struct region_hooks *hooks;
     struct outbox outbox;
@@ -256,7 +256,7 @@ struct region {
     char scrub_from[128]; /* the key of the next conflict to check for destroyed secrets */
     VEC(struct remote_region *) remotes;
     struct remote_region *leader;   /* this cluster's leader, while this member is a follower */
-    VEC(struct channel *) channels; /* inbound and outbound */
+    VEC(struct region_channel *) channels; /* inbound and outbound */
     VEC(struct fallback *) fallbacks;
     struct intakes intakes;
     struct fence fence;
@@ -269,7 +269,7 @@ struct region {
     VEC(struct region_forwarded_request *) forwardings; /* sorted by id */
     VEC(struct region_admin_task_run *) tasks;
     VEC(struct unreplicated_writes_query *) inquiries;
-    VEC(struct region_quorum_request *) quorums;
+    VEC(struct global_quorum_request *) quorums;
     VEC(struct poll *) polls;
     VEC(struct region_ping *) probes;
     struct smoothed_health verdict;
@@ -290,29 +290,30 @@ struct region {
     /* The values that these counters had when last checked. A difference triggers the work that
      * depends on them. */
     uint64_t version, jumps, auth_revision, repaired;
-    uint8_t state; /* enum feed_state */
+    uint8_t state; /* enum region_reported_state */
     bool running, working, sync_due, advanced, vectors_due;
     struct buf frame, scratch;
     /* Scratch memory for decoding a replication record; reset for each record. */
     struct arena arena;
 };
 
-static inline int64_t region_now_ms(const struct region *r)
+static inline int64_t region_now_ms(const struct replication *r)
 {
     return loop_now_ms(r->n->loop);
 }
 
-static inline const struct region_table *region_active_table(const struct region *r)
+static inline const struct region_table *region_active_table(const struct replication *r)
 {
     return regions_current_table(r->n->machine.regions);
 }
 
-static inline struct span region_own_name(const struct region *r)
+static inline struct span region_own_name(const struct replication *r)
 {
     return regions_local_name(r->n->machine.regions);
 }
 
-static inline uint64_t region_last_applied(const struct region *r, uint32_t group, uint64_t origin)
+static inline uint64_t region_last_applied(const struct replication *r, uint32_t group,
+                                           uint64_t origin)
 {
     return region_vector_get(region_applied_version_vector(r->n->machine.region, group), origin);
 }
@@ -320,217 +321,235 @@ static inline uint64_t region_last_applied(const struct region *r, uint32_t grou
 /* ---- region.c ---- */
 
 /* Schedules this module's work to run in at most max_delay_ms. */
-void region_schedule_replication_timer(struct region *r, int64_t max_delay_ms);
-uint64_t region_federation_id(const struct region *r); /* the federation id, or 0 */
-enum err region_propose_command(struct region *r, const struct region_command *c,
+void region_schedule_replication_timer(struct replication *r, int64_t max_delay_ms);
+uint64_t region_federation_id(const struct replication *r); /* the federation id, or 0 */
+enum err region_propose_command(struct replication *r, const struct region_command *c,
                                 struct waiter *waiter);
 /* Proposes a region command with this cluster's id and a fingerprint of its seal key added. On
  * standby it returns ERR_REGION_STANDBY. */
-enum err region_propose_command_with_cluster_id(struct region *r, struct region_command c,
+enum err region_propose_command_with_cluster_id(struct replication *r, struct region_command c,
                                                 uint64_t federation_id, struct waiter *waiter);
 
 /* ---- channel.c: the handshake and frame dispatch ---- */
 
 extern const struct region_conn_callbacks channel_events;
-void region_channel_add(struct region *r, struct channel *c, struct span name);
-void region_channel_remove(struct region *r, struct channel *c); /* also frees an inbound channel */
+void region_channel_add(struct replication *r, struct region_channel *c, struct span name);
+/* Also frees an inbound channel. */
+void region_channel_remove(struct replication *r, struct region_channel *c);
 /* NULL if it has closed */
-struct channel *region_channel_find_by_id(const struct region *r, uint64_t id);
-void region_channel_send_frame(struct region *r, struct channel *c, const struct feed_frame *f);
+struct region_channel *region_channel_find_by_id(const struct replication *r, uint64_t id);
+void region_channel_send_frame(struct replication *r, struct region_channel *c,
+                               const struct region_frame *f);
 /* Disconnects if the protocol version has to be negotiated again after an upgrade. */
-void region_channel_drop_if_protocol_outdated(const struct region *r, struct channel *c);
+void region_channel_drop_if_protocol_outdated(const struct replication *r,
+                                              struct region_channel *c);
 /* True if the peer is a member of this cluster, or its region is in the region table and its writer
  * id is not retired. */
-bool region_channel_is_trusted(const struct region *r, const struct channel *c);
+bool region_channel_is_trusted(const struct replication *r, const struct region_channel *c);
 
 /* ---- probe.c: connections to clusters that are not regions yet ---- */
 
 /* Returns the probe that uses this connection, or NULL. */
-struct region_ping *region_ping_find_by_conn(const struct region *r,
+struct region_ping *region_ping_find_by_conn(const struct replication *r,
                                              const struct region_conn *conn);
-struct feed_hello region_ping_build_hello_frame(void);
-void region_ping_on_frame(struct region *r, struct region_ping *p, const struct feed_frame *f);
+struct region_frame_hello region_ping_build_hello_frame(void);
+void region_ping_on_frame(struct replication *r, struct region_ping *p,
+                          const struct region_frame *f);
 void region_ping_on_disconnect(struct region_ping *p, const char *why);
 /* Closes the probe connections that were not used recently. Closes all of them if the subsystem has
  * stopped. */
-void region_ping_close_unused(struct region *r);
+void region_ping_close_unused(struct replication *r);
 
 /* ---- remote.c: outbound connections ---- */
 
-void remote_regions_tick(struct region *r);
-void remote_regions_close(struct region *r);
-struct remote_region *remote_region_find(const struct region *r, struct span name);
+void remote_regions_tick(struct replication *r);
+void remote_regions_close(struct replication *r);
+struct remote_region *remote_region_find(const struct replication *r, struct span name);
 /* x may be NULL */
-bool remote_region_is_alive(const struct region *r, const struct remote_region *remote);
-void remote_region_on_disconnect(struct region *r, struct remote_region *remote, const char *why);
+bool remote_region_is_alive(const struct replication *r, const struct remote_region *remote);
+void remote_region_on_disconnect(struct replication *r, struct remote_region *remote,
+                                 const char *why);
 /* Returns the remote region's replication progress in the group, or NULL if it has not reported
  * any. */
-struct progress *remote_region_find_replication_progress(const struct remote_region *remote,
-                                                         uint32_t group);
+struct region_group_progress *
+remote_region_find_replication_progress(const struct remote_region *remote, uint32_t group);
 uint64_t remote_region_last_applied_record(const struct remote_region *remote, uint32_t group,
                                            uint64_t writer_id);
 /* Returns how many of our records the region has not confirmed. */
-uint64_t remote_region_count_unacked_records(const struct region *r, struct span name);
+uint64_t remote_region_count_unacked_records(const struct replication *r, struct span name);
 /* Like remote_region_count_unacked_records, but counts only records written at least 10 s ago. */
-uint64_t remote_region_count_overdue_records(const struct region *r, struct span name);
+uint64_t remote_region_count_old_unacked_records(const struct replication *r, struct span name);
 
 /* ---- heartbeat.c: sending and receiving heartbeats, vectors and tables ---- */
 
-void region_heartbeat_send(struct region *r, struct channel *c);
-void region_heartbeat_on_frame(struct region *r, struct channel *c, const struct feed_heartbeat *h);
-void region_on_version_vector_frame(struct region *r, struct channel *c,
-                                    const struct feed_vector *v);
-void region_on_progress_frame(struct region *r, const struct channel *c,
-                              const struct feed_progress *f);
-void region_send_due_heartbeats(struct region *r);
+void region_heartbeat_send(struct replication *r, struct region_channel *c);
+void region_heartbeat_on_frame(struct replication *r, struct region_channel *c,
+                               const struct region_frame_heartbeat *h);
+void region_on_version_vector_frame(struct replication *r, struct region_channel *c,
+                                    const struct region_frame_vector *v);
+void region_on_replication_progress_frame(struct replication *r, const struct region_channel *c,
+                                          const struct region_frame_progress *f);
+void region_send_due_heartbeats(struct replication *r);
 uint64_t region_local_staleness_ms(struct node *n); /* how old this member's state may be */
-bool region_partition_drill_is_active(const struct region *r);
+bool region_partition_drill_is_active(const struct replication *r);
 /* Counts the requests that this member has refused for lack of contact with other regions. */
-uint64_t region_count_requests_refused_by_partition(const struct region *r);
+uint64_t region_count_requests_refused_by_partition(const struct replication *r);
 
 /* ---- table_relay.c: changing the region table while a link is down ---- */
 
 /* Call with each round of heartbeats. */
-void region_relay_gossip_to_unreachable_regions(struct region *r);
-void region_table_relay_on_frame(struct region *r, const struct channel *c,
-                                 const struct feed_table_relay *f);
+void region_relay_gossip_to_unreachable_regions(struct replication *r);
+void region_on_relayed_gossip_frame(struct replication *r, const struct region_channel *c,
+                                    const struct region_frame_table_relay *f);
 /* True if the region is reachable, directly or through a third region. x may be NULL. */
-bool region_is_reachable(const struct region *r, const struct remote_region *remote);
+bool region_is_reachable_directly_or_by_relay(const struct replication *r,
+                                              const struct remote_region *remote);
 /* True if region `remote` is reachable well enough to make the region table change `c`. A route
  * through a third region counts only if that region can also relay the records of the prefix that
  * `c` changes. */
-bool region_is_reachable_for_table_change(const struct region *r,
+bool region_is_reachable_for_table_change(const struct replication *r,
                                           const struct remote_region *remote,
                                           const struct region_change *c);
 
 /* ---- home_lease.c: fencing a home that has lost the majority of regions ---- */
 
-void home_lease_tick(struct region *r);
-void home_lease_persist_auto_failover_setting(struct region *r); /* on the leader, every second */
+void home_lease_tick(struct replication *r);
+/* On the leader, every second. */
+void home_lease_persist_auto_failover_setting(struct replication *r);
 /* True if this region could not write as a home region, because it has no contact with a majority
  * of regions. */
-bool home_lease_lacks_quorum(const struct region *r);
-bool home_lease_is_required(const struct region *r); /* true if failover is automatic */
-void home_lease_request(struct region *r, struct channel *c);
-void home_lease_on_request(struct region *r, struct channel *c, const struct feed_lease *f);
-void home_lease_on_grant(struct region *r, const struct channel *c, const struct feed_grant *g);
+bool home_lease_lacks_quorum(const struct replication *r);
+bool home_lease_is_required(const struct replication *r); /* true if failover is automatic */
+void home_lease_request(struct replication *r, struct region_channel *c);
+void home_lease_on_request(struct replication *r, struct region_channel *c,
+                           const struct region_frame_lease *f);
+void home_lease_on_grant(struct replication *r, const struct region_channel *c,
+                         const struct region_frame_grant *g);
 
 /* ---- trust.c: the age of this region's users and roles ---- */
 
-void replicated_users_check_staleness_tick(struct region *r);
+void replicated_users_check_staleness_tick(struct replication *r);
 /* Stores the time up to which this region's users and roles are known to be current. The leader
  * calls it every second. */
-void replicated_users_persist_last_sync_time(struct region *r);
+void replicated_users_persist_last_sync_time(struct replication *r);
 /* True if this region's copy of the users and roles is older than --region-trust. */
-bool replicated_users_are_too_stale(struct region *r);
+bool replicated_users_are_too_stale(struct replication *r);
 
 /* ---- sender.c: sending replication streams and answering anti-entropy requests ---- */
 
-void stream_sender_on_frame(struct region *r, struct channel *c, const struct feed_frame *f);
-void stream_sender_send_due_batches(struct region *r, struct channel *c);
-void stream_sender_close(struct region *r, struct channel *c);
+void stream_sender_on_frame(struct replication *r, struct region_channel *c,
+                            const struct region_frame *f);
+void stream_sender_send_due_batches(struct replication *r, struct region_channel *c);
+void stream_sender_close(struct replication *r, struct region_channel *c);
 
 /* ---- receiver.c: the leader's subscriptions ---- */
 
-void stream_receivers_open(struct region *r);
-void stream_receivers_clear(struct region *r);
-void stream_receivers_tick(struct region *r);
-void stream_receivers_propose_records(struct region *r);
-void stream_receivers_on_disconnect(struct region *r, const struct remote_region *remote);
-void stream_receiver_on_batch(struct region *r, struct remote_region *remote,
-                              const struct feed_batch *b);
-void stream_receiver_on_records_missing(struct region *r, struct remote_region *remote,
+void stream_receivers_open(struct replication *r);
+void stream_receivers_clear(struct replication *r);
+void stream_receivers_tick(struct replication *r);
+void stream_receivers_propose_records(struct replication *r);
+void stream_receivers_on_disconnect(struct replication *r, const struct remote_region *remote);
+void stream_receiver_on_batch(struct replication *r, struct remote_region *remote,
+                              const struct region_frame_batch *b);
+void stream_receiver_on_records_missing(struct replication *r, struct remote_region *remote,
                                         uint64_t id);
-void stream_receivers_raise_alarms(struct region *r);
-size_t stream_receivers_queued_bytes(const struct region *r);
+void stream_receivers_raise_alarms(struct replication *r);
+size_t stream_receivers_queued_bytes(const struct replication *r);
 /* Returns the newest timestamp of a received record that is not applied because it is too far ahead
  * of our clock, or 0 if there is none. */
-int64_t stream_receivers_max_future_timestamp_ms(struct region *r);
+int64_t stream_receivers_max_future_record_time_ms(struct replication *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
-void clock_skew_check(struct region *r);
+void clock_skew_check(struct replication *r);
 /* True if this member is the leader and its wall clock differs too much from its peers' clocks to
  * timestamp writes. */
-bool clock_skew_blocks_writes(const struct region *r);
+bool clock_skew_blocks_writes(const struct replication *r);
 /* Returns the peer's wall clock minus ours. */
-int64_t clock_skew_to_peer_ms(const struct region *r, const struct channel *c);
+int64_t clock_skew_to_peer_ms(const struct replication *r, const struct region_channel *c);
 
 /* ---- standby.c: a restored or replaced cluster, which must not act as its region yet ---- */
 
-bool standby_mode_is_on(const struct region *r);
-/* Returns FEED_NO_FAULT if this cluster is not on standby. Otherwise returns FEED_DUPLICATE if
- * another cluster is known to act as our region, and FEED_STANDBY if none is. */
-enum feed_fault standby_get_refusal_reason(const struct region *r);
+bool standby_mode_is_on(const struct replication *r);
+/* Returns REGION_FAULT_NONE if this cluster is not on standby. Otherwise returns
+ * REGION_FAULT_DUPLICATE if another cluster is known to act as our region, and REGION_FAULT_STANDBY
+ * if none is. */
+enum region_fault standby_get_refusal_reason(const struct replication *r);
 /* Notes if the region table received on `c` gives our region another writer id. The cluster goes on
  * standby once this member knows that it does not merely lag. Call it before proposing the
  * table. */
-void standby_on_gossip(struct region *r, const struct channel *c);
+void standby_on_gossip(struct replication *r, const struct region_channel *c);
 /* True if standby_on_gossip has seen another writer id for our region than this member has. */
-bool standby_gossip_shows_cluster_replaced(const struct region *r);
+bool standby_gossip_shows_cluster_replaced(const struct replication *r);
 /* Like standby_gossip_shows_cluster_replaced, but also checks the region tables that are not
  * evaluated yet. */
-bool standby_cluster_may_have_been_replaced(struct region *r);
+bool standby_cluster_may_have_been_replaced(struct replication *r);
 /* True if this cluster was replaced without losing records of its own, has taken over again, and
  * is waiting for a new writer id. */
-bool standby_is_resuming_after_replacement(struct region *r);
-void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h);
-void standby_tick(struct region *r);
+bool standby_is_resuming_after_replacement(struct replication *r);
+void standby_on_heartbeat(struct replication *r, struct region_channel *c,
+                          const struct region_frame_heartbeat *h);
+void standby_tick(struct replication *r);
 /* Returns a region that keeps this standby cluster from becoming active, or an empty name. Each
  * other region must first report that it hears from no other cluster acting as our region. */
-struct span standby_find_region_that_blocks_takeover(struct region *r);
+struct span standby_find_region_that_blocks_takeover(struct replication *r);
 /* True if this standby cluster is waiting for region `region_name` to report that it sees no other
  * cluster acting as our region. If some region does see such a cluster, the result is true only for
  * the first region that does. */
-bool standby_awaits_takeover_consent_from(struct region *r, struct span region_name);
-enum err standby_propose_takeover_of_region(struct region *r, struct waiter *waiter);
-void standby_raise_alarms(struct region *r);
+bool standby_awaits_takeover_consent_from(struct replication *r, struct span region_name);
+enum err standby_propose_takeover_of_region(struct replication *r, struct waiter *waiter);
+void standby_raise_alarms(struct replication *r);
 
 /* ---- fallback.c ---- */
 
 /* Returns a connection to a member of `region` that can take a request, and keeps it open until
  * `deadline_ms`. `tried_mask` is a bit mask of the addresses to skip; the chosen one is added. If
  * the result is NULL, `connecting` says whether a connection is still being opened. */
-struct channel *fallback_conn_pick_untried_region_member(struct region *r,
-                                                         const struct region_info *region,
-                                                         uint32_t *tried_mask, int64_t deadline_ms,
-                                                         bool *connecting);
-void fallback_conn_on_frame(struct region *r, struct channel *c, const struct feed_frame *f);
-void fallback_conn_on_disconnect(struct region *r, struct channel *c);
-void fallback_conns_tick(struct region *r);
-void fallback_conns_close(struct region *r);
+struct region_channel *forward_fallback_conn_pick_untried_member(struct replication *r,
+                                                                 const struct region_info *region,
+                                                                 uint32_t *tried_mask,
+                                                                 int64_t deadline_ms,
+                                                                 bool *connecting);
+void forward_fallback_conn_on_frame(struct replication *r, struct region_channel *c,
+                                    const struct region_frame *f);
+void forward_fallback_conn_on_disconnect(struct replication *r, struct region_channel *c);
+void forward_fallback_conns_tick(struct replication *r);
+void forward_fallback_conns_close(struct replication *r);
 
 /* ---- request.c, task.c, exposure.c ---- */
 
-void forwarded_requests_tick(struct region *r);
-void forwarded_requests_on_disconnect(struct region *r, const struct channel *c);
-void forwarded_requests_close(struct region *r);
-void region_on_forwarded_request(struct region *r, struct channel *c,
-                                 const struct feed_request *request);
+void forwarded_requests_tick(struct replication *r);
+void forwarded_requests_on_disconnect(struct replication *r, const struct region_channel *c);
+void forwarded_requests_close(struct replication *r);
+void region_on_forwarded_request(struct replication *r, struct region_channel *c,
+                                 const struct region_frame_request *request);
 /* Handles a relay frame received on channel `c`. Returns false if the frame is malformed. */
-bool region_on_relay_frame(struct region *r, struct channel *c, const struct feed_relay *f);
+bool region_on_relayed_request_frame(struct replication *r, struct region_channel *c,
+                                     const struct region_frame_relay *f);
 /* Returns the nearest region that has contact with `target` and belongs to all replication groups
  * in `required_group_mask`, or NULL. */
-struct remote_region *region_find_nearest_relay_region(const struct region *r, struct span target,
+struct remote_region *region_find_nearest_relay_region(const struct replication *r,
+                                                       struct span target,
                                                        uint32_t required_group_mask);
-void region_on_forwarded_response(struct region *r, uint64_t channel, const struct feed_answer *a);
+void region_on_forwarded_response(struct replication *r, uint64_t channel,
+                                  const struct region_frame_answer *a);
 /* On the leader, proposes to mark the region table as upgraded (regions_are_all_upgraded) once all
  * regions have cluster version 12. */
-void region_propose_version_upgrade(struct region *r);
-void region_admin_tasks_step(struct region *r);
-void region_admin_tasks_close(struct region *r);
-void unreplicated_writes_queries_step(struct region *r);
-void unreplicated_writes_queries_close(struct region *r);
+void region_propose_version_upgrade(struct replication *r);
+void region_admin_tasks_step(struct replication *r);
+void region_admin_tasks_close(struct replication *r);
+void unreplicated_writes_queries_step(struct replication *r);
+void unreplicated_writes_queries_close(struct replication *r);
 
 /* ---- quorum.c, health.c ---- */
 
-void replication_on_quorum_vote_request(struct region *r, const struct channel *c,
-                                        const struct feed_poll *f);
-void replication_on_quorum_vote(struct region *r, const struct remote_region *remote,
-                                const struct feed_vote *v);
-void region_quorum_requests_step(struct region *r);
-void quorum_requests_close(struct region *r);
-void region_health_tick(struct region *r);
+void global_quorum_on_vote_request_frame(struct replication *r, const struct region_channel *c,
+                                         const struct region_frame_poll *f);
+void global_quorum_on_vote_frame(struct replication *r, const struct remote_region *remote,
+                                 const struct region_frame_vote *v);
+void global_quorum_requests_step(struct replication *r);
+void global_quorum_requests_close(struct replication *r);
+void region_health_tick(struct replication *r);
 /* Updates a region's reported health `reported` with the latest observation, `observed`.
  * Improvements take effect only after a delay, so that traffic does not flap. */
 void region_health_update_with_hysteresis(struct smoothed_health *reported,
@@ -538,76 +557,78 @@ void region_health_update_with_hysteresis(struct smoothed_health *reported,
 
 /* ---- upkeep.c: work that runs every second ---- */
 
-void region_run_maintenance(struct region *r);
-int64_t region_conflict_count(const struct region *r);
+void region_run_maintenance(struct replication *r);
+int64_t region_conflict_count(const struct replication *r);
 /* Returns the rule's home region, or the new home during a handover. */
-struct span region_get_prefix_home(const struct region *r, const struct region_prefix_rule *rule);
+struct span region_get_prefix_home(const struct replication *r,
+                                   const struct region_prefix_rule *rule);
 /* True if authentication is enabled here but disabled in the named region, which therefore cannot
  * be a home region. */
-bool region_peer_has_auth_disabled(const struct region *r, struct span name);
-enum err region_propose_home_move(struct region *r, const struct region_home_move *m,
+bool region_peer_has_auth_disabled(const struct replication *r, struct span name);
+enum err region_propose_home_move(struct replication *r, const struct region_home_move *m,
                                   struct waiter *waiter);
 
 /* ---- task_check.c: `detail` has DETAIL_BYTES ---- */
 
 /* Explains why a prefix cannot be shared, if there is more to say than the error's text. */
-void region_format_share_prefix_error(struct region *r, struct span prefix, enum err e,
-                                      char *detail);
+void region_explain_why_prefix_cannot_be_shared(struct replication *r, struct span prefix,
+                                                enum err e, char *detail);
 /* True if region `name` has the only complete copy of a shared prefix. An explanation is then
  * written to `detail`. */
-bool region_holds_last_replica(struct region *r, struct span name, char *detail);
+bool region_holds_last_replica(struct replication *r, struct span name, char *detail);
 /* Checks the outcome of a repair against the region `only_region`, or against all regions if
  * `only_region` is empty. Returns ERR_OK if data was compared with each of them. Returns
  * ERR_REGION_WAITING if one has a different version of the region table, and ERR_REGION_UNREACHABLE
  * if one cannot be reached. */
-enum err region_check_repair_completed(struct region *r, struct span only_region,
+enum err region_check_repair_completed(struct replication *r, struct span only_region,
                                        const struct region_result *result, char *detail);
 /* Explains that a region is silent, and what to do. The text begins with `message_prefix`. */
-void region_format_unreachable_error(struct region *r, const char *message_prefix, struct span name,
-                                     char *detail);
+void region_format_unreachable_error(struct replication *r, const char *message_prefix,
+                                     struct span name, char *detail);
 /* True if the change `c` both adds regions to a prefix's list and removes others. That is unsafe,
  * because the removed regions would delete their copies before the added ones have the data. The
  * explanation is written to `detail`. */
-bool region_change_adds_and_removes_regions(struct region *r, const struct region_change *c,
+bool region_change_adds_and_removes_regions(struct replication *r, const struct region_change *c,
                                             char *detail);
 /* True if the change `c` to the list of regions that store a prefix needs --force. That is the case
  * if the list still has a region that was removed from the federation by force, because the change
  * would drop that region. The explanation is written to `detail`. */
-bool region_change_needs_force(struct region *r, const struct region_change *c, char *detail);
+bool region_change_needs_force(struct replication *r, const struct region_change *c, char *detail);
 
 /* ---- loss.c ---- */
 
-void data_loss_record_event(struct region *r, enum data_loss_kind loss, struct span region,
-                            uint64_t count);
+void data_loss_queue_alarm(struct replication *r, enum data_loss_kind loss, struct span region,
+                           uint64_t count);
 /* Queues a data loss alarm if this cluster's disk was rolled back, or if the number of another
  * region's lost writes has grown since the last call. */
-void data_loss_detect_and_queue_alarms(struct region *r);
+void data_loss_detect_and_queue_alarms(struct replication *r);
 /* True if adopting the newer region table in `gossip` must wait until a data loss alarm is stored.
  * That is the case if the adoption would bring back data that this region has deleted. This
  * function queues the alarm. */
-bool region_queue_alarm_if_gossip_resurrects(struct region *r, struct span gossip);
-/* Proposes to store the data loss alarms that data_loss_record_event has queued. Returns false
+bool region_queue_alarm_if_gossip_undoes_deletes(struct replication *r, struct span gossip);
+/* Proposes to store the data loss alarms that data_loss_queue_alarm has queued. Returns false
  * while an alarm about this region is not stored yet. Recovery must then wait, because it would
  * erase the evidence of the loss. */
-bool data_loss_persist_alarms(struct region *r);
+bool data_loss_persist_alarms(struct replication *r);
 /* Raises an alarm for each recorded data loss. Call it during region_alarms_check. */
-void data_loss_raise_alarms(struct region *r);
+void data_loss_raise_alarms(struct replication *r);
 
 /* ---- alarm.c, status.c ---- */
 
-void region_alarms_check(struct region *r);
+void region_alarms_check(struct replication *r);
 /* Raises an alarm. Call it only during region_alarms_check. The alarm stays active for as long as
  * every check raises it again. */
-__attribute__((format(printf, 4, 5))) void region_alarms_raise(struct region *r,
+__attribute__((format(printf, 4, 5))) void region_alarms_raise(struct replication *r,
                                                                enum alarm_kind kind,
                                                                struct span region,
                                                                const char *format, ...);
-/* Marks a raised alarm as one that lasts until the operator deletes `key`, and adds that
+/* Marks a raised alarm as one that lasts until the operator deletes `key_to_delete`, and adds that
  * instruction to its text. Call it after region_alarms_raise. */
-void region_alarms_keep_until_key_deleted(struct region *r, enum alarm_kind kind,
-                                          struct span region, struct span key, int64_t since_ms);
-const struct region_alarm *region_alarms_list(const struct region *r, struct arena *arena,
+void region_alarms_require_manual_clear(struct replication *r, enum alarm_kind kind,
+                                        struct span region, struct span key_to_delete,
+                                        int64_t since_ms);
+const struct region_alarm *region_alarms_list(const struct replication *r, struct arena *arena,
                                               size_t *n);
-void region_alarms_clear(struct region *r);
+void region_alarms_clear(struct replication *r);
 void region_update_gauges(struct node *n, struct gauges *g);
 void region_write_peer_metrics(struct node *n, struct buf *out);

@@ -9,7 +9,7 @@ enum {
     /* a relay must have had contact with the target within this many seconds */
     RELAY_SILENCE_S = 2,
     RELAY_TIMEOUT_MS_MAX = 3600 * 1000,
-    /* Status values of a FEED_ANSWER frame that carries no HTTP response. */
+    /* Status values of a REGION_FRAME_ANSWER frame that carries no HTTP response. */
     STATUS_NOT_EXECUTED = 0,
     STATUS_UNKNOWN = 1, /* a relay forwarded the request, but received no response */
 };
@@ -34,7 +34,7 @@ struct region_forwarded_request {
     void *context;
 };
 
-static size_t index_of(const struct region *r, uint64_t id)
+static size_t index_of(const struct replication *r, uint64_t id)
 {
     size_t low = 0;
     for (size_t count = r->forwardings.n; count; count /= 2)
@@ -45,7 +45,7 @@ static size_t index_of(const struct region *r, uint64_t id)
 
 void region_forward_cancel(struct node *n, struct region_forwarded_request *f)
 {
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     size_t at = index_of(r, f->id);
     CHECK(at < r->forwardings.n && r->forwardings.items[at] == f);
     memmove(r->forwardings.items + at, r->forwardings.items + at + 1,
@@ -56,26 +56,26 @@ void region_forward_cancel(struct node *n, struct region_forwarded_request *f)
     mem_free(&n->alloc, f, sizeof(*f));
 }
 
-static void finish(struct region *r, struct region_forwarded_request *f, enum err e,
-                   const struct feed_answer *a)
+static void finish(struct replication *r, struct region_forwarded_request *f, enum err e,
+                   const struct region_frame_answer *a)
 {
     region_forward_callback *done = f->done;
     void *context = f->context;
     struct region_caller caller = f->caller;
     bool relayed = f->from[0] != 0;
-    struct feed_answer none = { .status = f->channel && e != ERR_REGION_UNREACHABLE
-                                              ? STATUS_UNKNOWN
-                                              : STATUS_NOT_EXECUTED };
+    struct region_frame_answer none = { .status = f->channel && e != ERR_REGION_UNREACHABLE
+                                                      ? STATUS_UNKNOWN
+                                                      : STATUS_NOT_EXECUTED };
     r->refused += e == ERR_REGION_UNREACHABLE && !relayed;
     region_forward_cancel(r->n, f);
     if (relayed)
-        region_send_response(r->n, caller, a ? a : &none);
+        region_respond_to_forwarded_request(r->n, caller, a ? a : &none);
     else
         done(context, e, a);
 }
 
-static void finish_with_answer(struct region *r, struct region_forwarded_request *f,
-                               const struct feed_answer *a)
+static void finish_with_answer(struct replication *r, struct region_forwarded_request *f,
+                               const struct region_frame_answer *a)
 {
     if (a->status > STATUS_UNKNOWN)
         finish(r, f, ERR_OK, a);
@@ -85,11 +85,11 @@ static void finish_with_answer(struct region *r, struct region_forwarded_request
 
 /* Ends a request that no member has served. If a member declined it, that member's response is
  * returned, unless a later attempt is unanswered and may have executed the request. */
-static void finish_failed(struct region *r, struct region_forwarded_request *f)
+static void finish_failed(struct replication *r, struct region_forwarded_request *f)
 {
-    struct feed_frame frame;
+    struct region_frame frame;
     if (!f->channel && f->declined.len &&
-        feed_decode_frame(arena_copy(&r->n->turn, buf_all(&f->declined)), &frame) == ERR_OK)
+        region_frame_decode(arena_copy(&r->n->turn, buf_all(&f->declined)), &frame) == ERR_OK)
         finish_with_answer(r, f, &frame.answer);
     else
         finish(r, f, f->failed, NULL);
@@ -103,7 +103,8 @@ static bool is_in_groups(const struct region_table *t, struct span name, uint32_
     return region_find_index_by_name(t, name) >= 0;
 }
 
-struct remote_region *region_find_nearest_relay_region(const struct region *r, struct span target,
+struct remote_region *region_find_nearest_relay_region(const struct replication *r,
+                                                       struct span target,
                                                        uint32_t required_group_mask)
 {
     const struct region_table *t = region_active_table(r);
@@ -122,16 +123,17 @@ struct remote_region *region_find_nearest_relay_region(const struct region *r, s
     return best;
 }
 
-static void send_through(struct region *r, struct region_forwarded_request *f, struct channel *c,
-                         bool relayed)
+static void send_through(struct replication *r, struct region_forwarded_request *f,
+                         struct region_channel *c, bool relayed)
 {
-    struct feed_relay relay = { f->from[0] ? span_text(f->from) : region_own_name(r),
-                                span_text(f->region), (uint64_t)(f->deadline_ms - f->begun_ms),
-                                buf_all(&f->frame) };
+    struct region_frame_relay relay = { f->from[0] ? span_text(f->from) : region_own_name(r),
+                                        span_text(f->region),
+                                        (uint64_t)(f->deadline_ms - f->begun_ms),
+                                        buf_all(&f->frame) };
     struct buf wrapped;
     buf_open(&wrapped, &r->n->alloc);
     if (relayed)
-        feed_encode_frame(&(struct feed_frame){ FEED_RELAY, .relay = relay }, &wrapped);
+        region_frame_encode(&(struct region_frame){ REGION_FRAME_RELAY, .relay = relay }, &wrapped);
     struct span bytes = buf_all(relayed ? &wrapped : &f->frame);
     CHECK(!f->channel && c->up);
     f->channel = c->id;
@@ -143,7 +145,7 @@ static void send_through(struct region *r, struct region_forwarded_request *f, s
     buf_close(&wrapped);
 }
 
-static const struct region_info *target_of(const struct region *r,
+static const struct region_info *target_of(const struct replication *r,
                                            const struct region_forwarded_request *f)
 {
     const struct region_table *t = region_active_table(r);
@@ -152,14 +154,14 @@ static const struct region_info *target_of(const struct region *r,
 }
 
 /* Returns false if there is no member left to try or to wait for. */
-static bool try_another_member(struct region *r, struct region_forwarded_request *f)
+static bool try_another_member(struct replication *r, struct region_forwarded_request *f)
 {
     const struct region_info *target = target_of(r, f);
     bool connecting;
     if (!target || target->n_urls < 2 || region_partition_drill_is_active(r))
         return false;
-    struct channel *c =
-        fallback_conn_pick_untried_region_member(r, target, &f->tried, f->deadline_ms, &connecting);
+    struct region_channel *c = forward_fallback_conn_pick_untried_member(
+        r, target, &f->tried, f->deadline_ms, &connecting);
     if (c)
         send_through(r, f, c, f->from[0] != 0);
     return c || connecting;
@@ -170,14 +172,15 @@ static bool is_current(const struct remote_region *x)
     return x && x->channel.current;
 }
 
-static void mark_tried(const struct region *r, struct region_forwarded_request *f, const char *url)
+static void mark_tried(const struct replication *r, struct region_forwarded_request *f,
+                       const char *url)
 {
     const struct region_info *target = target_of(r, f);
     for (size_t i = 0; target && i < target->n_urls; i++)
         f->tried |= (uint32_t)span_is(target->urls[i], url) << i;
 }
 
-static void try_first_attempt(struct region *r, struct region_forwarded_request *f)
+static void try_first_attempt(struct replication *r, struct region_forwarded_request *f)
 {
     struct span name = span_text(f->region);
     bool to_leader = span_equal(name, region_own_name(r));
@@ -199,7 +202,7 @@ static void try_first_attempt(struct region *r, struct region_forwarded_request 
     }
 }
 
-static void try_to_send(struct region *r, struct region_forwarded_request *f)
+static void try_to_send(struct replication *r, struct region_forwarded_request *f)
 {
     if (!f->declined.len)
         try_first_attempt(r, f);
@@ -207,22 +210,23 @@ static void try_to_send(struct region *r, struct region_forwarded_request *f)
         f->failed = ERR_REGION_UNREACHABLE;
 }
 
-static bool fits_in_frame(const struct feed_request *q)
+static bool fits_in_frame(const struct region_frame_request *q)
 {
-    return q->key.len <= FEED_KEY_MAX && q->user.len <= FEED_USER_MAX &&
-           q->method.len <= FEED_TEXT_MAX && q->path.len <= FEED_PATH_MAX &&
-           q->query.len <= FEED_PATH_MAX && q->headers.len <= FEED_PATH_MAX &&
-           q->body.len <= FEED_BODY_MAX;
+    return q->key.len <= REGION_FRAME_KEY_MAX && q->user.len <= REGION_FRAME_USER_MAX &&
+           q->method.len <= REGION_FRAME_TEXT_MAX && q->path.len <= REGION_FRAME_PATH_MAX &&
+           q->query.len <= REGION_FRAME_PATH_MAX && q->headers.len <= REGION_FRAME_PATH_MAX &&
+           q->body.len <= REGION_FRAME_BODY_MAX;
 }
 
 /* Starts forwarding the request `q` to `region`. The returned struct starts as a copy of `how`,
  * which supplies the replication groups, the callback and, for a relayed request, the sender. */
-static struct region_forwarded_request *begin(struct region *r, struct span region,
-                                              const struct feed_request *q, int64_t timeout_ms,
+static struct region_forwarded_request *begin(struct replication *r, struct span region,
+                                              const struct region_frame_request *q,
+                                              int64_t timeout_ms,
                                               const struct region_forwarded_request *how)
 {
     struct region_forwarded_request *f = mem_alloc(&r->n->alloc, sizeof(*f));
-    struct feed_frame frame = { FEED_REQUEST, .request = *q };
+    struct region_frame frame = { REGION_FRAME_REQUEST, .request = *q };
     *f = *how;
     f->id = ++r->last_id;
     f->begun_ms = region_now_ms(r);
@@ -237,7 +241,7 @@ static struct region_forwarded_request *begin(struct region *r, struct span regi
         f->failed = fits_in_frame(q) ? ERR_TOO_MANY_REQUESTS : ERR_REQUEST_TOO_LARGE;
     } else {
         frame.request.id = f->id;
-        feed_encode_frame(&frame, &f->frame);
+        region_frame_encode(&frame, &f->frame);
         if (region.len)
             try_to_send(r, f);
         r->local_requests |= !region.len;
@@ -248,7 +252,7 @@ static struct region_forwarded_request *begin(struct region *r, struct span regi
 
 struct region_forwarded_request *
 region_forward_request(struct node *n, struct span region, uint32_t groups,
-                       const struct feed_request *q, int64_t timeout_ms,
+                       const struct region_frame_request *q, int64_t timeout_ms,
                        region_forward_callback *done, void *context)
 {
     struct region_forwarded_request how = { .groups = groups, .done = done, .context = context };
@@ -256,20 +260,20 @@ region_forward_request(struct node *n, struct span region, uint32_t groups,
 }
 
 /* Runs the request on this member. f may have been freed on return. */
-static void run_here(struct region *r, struct region_forwarded_request *f)
+static void run_here(struct replication *r, struct region_forwarded_request *f)
 {
     struct buf bytes = f->frame;
-    struct feed_frame frame;
+    struct region_frame frame;
     buf_open(&f->frame, &r->n->alloc);
     f->channel = THIS_MEMBER;
-    CHECK(feed_decode_frame(buf_all(&bytes), &frame) == ERR_OK);
+    CHECK(region_frame_decode(buf_all(&bytes), &frame) == ERR_OK);
     r->hooks->request(r->n, (struct region_caller){ THIS_MEMBER, f->id }, region_own_name(r),
                       &frame.request);
     mem_wipe(bytes.data, bytes.len);
     buf_close(&bytes);
 }
 
-void forwarded_requests_tick(struct region *r)
+void forwarded_requests_tick(struct replication *r)
 {
     /* Visit only the requests that exist now, and track them by id, because callbacks may add and
      * cancel requests during the loop. */
@@ -290,28 +294,29 @@ void forwarded_requests_tick(struct region *r)
     }
 }
 
-void forwarded_requests_on_disconnect(struct region *r, const struct channel *c)
+void forwarded_requests_on_disconnect(struct replication *r, const struct region_channel *c)
 {
     for (size_t i = 0; c->id && i < r->forwardings.n; i++)
         if (r->forwardings.items[i]->channel == c->id)
             r->forwardings.items[i]->failed = ERR_TIMEOUT;
 }
 
-void forwarded_requests_close(struct region *r)
+void forwarded_requests_close(struct replication *r)
 {
     while (r->forwardings.n)
         finish(r, r->forwardings.items[0], ERR_STOPPED, NULL);
     VEC_CLOSE(&r->forwardings, &r->n->alloc);
 }
 
-static bool is_declined(const struct feed_answer *a)
+static bool is_declined(const struct region_frame_answer *a)
 {
     struct span headers = a->headers, name;
     return a->status == STATUS_NOT_EXECUTED ||
-           (span_sized(&headers, FEED_PATH_MAX, &name) && span_is(name, DECLINED_HEADER));
+           (span_sized(&headers, REGION_FRAME_PATH_MAX, &name) && span_is(name, DECLINED_HEADER));
 }
 
-void region_on_forwarded_response(struct region *r, uint64_t channel, const struct feed_answer *a)
+void region_on_forwarded_response(struct replication *r, uint64_t channel,
+                                  const struct region_frame_answer *a)
 {
     size_t at = index_of(r, a->id);
     struct region_forwarded_request *f = at < r->forwardings.n ? r->forwardings.items[at] : NULL;
@@ -324,7 +329,8 @@ void region_on_forwarded_response(struct region *r, uint64_t channel, const stru
         return;
     }
     if (!f->declined.len)
-        feed_encode_frame(&(struct feed_frame){ FEED_ANSWER, .answer = *a }, &f->declined);
+        region_frame_encode(&(struct region_frame){ REGION_FRAME_ANSWER, .answer = *a },
+                            &f->declined);
     f->channel = 0;
     f->begun_ms = region_now_ms(r);
     try_to_send(r, f);
@@ -334,18 +340,19 @@ void region_on_forwarded_response(struct region *r, uint64_t channel, const stru
 
 /* ---- the receiving side ---- */
 
-static bool accepts_requests(const struct region *r, const struct channel *c)
+static bool accepts_requests(const struct replication *r, const struct region_channel *c)
 {
     return r->hooks && region_channel_is_trusted(r, c) && !r->n->state.stopping;
 }
 
-static void decline(struct region *r, struct region_caller caller)
+static void decline(struct replication *r, struct region_caller caller)
 {
-    region_send_response(r->n, caller, &(struct feed_answer){ .status = STATUS_NOT_EXECUTED });
+    region_respond_to_forwarded_request(
+        r->n, caller, &(struct region_frame_answer){ .status = STATUS_NOT_EXECUTED });
 }
 
-void region_on_forwarded_request(struct region *r, struct channel *c,
-                                 const struct feed_request *request)
+void region_on_forwarded_request(struct replication *r, struct region_channel *c,
+                                 const struct region_frame_request *request)
 {
     struct region_caller caller = { c->id, request->id };
     if (accepts_requests(r, c))
@@ -354,10 +361,11 @@ void region_on_forwarded_request(struct region *r, struct channel *c,
         decline(r, caller);
 }
 
-bool region_on_relay_frame(struct region *r, struct channel *c, const struct feed_relay *f)
+bool region_on_relayed_request_frame(struct replication *r, struct region_channel *c,
+                                     const struct region_frame_relay *f)
 {
-    struct feed_frame inner;
-    if (feed_decode_frame(f->request, &inner) != ERR_OK || inner.type != FEED_REQUEST ||
+    struct region_frame inner;
+    if (region_frame_decode(f->request, &inner) != ERR_OK || inner.type != REGION_FRAME_REQUEST ||
         c->member || !region_name_is_valid(f->from) || !region_name_is_valid(f->to))
         return false;
     struct region_forwarded_request how = { .caller = { c->id, inner.request.id } };
@@ -379,15 +387,17 @@ bool region_on_relay_frame(struct region *r, struct channel *c, const struct fee
     return true;
 }
 
-void region_send_response(struct node *n, struct region_caller caller, const struct feed_answer *a)
+void region_respond_to_forwarded_request(struct node *n, struct region_caller caller,
+                                         const struct region_frame_answer *a)
 {
-    struct region *r = n->state.region;
-    struct feed_frame f = { FEED_ANSWER, .answer = *a };
-    if (a->headers.len > FEED_PATH_MAX || a->body.len > FEED_BODY_MAX)
-        f.answer = (struct feed_answer){ .status = 502,
-                                         .body = SPAN("the answer is too large to be forwarded") };
+    struct replication *r = n->state.region;
+    struct region_frame f = { REGION_FRAME_ANSWER, .answer = *a };
+    if (a->headers.len > REGION_FRAME_PATH_MAX || a->body.len > REGION_FRAME_BODY_MAX)
+        f.answer =
+            (struct region_frame_answer){ .status = 502,
+                                          .body = SPAN("the answer is too large to be forwarded") };
     f.answer.id = caller.id;
-    struct channel *c = region_channel_find_by_id(r, caller.connection);
+    struct region_channel *c = region_channel_find_by_id(r, caller.connection);
     if (c)
         region_channel_send_frame(r, c, &f);
     else if (caller.connection == THIS_MEMBER)

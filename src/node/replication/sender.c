@@ -9,16 +9,18 @@ enum {
     SOURCE_US = 3000,             /* time per event loop iteration for serving anti-entropy */
 };
 
-_Static_assert((int)REGION_RECORD_BYTES_MAX <= FEED_RECORDS_MAX, "a record fits into a batch");
+_Static_assert((int)REGION_RECORD_BYTES_MAX <= REGION_FRAME_RECORDS_MAX,
+               "a record fits into a batch");
 
 static void add_credit(struct stream_sender *s, uint64_t credit)
 {
-    s->credit += credit < FEED_RECORDS_MAX * 2 ? (int64_t)credit : FEED_RECORDS_MAX * 2;
+    s->credit +=
+        credit < REGION_FRAME_RECORDS_MAX * 2 ? (int64_t)credit : REGION_FRAME_RECORDS_MAX * 2;
     if (s->credit > CREDIT_BYTES_MAX)
         s->credit = CREDIT_BYTES_MAX;
 }
 
-static struct stream_sender *find_subscription(const struct channel *c, uint64_t id)
+static struct stream_sender *find_subscription(const struct region_channel *c, uint64_t id)
 {
     for (size_t i = 0; i < c->supplies.n; i++)
         if (c->supplies.items[i].id == id)
@@ -26,7 +28,8 @@ static struct stream_sender *find_subscription(const struct channel *c, uint64_t
     return NULL;
 }
 
-static void subscribe(struct region *r, struct channel *c, const struct feed_subscribe *f)
+static void subscribe(struct replication *r, struct region_channel *c,
+                      const struct region_frame_subscribe *f)
 {
     struct stream_sender *old = find_subscription(c, f->id);
     if (old)
@@ -42,11 +45,12 @@ static void subscribe(struct region *r, struct channel *c, const struct feed_sub
     VEC_PUSH(&c->supplies, &r->n->alloc, s);
 }
 
-void stream_sender_on_frame(struct region *r, struct channel *c, const struct feed_frame *f)
+void stream_sender_on_frame(struct replication *r, struct region_channel *c,
+                            const struct region_frame *f)
 {
-    if (f->type == FEED_SUBSCRIBE) {
+    if (f->type == REGION_FRAME_SUBSCRIBE) {
         subscribe(r, c, &f->subscribe);
-    } else if (f->type == FEED_CREDIT) {
+    } else if (f->type == REGION_FRAME_CREDIT) {
         struct stream_sender *s = find_subscription(c, f->credit.id);
         if (s)
             add_credit(s, f->credit.credit);
@@ -58,9 +62,10 @@ void stream_sender_on_frame(struct region *r, struct channel *c, const struct fe
     }
 }
 
-static enum spool_read send_batch(struct region *r, struct channel *c, struct stream_sender *s)
+static enum spool_read send_batch(struct replication *r, struct region_channel *c,
+                                  struct stream_sender *s)
 {
-    struct feed_frame f = { FEED_BATCH, .batch = { .id = s->id, .first = s->sent + 1 } };
+    struct region_frame f = { REGION_FRAME_BATCH, .batch = { .id = s->id, .first = s->sent + 1 } };
     struct region_record_id last = { s->origin, s->sent }, next = { s->origin, s->sent + 1 };
     struct span records;
     size_t count;
@@ -77,7 +82,7 @@ static enum spool_read send_batch(struct region *r, struct channel *c, struct st
     }
     if (!outbox_get_chain_hash(&r->outbox, r->n->machine.region, s->group, last, &f.batch.chain))
         return SPOOL_MISSING;
-    feed_batch_compress(records, &f.batch, &r->scratch);
+    region_batch_compress(records, &f.batch, &r->scratch);
     region_channel_send_frame(r, c, &f);
     s->sent += count;
     s->credit -= (int64_t)records.len;
@@ -89,7 +94,8 @@ static enum spool_read send_batch(struct region *r, struct channel *c, struct st
 /* Sends the batches of records that are due. A record normally waits for its batch, but is sent at
  * once if the stream was idle or a GLOBAL_QUORUM request is waiting. Returns false if the next
  * record is no longer in the outbox. */
-static bool send_due_batches(struct region *r, struct channel *c, struct stream_sender *s)
+static bool send_due_batches(struct replication *r, struct region_channel *c,
+                             struct stream_sender *s)
 {
     uint64_t last = region_last_applied(r, s->group, s->origin);
     if (last <= s->sent || s->credit <= 0)
@@ -114,7 +120,7 @@ static bool send_due_batches(struct region *r, struct channel *c, struct stream_
     return true;
 }
 
-static void step_comparison(struct region *r, struct channel *c)
+static void step_comparison(struct replication *r, struct region_channel *c)
 {
     buf_reset(&r->scratch);
     loop_spend(r->n->loop, SOURCE_US);
@@ -123,25 +129,26 @@ static void step_comparison(struct region *r, struct channel *c)
     while (c->source_due && !r->scratch.len && loop_left(r->n->loop));
     if (r->scratch.len)
         region_channel_send_frame(
-            r, c, &(struct feed_frame){ FEED_REPLY, .reply = { buf_all(&r->scratch) } });
+            r, c, &(struct region_frame){ REGION_FRAME_REPLY, .reply = { buf_all(&r->scratch) } });
     if (c->source_due)
         region_schedule_replication_timer(r, 0);
 }
 
-void stream_sender_send_due_batches(struct region *r, struct channel *c)
+void stream_sender_send_due_batches(struct replication *r, struct region_channel *c)
 {
     for (size_t i = c->supplies.n; i-- > 0;) {
         struct stream_sender *s = &c->supplies.items[i];
         if (send_due_batches(r, c, s))
             continue;
-        region_channel_send_frame(r, c, &(struct feed_frame){ FEED_GONE, .gone = { s->id } });
+        region_channel_send_frame(r, c,
+                                  &(struct region_frame){ REGION_FRAME_GONE, .gone = { s->id } });
         *s = c->supplies.items[--c->supplies.n];
     }
     if (c->source && c->source_due)
         step_comparison(r, c);
 }
 
-void stream_sender_close(struct region *r, struct channel *c)
+void stream_sender_close(struct replication *r, struct region_channel *c)
 {
     VEC_CLOSE(&c->supplies, &r->n->alloc);
     if (c->source)

@@ -22,7 +22,7 @@ enum {
     RIVAL_MS = REGION_AWAY_MS + 2000,
 };
 
-static bool is_restored(const struct region *r)
+static bool is_restored(const struct replication *r)
 {
     uint64_t cluster = region_cluster_id(r->n->machine.region);
     return cluster && cluster != r->n->header.cluster_id;
@@ -41,7 +41,7 @@ struct replacement {
 };
 
 /* Returns the last replacement of this cluster, or zeros if none is stored. */
-static struct replacement stored_replacement(const struct region *r)
+static struct replacement stored_replacement(const struct replication *r)
 {
     const struct kv_version *v =
         transfer_is_loading_snapshot(r->n) ? NULL : kv_get(r->n->machine.kv, REPLACEMENT_KEY, 0);
@@ -52,20 +52,20 @@ static struct replacement stored_replacement(const struct region *r)
     return valid ? x : (struct replacement){ 0 };
 }
 
-bool standby_gossip_shows_cluster_replaced(const struct region *r)
+bool standby_gossip_shows_cluster_replaced(const struct replication *r)
 {
     return region_active_table(r) &&
            r->standby.superseded == regions_local_writer_id(r->n->machine.regions);
 }
 
-static bool is_replaced(const struct region *r)
+static bool is_replaced(const struct replication *r)
 {
     return (standby_gossip_shows_cluster_replaced(r) &&
             (r->standby.confirmed || replica_is_caught_up_leader(r->n))) ||
            stored_replacement(r).writer_id == regions_local_writer_id(r->n->machine.regions);
 }
 
-bool standby_mode_is_on(const struct region *r)
+bool standby_mode_is_on(const struct replication *r)
 {
     return region_active_table(r) && (is_restored(r) || is_replaced(r));
 }
@@ -87,8 +87,8 @@ const char *region_inactive_reason(const struct node *n)
     return removal ? "the other regions have removed this region" : NULL;
 }
 
-static bool read_tables(struct region *r, const struct channel *c, struct region_table *now,
-                        struct region_table *next)
+static bool read_tables(struct replication *r, const struct region_channel *c,
+                        struct region_table *now, struct region_table *next)
 {
     return c->word.len && c->word_err == ERR_OK &&
            regions_gossip_decode_tables(buf_all(&c->word), &r->n->turn, now, next);
@@ -96,7 +96,7 @@ static bool read_tables(struct region *r, const struct channel *c, struct region
 
 /* True if the region table received on `c` is newer than ours, and gives our region another writer
  * id. */
-static bool supersedes_writer_id(struct region *r, const struct channel *c)
+static bool supersedes_writer_id(struct replication *r, const struct region_channel *c)
 {
     const struct region_table *own = region_active_table(r);
     struct region_table t, next;
@@ -106,7 +106,7 @@ static bool supersedes_writer_id(struct region *r, const struct channel *c)
     return place >= 0 && t.regions[place].origin != regions_local_writer_id(r->n->machine.regions);
 }
 
-bool standby_cluster_may_have_been_replaced(struct region *r)
+bool standby_cluster_may_have_been_replaced(struct replication *r)
 {
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i]->word_due && supersedes_writer_id(r, r->channels.items[i]))
@@ -116,7 +116,7 @@ bool standby_cluster_may_have_been_replaced(struct region *r)
 
 /* Decodes the newest region table that was received or stored, and returns its gossip message.
  * Returns an empty span if no table is newer than ours. */
-static struct span find_newest_table(struct region *r, struct region_table *newest)
+static struct span find_newest_table(struct replication *r, struct region_table *newest)
 {
     struct replacement stored = stored_replacement(r);
     struct span gossip = SPAN_NONE;
@@ -138,7 +138,8 @@ static struct span find_newest_table(struct region *r, struct region_table *newe
 
 /* True if this cluster has every record of its writer id that the other regions accepted, according
  * to their table `t`. A cluster whose disk was rolled back lacks some, or has different ones. */
-static bool has_intact_history(struct region *r, const struct region_table *t, struct span gossip)
+static bool has_intact_history(struct replication *r, const struct region_table *t,
+                               struct span gossip)
 {
     uint64_t id = regions_local_writer_id(r->n->machine.regions);
     for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
@@ -153,7 +154,7 @@ static bool has_intact_history(struct region *r, const struct region_table *t, s
  * The proposal is harmless if this member merely lags: it then follows the change of the writer id
  * in the log, and names an id that is no longer in use. Only a leader that has caught up is certain
  * of the replacement, so no other member sets `intact`. */
-static void store_replacement(struct region *r)
+static void store_replacement(struct replication *r)
 {
     struct replacement stored = stored_replacement(r);
     uint64_t id = regions_local_writer_id(r->n->machine.regions);
@@ -179,7 +180,7 @@ static void store_replacement(struct region *r)
     (void)!replica_propose_txn(r->n, &t);
 }
 
-bool standby_is_resuming_after_replacement(struct region *r)
+bool standby_is_resuming_after_replacement(struct replication *r)
 {
     struct replacement stored = stored_replacement(r);
     struct region_table t, next;
@@ -189,7 +190,7 @@ bool standby_is_resuming_after_replacement(struct region *r)
 
 /* ---- rivals ---- */
 
-static void found_rival(struct region *r, const struct channel *c)
+static void found_rival(struct replication *r, const struct region_channel *c)
 {
     snprintf(r->standby.witness, sizeof(r->standby.witness), "%s", c->name);
 }
@@ -197,7 +198,7 @@ static void found_rival(struct region *r, const struct channel *c)
 /* Returns the store key that records a rival: another running cluster that claims to be this
  * region. The key must stay in this cluster, so it is under KEYS_FAILOVER, which no release
  * replicates. */
-static struct span rival_key(const struct region *r)
+static struct span rival_key(const struct replication *r)
 {
     return ARENA_JOIN(&r->n->turn, keys_prefix(KEYS_FAILOVER), SPAN("/duplicate"));
 }
@@ -206,14 +207,14 @@ static struct span rival_key(const struct region *r)
  * the replaced writer id. A stored report that another cluster acts as our region (rival_key) is
  * valid only if it starts with this string. Old reports are therefore ignored after a takeover or a
  * restore from backup. */
-static struct span standby_id(const struct region *r)
+static struct span standby_id(const struct replication *r)
 {
     uint64_t replaced = is_restored(r) ? 0 : regions_local_writer_id(r->n->machine.regions);
     return arena_format_span(&r->n->turn, "%llx %llx ", (unsigned long long)r->n->header.cluster_id,
                              (unsigned long long)replaced);
 }
 
-static struct span stored_witness(const struct region *r)
+static struct span stored_witness(const struct replication *r)
 {
     const struct kv_version *v = kv_get(r->n->machine.kv, rival_key(r), 0);
     struct span id = standby_id(r);
@@ -222,12 +223,12 @@ static struct span stored_witness(const struct region *r)
 
 /* Returns the name of a region that has seen another cluster act as our region since this cluster
  * went on standby. Returns an empty span if there is none. */
-static struct span find_witness(const struct region *r)
+static struct span find_witness(const struct replication *r)
 {
     return r->standby.witness[0] ? span_text(r->standby.witness) : stored_witness(r);
 }
 
-static void store_witness(struct region *r)
+static void store_witness(struct replication *r)
 {
     struct txn t = { .arena = &r->n->turn };
     struct buf value;
@@ -239,7 +240,7 @@ static void store_witness(struct region *r)
     (void)!replica_propose_txn(r->n, &t);
 }
 
-void standby_on_gossip(struct region *r, const struct channel *c)
+void standby_on_gossip(struct replication *r, const struct region_channel *c)
 {
     if (standby_gossip_shows_cluster_replaced(r) || standby_mode_is_on(r) ||
         !supersedes_writer_id(r, c))
@@ -256,8 +257,8 @@ void standby_on_gossip(struct region *r, const struct channel *c)
 
 /* Returns how long the heartbeat's sender has had no contact with this region. Returns INT64_MAX if
  * the sender's table does not list this region, and -1 if the heartbeat does not say. */
-static int64_t reported_silence_s(struct region *r, const struct channel *c,
-                                  const struct feed_heartbeat *h)
+static int64_t reported_silence_s(struct replication *r, const struct region_channel *c,
+                                  const struct region_frame_heartbeat *h)
 {
     struct region_table t, next;
     struct span silences = h->silences;
@@ -269,8 +270,8 @@ static int64_t reported_silence_s(struct region *r, const struct channel *c,
      * sender has no contact with our region; otherwise, if all regions were restored from backups,
      * they would wait for each other forever. */
     if (t.epoch != h->epoch)
-        return h->fault == FEED_STANDBY ? INT64_MAX : -1;
-    if (h->age_ms > REGION_AWAY_MS && h->fault != FEED_STANDBY)
+        return h->fault == REGION_FAULT_STANDBY ? INT64_MAX : -1;
+    if (h->age_ms > REGION_AWAY_MS && h->fault != REGION_FAULT_STANDBY)
         return -1;
     int place = region_find_index_by_name(&t, region_own_name(r));
     for (int i = 0; i <= place; i++)
@@ -279,7 +280,8 @@ static int64_t reported_silence_s(struct region *r, const struct channel *c,
     return place < 0 || seconds > INT64_MAX ? INT64_MAX : (int64_t)seconds;
 }
 
-void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+void standby_on_heartbeat(struct replication *r, struct region_channel *c,
+                          const struct region_frame_heartbeat *h)
 {
     int64_t silence_s = standby_mode_is_on(r) && !c->member ? reported_silence_s(r, c, h) : -1;
     c->misses_us = silence_s >= REGION_AWAY_MS / 1000;
@@ -296,11 +298,11 @@ void standby_on_heartbeat(struct region *r, struct channel *c, const struct feed
 /* True if region `name` does not keep this standby cluster from becoming active. That is the case
  * if `name` is being removed, or has reported that it sees no other cluster acting as our
  * region. */
-static bool has_no_objection(struct region *r, struct span name)
+static bool has_no_objection(struct replication *r, struct span name)
 {
     struct region_table t, next;
     for (size_t i = 0; i < r->channels.n; i++) {
-        const struct channel *c = r->channels.items[i];
+        const struct region_channel *c = r->channels.items[i];
         if (c->up && c->misses_us && span_is(name, c->name))
             return true;
         if (read_tables(r, c, &t, &next) && t.epoch >= region_active_table(r)->epoch &&
@@ -312,7 +314,7 @@ static bool has_no_objection(struct region *r, struct span name)
 
 /* Returns the first region that reports recent contact with another cluster that acts as our
  * region, or an empty name. */
-static struct span find_objecting_region(const struct region *r)
+static struct span find_objecting_region(const struct replication *r)
 {
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i]->up && r->channels.items[i]->hears_us_ms)
@@ -320,7 +322,7 @@ static struct span find_objecting_region(const struct region *r)
     return SPAN_NONE;
 }
 
-struct span standby_find_region_that_blocks_takeover(struct region *r)
+struct span standby_find_region_that_blocks_takeover(struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
     if (find_objecting_region(r).len)
@@ -332,7 +334,7 @@ struct span standby_find_region_that_blocks_takeover(struct region *r)
     return SPAN_NONE;
 }
 
-bool standby_awaits_takeover_consent_from(struct region *r, struct span region_name)
+bool standby_awaits_takeover_consent_from(struct replication *r, struct span region_name)
 {
     if (find_objecting_region(r).len)
         return span_equal(region_name, find_objecting_region(r));
@@ -344,7 +346,7 @@ bool standby_awaits_takeover_consent_from(struct region *r, struct span region_n
  * this cluster's id and, if a peer has a newer region table, adopts that table. Applying the
  * command gives the region a new id for its replication records, which ends the standby on every
  * member. */
-enum err standby_propose_takeover_of_region(struct region *r, struct waiter *waiter)
+enum err standby_propose_takeover_of_region(struct replication *r, struct waiter *waiter)
 {
     struct region_table newest;
     struct span gossip = find_newest_table(r, &newest);
@@ -361,7 +363,7 @@ enum err standby_propose_takeover_of_region(struct region *r, struct waiter *wai
     return region_propose_command(r, &command, waiter);
 }
 
-void standby_tick(struct region *r)
+void standby_tick(struct replication *r)
 {
     struct standby *s = &r->standby;
     if (!standby_mode_is_on(r) && !standby_gossip_shows_cluster_replaced(r)) {
@@ -397,7 +399,7 @@ void standby_tick(struct region *r)
 /* ---- alarms ---- */
 
 /* Counts this replaced cluster's records after the final record in the other regions' table. */
-static uint64_t count_unreplicated(struct region *r)
+static uint64_t count_unreplicated(struct replication *r)
 {
     const struct region_table *own = region_active_table(r);
     uint64_t id = regions_local_writer_id(r->n->machine.regions), count = 0;
@@ -413,7 +415,7 @@ static uint64_t count_unreplicated(struct region *r)
     return count;
 }
 
-static bool is_connected(const struct region *r, struct span name)
+static bool is_connected(const struct replication *r, struct span name)
 {
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i]->up && span_is(name, r->channels.items[i]->name))
@@ -421,12 +423,12 @@ static bool is_connected(const struct region *r, struct span name)
     return false;
 }
 
-void standby_raise_alarms(struct region *r)
+void standby_raise_alarms(struct replication *r)
 {
     struct span self = region_own_name(r);
     for (size_t i = 0; i < r->channels.n; i++) {
-        const struct channel *c = r->channels.items[i];
-        if (c->up && c->fault == FEED_DUPLICATE)
+        const struct region_channel *c = r->channels.items[i];
+        if (c->up && c->fault == REGION_FAULT_DUPLICATE)
             region_alarms_raise(
                 r, TROUBLE_DUPLICATE, span_text(c->name),
                 "Two clusters run as %s. One is on standby and refuses shared writes", c->name);
@@ -454,9 +456,9 @@ void standby_raise_alarms(struct region *r)
             SPAN_ARG(awaited), SPAN_ARG(self));
 }
 
-enum feed_fault standby_get_refusal_reason(const struct region *r)
+enum region_fault standby_get_refusal_reason(const struct replication *r)
 {
-    return !standby_mode_is_on(r) ? FEED_NO_FAULT
-           : find_witness(r).len  ? FEED_DUPLICATE
-                                  : FEED_STANDBY;
+    return !standby_mode_is_on(r) ? REGION_FAULT_NONE
+           : find_witness(r).len  ? REGION_FAULT_DUPLICATE
+                                  : REGION_FAULT_STANDBY;
 }

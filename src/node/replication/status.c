@@ -3,19 +3,21 @@
 
 static const char *state_name(uint8_t state)
 {
-    static const char *const names[FEED_STATES] = { [FEED_UP] = "up",
-                                                    [FEED_JOINING] = "joining",
-                                                    [FEED_RECOVERING] = "recovering",
-                                                    [FEED_DRAINED] = "draining",
-                                                    [FEED_OUT] = "expelled" };
-    return state < FEED_STATES ? names[state] : "unknown";
+    static const char *const names[REGION_REPORTED_STATES] = {
+        [REGION_REPORTED_UP] = "up",
+        [REGION_REPORTED_JOINING] = "joining",
+        [REGION_REPORTED_RECOVERING] = "recovering",
+        [REGION_REPORTED_DRAINED] = "draining",
+        [REGION_REPORTED_OUT] = "expelled"
+    };
+    return state < REGION_REPORTED_STATES ? names[state] : "unknown";
 }
 
-static void add_lag(const struct region *r, const struct remote_region *x,
+static void add_lag(const struct replication *r, const struct remote_region *x,
                     struct region_overview *o)
 {
     for (size_t i = 0; i < x->groups.n; i++) {
-        const struct progress *p = &x->groups.items[i];
+        const struct region_group_progress *p = &x->groups.items[i];
         uint64_t written = region_vector_get(&p->has, x->origin);
         uint64_t applied = region_last_applied(r, p->group, x->origin);
         int64_t lag_ms = region_now_ms(r) - (p->complete_ms ? p->complete_ms : p->awaited_ms);
@@ -28,7 +30,7 @@ static void add_lag(const struct region *r, const struct remote_region *x,
         o->lag_ms = o->silent_ms;
 }
 
-static struct region_overview overview(const struct region *r, struct span name,
+static struct region_overview overview(const struct replication *r, struct span name,
                                        struct arena *arena)
 {
     const struct region_table *t = region_active_table(r);
@@ -55,7 +57,7 @@ static struct region_overview overview(const struct region *r, struct span name,
     o.clock_offset_ms = clock_skew_to_peer_ms(r, &x->channel);
     o.epoch = x->epoch;
     o.unconfirmed = remote_region_count_unacked_records(r, name);
-    o.overdue = remote_region_count_overdue_records(r, name);
+    o.overdue = remote_region_count_old_unacked_records(r, name);
     o.compared_ms = x->compared_ms;
     add_lag(r, x, &o);
     return o;
@@ -63,7 +65,7 @@ static struct region_overview overview(const struct region *r, struct span name,
 
 void region_status(struct node *n, struct arena *arena, struct region_status *out)
 {
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     *out = (struct region_status){ 0 };
     if (transfer_is_loading_snapshot(n) || !region_federation_id(r))
         return;
@@ -87,7 +89,7 @@ void region_status(struct node *n, struct arena *arena, struct region_status *ou
 
 void region_update_gauges(struct node *n, struct gauges *g)
 {
-    const struct region *r = n->state.region;
+    const struct replication *r = n->state.region;
     if (transfer_is_loading_snapshot(n) || !region_active_table(r))
         return;
     g->region_epoch = (double)region_active_table(r)->epoch;

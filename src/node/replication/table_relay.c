@@ -9,17 +9,18 @@
 
 static bool can_relay(const struct remote_region *x)
 {
-    return x && x->channel.current && x->channel.version >= FEED_VERSION_TABLE_RELAY;
+    return x && x->channel.current && x->channel.version >= REGION_PROTOCOL_VERSION_TABLE_RELAY;
 }
 
-static void send_to(struct region *r, struct remote_region *x, const struct feed_table_relay *f)
+static void send_to(struct replication *r, struct remote_region *x,
+                    const struct region_frame_table_relay *f)
 {
     if (can_relay(x) && region_conn_queued_bytes(x->channel.line) < PEER_QUEUE_BYTES_MAX)
-        region_channel_send_frame(r, &x->channel,
-                                  &(struct feed_frame){ FEED_TABLE_RELAY, .table_relay = *f });
+        region_channel_send_frame(
+            r, &x->channel, &(struct region_frame){ REGION_FRAME_TABLE_RELAY, .table_relay = *f });
 }
 
-void region_relay_gossip_to_unreachable_regions(struct region *r)
+void region_relay_gossip_to_unreachable_regions(struct replication *r)
 {
     if (!r->term || region_partition_drill_is_active(r) ||
         region_local_staleness_ms(r->n) > REGION_AWAY_MS)
@@ -35,13 +36,13 @@ void region_relay_gossip_to_unreachable_regions(struct region *r)
         size_t len = r->scratch.len;
         region_encode_heartbeat(r->n->machine.region, x->name, &r->scratch);
         send_to(r, via,
-                &(struct feed_table_relay){ region_own_name(r), x->name, r->state,
-                                            span_of(r->scratch.data, len),
-                                            span_from(buf_all(&r->scratch), len) });
+                &(struct region_frame_table_relay){ region_own_name(r), x->name, r->state,
+                                                    span_of(r->scratch.data, len),
+                                                    span_from(buf_all(&r->scratch), len) });
     }
 }
 
-static void receive(struct region *r, const struct feed_table_relay *f)
+static void receive(struct replication *r, const struct region_frame_table_relay *f)
 {
     const struct regions *regions = r->n->machine.regions;
     struct remote_region *x = remote_region_find(r, f->from);
@@ -62,8 +63,8 @@ static void receive(struct region *r, const struct feed_table_relay *f)
         region_propose_command_with_cluster_id(r, gossip, region_federation_id(r), NULL);
 }
 
-void region_table_relay_on_frame(struct region *r, const struct channel *c,
-                                 const struct feed_table_relay *f)
+void region_on_relayed_gossip_frame(struct replication *r, const struct region_channel *c,
+                                    const struct region_frame_table_relay *f)
 {
     if (!region_active_table(r) || !c->current || !region_channel_is_trusted(r, c) ||
         region_partition_drill_is_active(r))
@@ -77,7 +78,8 @@ void region_table_relay_on_frame(struct region *r, const struct channel *c,
         send_to(r, remote_region_find(r, f->to), f);
 }
 
-bool region_is_reachable(const struct region *r, const struct remote_region *remote)
+bool region_is_reachable_directly_or_by_relay(const struct replication *r,
+                                              const struct remote_region *remote)
 {
     if (!remote || remote_region_is_alive(r, remote))
         return remote != NULL;
@@ -96,13 +98,14 @@ static bool is_listed(const struct region_change *c, struct span name)
     return !c->n_names;
 }
 
-bool region_is_reachable_for_table_change(const struct region *r,
+bool region_is_reachable_for_table_change(const struct replication *r,
                                           const struct remote_region *remote,
                                           const struct region_change *c)
 {
     const struct region_table *t = region_active_table(r);
-    if (remote_region_is_alive(r, remote) || !region_is_reachable(r, remote) || !c->prefix.len)
-        return region_is_reachable(r, remote);
+    if (remote_region_is_alive(r, remote) || !region_is_reachable_directly_or_by_relay(r, remote) ||
+        !c->prefix.len)
+        return region_is_reachable_directly_or_by_relay(r, remote);
     const struct region_prefix_rule *rule = region_get_prefix_rule(t, c->prefix);
     uint32_t groups = 0;
     if (rule && region_is_in_replication_group(t, remote->name, rule->group))

@@ -8,14 +8,15 @@ void region_admin_task_finish(struct region_admin_task_run *t, enum err e)
     t->step = NULL;
 }
 
-void region_admin_task_set_step(struct region *r, struct region_admin_task_run *t, task_step *step)
+void region_admin_task_set_step(struct replication *r, struct region_admin_task_run *t,
+                                task_step *step)
 {
     t->step = step;
     t->step_ms = region_now_ms(r);
     region_schedule_replication_timer(r, 0);
 }
 
-uint64_t region_current_table_epoch(const struct region *r)
+uint64_t region_current_table_epoch(const struct replication *r)
 {
     return region_active_table(r) ? region_active_table(r)->epoch : 0;
 }
@@ -27,7 +28,7 @@ static void replied(struct waiter *waiter, const struct reply *reply)
     region_schedule_replication_timer(t->proposer.room, 0);
 }
 
-void region_admin_task_propose_command(struct region *r, struct region_admin_task_run *t,
+void region_admin_task_propose_command(struct replication *r, struct region_admin_task_run *t,
                                        enum region_command_kind kind, bool flag, task_step *next)
 {
     struct region_command c = { .kind = (uint8_t)kind, .flag = flag };
@@ -37,7 +38,7 @@ void region_admin_task_propose_command(struct region *r, struct region_admin_tas
 
 /* ---- draining, rejoining, clocks ---- */
 
-static void drain_wait(struct region *r, struct region_admin_task_run *t)
+static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
         uint64_t missing = remote_region_count_unacked_records(r, r->remotes.items[i]->name);
@@ -52,16 +53,17 @@ static void drain_wait(struct region *r, struct region_admin_task_run *t)
     region_admin_task_finish(t, ERR_OK);
 }
 
-static void drain_begin(struct region *r, struct region_admin_task_run *t)
+static void drain_begin(struct replication *r, struct region_admin_task_run *t)
 {
     if (!region_admin_task_fail_if_last_replica(r, t, region_own_name(r)))
         region_admin_task_propose_command(r, t, REGION_DO_DRAIN, true, drain_wait);
 }
 
-static const struct channel *find_split_channel(const struct region *r, struct span region)
+static const struct region_channel *find_split_channel(const struct replication *r,
+                                                       struct span region)
 {
     for (size_t i = 0; i < r->channels.n; i++) {
-        const struct channel *c = r->channels.items[i];
+        const struct region_channel *c = r->channels.items[i];
         if (c->word_err == ERR_REGION_SPLIT && (!region.len || span_is(region, c->name)))
             return c;
     }
@@ -70,11 +72,11 @@ static const struct channel *find_split_channel(const struct region *r, struct s
 
 /* True if a connected region has a pending change of the region table that removes this region. A
  * region that has not connected yet may already have committed that change. */
-static bool is_being_removed(struct region *r)
+static bool is_being_removed(struct replication *r)
 {
     struct region_table now, next;
     for (size_t i = 0; i < r->channels.n; i++) {
-        const struct channel *c = r->channels.items[i];
+        const struct region_channel *c = r->channels.items[i];
         if (c->up && regions_gossip_decode_tables(buf_all(&c->word), &r->n->turn, &now, &next) &&
             next.epoch > region_active_table(r)->epoch &&
             region_find_index_by_name(&next, region_own_name(r)) < 0)
@@ -85,7 +87,7 @@ static bool is_being_removed(struct region *r)
 
 /* True if this region may have been removed without knowing it: all other regions are unreachable,
  * or one of them has a newer region table. */
-static bool may_be_removed(const struct region *r)
+static bool may_be_removed(const struct replication *r)
 {
     const struct region_table *table = region_active_table(r);
     bool heard = false;
@@ -100,7 +102,7 @@ static bool may_be_removed(const struct region *r)
     return !heard && table->n_regions > 1;
 }
 
-static void rejoin_propose(struct region *r, struct region_admin_task_run *t)
+static void rejoin_propose(struct replication *r, struct region_admin_task_run *t)
 {
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_REJOIN };
     if (regions_local_region_removal_reason(r->n->machine.regions))
@@ -119,7 +121,7 @@ static void rejoin_propose(struct region *r, struct region_admin_task_run *t)
 
 /* Ends a rejoin from a region with which no split is known, if it would have no effect. Returns
  * true if it has ended the task. */
-static bool end_needless_rejoin(struct region *r, struct region_admin_task_run *t)
+static bool end_needless_rejoin(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *table = region_active_table(r);
     const struct remote_region *x = remote_region_find(r, t->task.region);
@@ -134,7 +136,8 @@ static bool end_needless_rejoin(struct region *r, struct region_admin_task_run *
                 "for the alarm split, and run this command again",
                 x->channel.name);
         region_admin_task_finish(t, ERR_REGION_UNKNOWN);
-    } else if (r->state == FEED_UP && remote_region_is_alive(r, x) && x->epoch == table->epoch) {
+    } else if (r->state == REGION_REPORTED_UP && remote_region_is_alive(r, x) &&
+               x->epoch == table->epoch) {
         EXPLAIN(t, "nothing was changed, because this region is up and has no split with %s",
                 x->channel.name);
         region_admin_task_finish(t, ERR_OK);
@@ -142,16 +145,16 @@ static bool end_needless_rejoin(struct region *r, struct region_admin_task_run *
     return !t->step;
 }
 
-static void rejoin_begin(struct region *r, struct region_admin_task_run *t)
+static void rejoin_begin(struct replication *r, struct region_admin_task_run *t)
 {
-    const struct channel *c = find_split_channel(r, t->task.region);
+    const struct region_channel *c = find_split_channel(r, t->task.region);
     if (t->task.region.len && !c && end_needless_rejoin(r, t))
         return;
     if (c && r->sync_proposer.waiter.waiting)
         /* Wait until the pending command of core/region's sync is applied. It may drop tombstones,
          * and the check below depends on which tombstones are left. */
         return;
-    if (c && region_sync_gossip_would_resurrect_keys(r->sync, buf_all(&c->word))) {
+    if (c && region_sync_gossip_would_undo_deletes(r->sync, buf_all(&c->word))) {
         EXPLAIN(t, "this region no longer remembers all that it deleted or revoked since the "
                    "split, so a rejoin would undo that. Keep this side instead, or export its "
                    "data and add it to the other side with empty disks");
@@ -159,7 +162,7 @@ static void rejoin_begin(struct region *r, struct region_admin_task_run *t)
         return;
     }
     if (t->task.region.len)
-        region_sync_force_catch_up_source(r->sync, t->task.region);
+        region_sync_allow_catch_up_from(r->sync, t->task.region);
     if (c) {
         struct region_command word = { .kind = REGION_DO_GOSSIP,
                                        .flag = true,
@@ -170,7 +173,7 @@ static void rejoin_begin(struct region *r, struct region_admin_task_run *t)
     region_admin_task_set_step(r, t, rejoin_propose);
 }
 
-static void takeover_wait(struct region *r, struct region_admin_task_run *t)
+static void takeover_wait(struct replication *r, struct region_admin_task_run *t)
 {
     if (r->term && !regions_writer_id_change_reason(r->n->machine.regions))
         region_admin_task_set_step(r, t, rejoin_propose);
@@ -183,13 +186,13 @@ static task_step begin_task;
 /* Starts an operator task on a cluster that is on standby (standby.c). Most tasks must wait until
  * the standby has ended. Two tasks end it at once: a forced rejoin, and the forced removal of an
  * unreachable region that keeps this cluster from taking over. */
-static void begin_on_standby(struct region *r, struct region_admin_task_run *t)
+static void begin_on_standby(struct replication *r, struct region_admin_task_run *t)
 {
     bool rejoins = t->task.kind == REGION_TASK_REJOIN && t->task.force;
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE && t->task.change.force &&
                    standby_awaits_takeover_consent_from(r, t->task.change.name) &&
                    !remote_region_is_alive(r, remote_region_find(r, t->task.change.name));
-    if (!rejoins && standby_get_refusal_reason(r) == FEED_DUPLICATE) {
+    if (!rejoins && standby_get_refusal_reason(r) == REGION_FAULT_DUPLICATE) {
         region_admin_task_finish(t, ERR_REGION_STANDBY);
     } else if (rejoins || removes) {
         t->proposed = standby_propose_takeover_of_region(r, &t->proposer.waiter);
@@ -199,9 +202,9 @@ static void begin_on_standby(struct region *r, struct region_admin_task_run *t)
     }
 }
 
-static void accept_begin(struct region *r, struct region_admin_task_run *t)
+static void accept_begin(struct replication *r, struct region_admin_task_run *t)
 {
-    int64_t held_ms = stream_receivers_max_future_timestamp_ms(r);
+    int64_t held_ms = stream_receivers_max_future_record_time_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
     if (!region_clock_skew_wait_ms(r->n->machine.region, region_hlc(ms),
@@ -216,7 +219,7 @@ static void accept_begin(struct region *r, struct region_admin_task_run *t)
     region_admin_task_set_step(r, t, task_change_begin);
 }
 
-static void restamp_wait(struct region *r, struct region_admin_task_run *t)
+static void restamp_wait(struct replication *r, struct region_admin_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
     const struct region_state *s = r->n->machine.region;
@@ -239,7 +242,7 @@ static void restamp_wait(struct region *r, struct region_admin_task_run *t)
 
 /* Returns a region whose clock is so far behind ours that it would hold back records stamped with
  * our current time, or NULL. */
-static const struct remote_region *find_slower_clock(const struct region *r)
+static const struct remote_region *find_slower_clock(const struct replication *r)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
         const struct remote_region *x = r->remotes.items[i];
@@ -250,7 +253,7 @@ static const struct remote_region *find_slower_clock(const struct region *r)
     return NULL;
 }
 
-static void restamp_begin(struct region *r, struct region_admin_task_run *t)
+static void restamp_begin(struct replication *r, struct region_admin_task_run *t)
 {
     /* Wait for a fresh heartbeat from each reachable region, to learn what it has applied. */
     for (size_t i = 0; i < r->remotes.n; i++)
@@ -274,7 +277,7 @@ static void restamp_begin(struct region *r, struct region_admin_task_run *t)
 
 /* ---- homes ---- */
 
-static void home_wait(struct region *r, struct region_admin_task_run *t)
+static void home_wait(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_prefix_rule *rule =
         region_get_prefix_rule(region_active_table(r), t->task.prefix);
@@ -292,7 +295,8 @@ static void home_wait(struct region *r, struct region_admin_task_run *t)
 /* Explains why the home cannot move to the task's region. The request may have been forwarded from
  * that very region over a link that works in one direction, so the text names both regions and does
  * not suggest removing either. */
-static void explain_refused_move(struct region *r, struct region_admin_task_run *t, bool drained)
+static void explain_refused_move(struct replication *r, struct region_admin_task_run *t,
+                                 bool drained)
 {
     struct span own = region_own_name(r), target = t->task.region;
     if (drained)
@@ -311,7 +315,7 @@ static void explain_refused_move(struct region *r, struct region_admin_task_run 
                 SPAN_ARG(target));
 }
 
-static void home_begin(struct region *r, struct region_admin_task_run *t)
+static void home_begin(struct replication *r, struct region_admin_task_run *t)
 {
     bool here = span_equal(t->task.region, region_own_name(r));
     struct region_home_move m = { REGION_MOVE_HAND, t->task.prefix, t->task.region };
@@ -332,7 +336,7 @@ static void home_begin(struct region *r, struct region_admin_task_run *t)
      * afterwards. */
     bool reached = region_is_reachable_for_table_change(
         r, x, &(struct region_change){ .prefix = rule->prefix });
-    if (!here && (!reached || x->state == FEED_DRAINED)) {
+    if (!here && (!reached || x->state == REGION_REPORTED_DRAINED)) {
         explain_refused_move(r, t, reached);
         region_admin_task_finish(t, reached ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
         return;
@@ -358,7 +362,8 @@ static void home_begin(struct region *r, struct region_admin_task_run *t)
 
 /* ---- repairs ---- */
 
-static const struct remote_region *find_differing_region(const struct region *r, struct span only)
+static const struct remote_region *find_differing_region(const struct replication *r,
+                                                         struct span only)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
         const struct remote_region *x = r->remotes.items[i];
@@ -369,7 +374,7 @@ static const struct remote_region *find_differing_region(const struct region *r,
     return NULL;
 }
 
-static void repair_wait(struct region *r, struct region_admin_task_run *t)
+static void repair_wait(struct replication *r, struct region_admin_task_run *t)
 {
     struct region_sync_status s = region_sync_status(r->sync);
     t->result.compared = s.repairs - t->repairs;
@@ -390,7 +395,7 @@ static void repair_wait(struct region *r, struct region_admin_task_run *t)
     }
 }
 
-static void repair_begin(struct region *r, struct region_admin_task_run *t)
+static void repair_begin(struct replication *r, struct region_admin_task_run *t)
 {
     const struct remote_region *x = remote_region_find(r, t->task.region);
     if (t->task.region.len && !remote_region_is_alive(r, x)) {
@@ -406,7 +411,7 @@ static void repair_begin(struct region *r, struct region_admin_task_run *t)
 
 /* ---- running tasks ---- */
 
-static void begin_task(struct region *r, struct region_admin_task_run *t)
+static void begin_task(struct replication *r, struct region_admin_task_run *t)
 {
     static task_step *const first[] = {
         [REGION_TASK_CHANGE] = task_change_check,  [REGION_TASK_DRAIN] = drain_begin,
@@ -430,7 +435,7 @@ struct region_admin_task_run *region_admin_task_start(struct node *n,
                                                       region_task_callback *done, void *context)
 {
     static const struct waiter_ops ops = { .replied = replied };
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     struct region_admin_task_run *t = mem_alloc(&n->alloc, sizeof(*t));
     *t = (struct region_admin_task_run){ .proposer = { { .ops = &ops }, r },
                                          .task = *task,
@@ -459,7 +464,7 @@ void region_admin_task_cancel_callback(struct node *n, struct region_admin_task_
     region_schedule_replication_timer(n->state.region, 0);
 }
 
-static void stop_task(struct region *r, struct region_admin_task_run *t)
+static void stop_task(struct replication *r, struct region_admin_task_run *t)
 {
     (void)r;
     region_admin_task_finish(t, ERR_OK);
@@ -471,7 +476,7 @@ void region_admin_task_request_stop(struct node *n, struct region_admin_task_run
         region_admin_task_set_step(n->state.region, t, stop_task);
 }
 
-static void advance(struct region *r, struct region_admin_task_run *t)
+static void advance(struct replication *r, struct region_admin_task_run *t)
 {
     task_step *step = t->step;
     bool late = region_now_ms(r) - t->begun_ms >= t->task.timeout_ms || r->n->state.stopping;
@@ -486,13 +491,13 @@ static void advance(struct region *r, struct region_admin_task_run *t)
         region_admin_task_finish(t, step == task_await_adoption ? ERR_OK : ERR_REGION_WAITING);
 }
 
-static void task_free(struct region *r, struct region_admin_task_run *t)
+static void task_free(struct replication *r, struct region_admin_task_run *t)
 {
     arena_close(&t->arena);
     mem_free(&r->n->alloc, t, sizeof(*t));
 }
 
-void region_admin_tasks_step(struct region *r)
+void region_admin_tasks_step(struct replication *r)
 {
     for (size_t i = r->tasks.n; i-- > 0;) {
         struct region_admin_task_run *t = r->tasks.items[i];
@@ -510,7 +515,7 @@ void region_admin_tasks_step(struct region *r)
     }
 }
 
-void region_admin_tasks_close(struct region *r)
+void region_admin_tasks_close(struct replication *r)
 {
     for (size_t i = 0; i < r->tasks.n; i++)
         task_free(r, r->tasks.items[i]);

@@ -10,7 +10,7 @@ enum {
     ADOPTION_WAIT_MS = 3000,
 };
 
-typedef void task_step(struct region *r, struct region_admin_task_run *t);
+typedef void task_step(struct replication *r, struct region_admin_task_run *t);
 
 struct region_admin_task_run {
     struct proposer proposer;
@@ -34,22 +34,23 @@ struct region_admin_task_run {
 /* ---- task.c ---- */
 
 void region_admin_task_finish(struct region_admin_task_run *t, enum err e);
-void region_admin_task_set_step(struct region *r, struct region_admin_task_run *t, task_step *step);
+void region_admin_task_set_step(struct replication *r, struct region_admin_task_run *t,
+                                task_step *step);
 /* Returns the epoch of the region table, or 0 if there is no table. */
-uint64_t region_current_table_epoch(const struct region *r);
+uint64_t region_current_table_epoch(const struct replication *r);
 /* Proposes a command. `next` runs once it is applied. */
-void region_admin_task_propose_command(struct region *r, struct region_admin_task_run *t,
+void region_admin_task_propose_command(struct replication *r, struct region_admin_task_run *t,
                                        enum region_command_kind kind, bool flag, task_step *next);
 
 /* ---- task_table.c ---- */
 
 task_step task_change_check, task_change_begin, task_change_logged, task_await_adoption;
-void region_admin_task_explain_missing_acks(struct region *r, struct region_admin_task_run *t);
+void region_admin_task_explain_missing_acks(struct replication *r, struct region_admin_task_run *t);
 /* True if this region is the home of any prefix. */
-bool region_is_home_of_any_prefix(const struct region *r);
+bool region_is_home_of_any_prefix(const struct replication *r);
 /* Fails the task and returns true if region `name` holds the only copy of some data, unless the
  * task has --force. */
-bool region_admin_task_fail_if_last_replica(struct region *r, struct region_admin_task_run *t,
+bool region_admin_task_fail_if_last_replica(struct replication *r, struct region_admin_task_run *t,
                                             struct span name);
 
 /* ---- task_drill.c ---- */

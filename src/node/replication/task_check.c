@@ -33,8 +33,8 @@ static const char *how_to_change(const struct region_table *table,
            "regions. To end the sharing: confman region unshare";
 }
 
-void region_format_share_prefix_error(struct region *r, struct span prefix, enum err e,
-                                      char *detail)
+void region_explain_why_prefix_cannot_be_shared(struct replication *r, struct span prefix,
+                                                enum err e, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     if (e == ERR_REGION_TYPE_KEYS)
@@ -64,14 +64,16 @@ void region_format_share_prefix_error(struct region *r, struct span prefix, enum
     }
 }
 
-bool region_holds_last_replica(struct region *r, struct span name, char *detail)
+bool region_holds_last_replica(struct replication *r, struct span name, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     int at = region_find_index_by_name(table, name);
     uint32_t joining = 0;
     for (size_t i = 0; i < table->n_regions; i++) {
         const struct remote_region *x = remote_region_find(r, table->regions[i].name);
-        joining |= (uint32_t)(region_is_reachable(r, x) && x->state == FEED_JOINING) << i;
+        joining |= (uint32_t)(region_is_reachable_directly_or_by_relay(r, x) &&
+                              x->state == REGION_REPORTED_JOINING)
+                   << i;
     }
     const struct region_prefix_rule *rule =
         at < 0 || table->n_regions == 1
@@ -95,7 +97,7 @@ static bool has_left(const struct region_table *table, struct span name)
     return false;
 }
 
-bool region_change_needs_force(struct region *r, const struct region_change *c, char *detail)
+bool region_change_needs_force(struct replication *r, const struct region_change *c, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     if (!table || !table->upgraded || c->kind != REGION_CHANGE_RULE || c->force || !c->n_names)
@@ -114,7 +116,7 @@ bool region_change_needs_force(struct region *r, const struct region_change *c, 
     return false;
 }
 
-bool region_change_adds_and_removes_regions(struct region *r, const struct region_change *c,
+bool region_change_adds_and_removes_regions(struct replication *r, const struct region_change *c,
                                             char *detail)
 {
     const struct region_table *table = region_active_table(r);
@@ -137,8 +139,8 @@ bool region_change_adds_and_removes_regions(struct region *r, const struct regio
     return true;
 }
 
-void region_format_unreachable_error(struct region *r, const char *message_prefix, struct span name,
-                                     char *detail)
+void region_format_unreachable_error(struct replication *r, const char *message_prefix,
+                                     struct span name, char *detail)
 {
     const struct remote_region *via = region_find_nearest_relay_region(r, name, 0);
     if (via)
@@ -151,7 +153,7 @@ void region_format_unreachable_error(struct region *r, const char *message_prefi
                 message_prefix, SPAN_ARG(name), SPAN_ARG(name));
 }
 
-enum err region_check_repair_completed(struct region *r, struct span only_region,
+enum err region_check_repair_completed(struct replication *r, struct span only_region,
                                        const struct region_result *result, char *detail)
 {
     const struct region_table *table = region_active_table(r);
@@ -180,8 +182,8 @@ enum err region_check_repair_completed(struct region *r, struct span only_region
 
 /* Checks that the named region is reachable. For a region table change `c`, it may be reached
  * through a third region. If `c` is NULL, the direct link must work. */
-static enum err check_reachable(struct region *r, struct span name, const struct region_change *c,
-                                char *detail)
+static enum err check_reachable(struct replication *r, struct span name,
+                                const struct region_change *c, char *detail)
 {
     if (region_ms_since_heartbeat(r->n, name) <= REGION_AWAY_MS ||
         (c && region_is_reachable_for_table_change(r, remote_region_find(r, name), c)))
@@ -190,7 +192,8 @@ static enum err check_reachable(struct region *r, struct span name, const struct
     return ERR_REGION_UNREACHABLE;
 }
 
-static enum err check_all_reachable(struct region *r, const struct region_change *c, char *detail)
+static enum err check_all_reachable(struct replication *r, const struct region_change *c,
+                                    char *detail)
 {
     const struct region_table *table = region_active_table(r);
     enum err e = ERR_OK;
@@ -199,7 +202,7 @@ static enum err check_all_reachable(struct region *r, const struct region_change
     return e;
 }
 
-static enum err check_removal(struct region *r, struct span name, char *detail)
+static enum err check_removal(struct replication *r, struct span name, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     enum err e =
@@ -214,7 +217,8 @@ static enum err check_removal(struct region *r, struct span name, char *detail)
     return ERR_OK;
 }
 
-static enum err check_rule(struct region *r, const struct region_change *c, bool here, char *detail)
+static enum err check_rule(struct replication *r, const struct region_change *c, bool here,
+                           char *detail)
 {
     if (region_change_needs_force(r, c, detail))
         return ERR_REGION_INSIDE;
@@ -228,11 +232,11 @@ static enum err check_rule(struct region *r, const struct region_change *c, bool
         /* Another region will run the task. These errors only say that our region could not run it,
          * so ignore them. */
         return ERR_OK;
-    region_format_share_prefix_error(r, c->prefix, e, detail);
+    region_explain_why_prefix_cannot_be_shared(r, c->prefix, e, detail);
     return e;
 }
 
-static enum err check_change(struct region *r, const struct region_change *c, bool here,
+static enum err check_change(struct replication *r, const struct region_change *c, bool here,
                              char *detail)
 {
     if (c->kind == REGION_CHANGE_RULE || c->kind == REGION_CHANGE_UNSHARE)
@@ -245,7 +249,7 @@ static enum err check_change(struct region *r, const struct region_change *c, bo
     return ERR_OK;
 }
 
-static enum err check_home(struct region *r, const struct region_admin_task *task, bool here,
+static enum err check_home(struct replication *r, const struct region_admin_task *task, bool here,
                            char *detail)
 {
     const struct region_table *table = region_active_table(r);
@@ -264,7 +268,7 @@ static enum err check_home(struct region *r, const struct region_admin_task *tas
     return here ? check_reachable(r, task->region, &move, detail) : ERR_OK;
 }
 
-static enum err check_task(struct region *r, const struct region_admin_task *task, bool here,
+static enum err check_task(struct replication *r, const struct region_admin_task *task, bool here,
                            char *detail)
 {
     if (task->kind == REGION_TASK_CHANGE)
@@ -284,7 +288,7 @@ static enum err check_task(struct region *r, const struct region_admin_task *tas
 enum err region_admin_task_validate(struct node *n, const struct region_admin_task *task,
                                     bool is_local, struct arena *arena, const char **detail)
 {
-    struct region *r = n->state.region;
+    struct replication *r = n->state.region;
     char *text = ARENA_ARRAY(arena, char, DETAIL_BYTES);
     text[0] = 0;
     enum err e = region_active_table(r) ? check_task(r, task, is_local, text) : ERR_OK;

@@ -1,7 +1,7 @@
 /* The steps of a drill, which cuts this region off on purpose and reports the effects. */
 #include "node/replication/task.h"
 
-static uint64_t count_own_records(const struct region *r)
+static uint64_t count_own_records(const struct replication *r)
 {
     uint64_t count = 0;
     for (size_t i = 0; i < region_active_table(r)->n_groups; i++)
@@ -10,7 +10,7 @@ static uint64_t count_own_records(const struct region *r)
     return count;
 }
 
-static void list_homes(const struct region *r, const char *label, bool own, struct buf *out)
+static void list_homes(const struct replication *r, const char *label, bool own, struct buf *out)
 {
     enum { SHOWN = 3, PREFIX_SHOWN = 40 };
     const struct region_table *table = region_active_table(r);
@@ -27,7 +27,7 @@ static void list_homes(const struct region *r, const char *label, bool own, stru
 }
 
 /* Returns the first region whose data here is more than `ms` stale, or NULL. */
-static const struct remote_region *find_stale_region(const struct region *r, int64_t ms)
+static const struct remote_region *find_stale_region(const struct replication *r, int64_t ms)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
         const struct remote_region *x = r->remotes.items[i];
@@ -42,7 +42,7 @@ static const struct remote_region *find_stale_region(const struct region *r, int
     return NULL;
 }
 
-static void drill_report(struct region *r, struct region_admin_task_run *t)
+static void drill_report(struct replication *r, struct region_admin_task_run *t)
 {
     const struct remote_region *x = find_stale_region(r, region_now_ms(r) - t->step_ms);
     if (x) {
@@ -66,7 +66,7 @@ static void drill_report(struct region *r, struct region_admin_task_run *t)
     region_admin_task_finish(t, ERR_OK);
 }
 
-static void drill_wait(struct region *r, struct region_admin_task_run *t)
+static void drill_wait(struct replication *r, struct region_admin_task_run *t)
 {
     if (r->term && region_now_ms(r) < r->drill_until_ms)
         return;
@@ -78,7 +78,7 @@ static void drill_wait(struct region *r, struct region_admin_task_run *t)
         region_admin_task_finish(t, ERR_LEADER_CHANGED);
 }
 
-void task_drill_begin(struct region *r, struct region_admin_task_run *t)
+void task_drill_begin(struct replication *r, struct region_admin_task_run *t)
 {
     if (region_now_ms(r) < r->drill_until_ms || find_stale_region(r, REGION_AWAY_MS)) {
         EXPLAIN(t, "a drill begins only while all regions are heard and no other one runs");

@@ -3,7 +3,7 @@
 #include "io/tcp/tcp.h"
 
 /* True until every prefix whose home region was removed has a new home that accepts writes. */
-static bool awaits_new_home(const struct region *r)
+static bool awaits_new_home(const struct replication *r)
 {
     const struct region_table *table = region_active_table(r);
     for (size_t i = 0; table && i < table->n_rules; i++) {
@@ -18,15 +18,15 @@ static bool awaits_new_home(const struct region *r)
 
 /* Waits until all regions have the table change, so that the operator's next command sees it in any
  * region. */
-void task_await_adoption(struct region *r, struct region_admin_task_run *t)
+void task_await_adoption(struct replication *r, struct region_admin_task_run *t)
 {
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE;
-    bool settled = r->state != FEED_JOINING && !(removes && awaits_new_home(r));
+    bool settled = r->state != REGION_REPORTED_JOINING && !(removes && awaits_new_home(r));
     for (size_t i = 0; region_active_table(r) && i < region_active_table(r)->n_regions; i++) {
         const struct remote_region *x =
             remote_region_find(r, region_active_table(r)->regions[i].name);
-        if (region_is_reachable(r, x) &&
-            (x->epoch < region_current_table_epoch(r) || x->state == FEED_JOINING)) {
+        if (region_is_reachable_directly_or_by_relay(r, x) &&
+            (x->epoch < region_current_table_epoch(r) || x->state == REGION_REPORTED_JOINING)) {
             EXPLAIN(t, "%s is still catching up", x->channel.name);
             settled = false;
         }
@@ -35,7 +35,8 @@ void task_await_adoption(struct region *r, struct region_admin_task_run *t)
         region_admin_task_finish(t, ERR_OK);
 }
 
-static enum err propose_change(struct region *r, const struct region_change *c, struct waiter *t)
+static enum err propose_change(struct replication *r, const struct region_change *c,
+                               struct waiter *t)
 {
     buf_reset(&r->scratch);
     region_change_encode(c, &r->scratch);
@@ -46,19 +47,19 @@ static enum err propose_change(struct region *r, const struct region_change *c, 
 
 /* True if every other region is reachable, and its connection shows that it has reached cluster
  * version 12. */
-static bool others_can_upgrade(const struct region *r, const struct region_table *table)
+static bool others_can_upgrade(const struct replication *r, const struct region_table *table)
 {
     for (size_t i = 0; i < table->n_regions; i++) {
         const struct remote_region *x = remote_region_find(r, table->regions[i].name);
         if (!span_equal(table->regions[i].name, region_own_name(r)) &&
             !(remote_region_is_alive(r, x) && x->channel.up &&
-              x->channel.version >= FEED_VERSION_UPGRADED))
+              x->channel.version >= REGION_PROTOCOL_VERSION_UPGRADED))
             return false;
     }
     return true;
 }
 
-void region_propose_version_upgrade(struct region *r)
+void region_propose_version_upgrade(struct replication *r)
 {
     const struct regions *regions = r->n->machine.regions;
     const struct region_table *next = regions_proposed_table(regions);
@@ -92,7 +93,7 @@ static bool has_regions(const struct region_table *table, uint32_t group,
     return c->n_names ? region_group_find(table, group)->regions == named : !c->force || group == 1;
 }
 
-static bool in_force(const struct region *r, const struct region_change *c)
+static bool in_force(const struct replication *r, const struct region_change *c)
 {
     const struct region_table *table = region_active_table(r);
     const struct region_prefix_rule *rule = region_get_prefix_rule(table, c->prefix);
@@ -117,13 +118,13 @@ static bool in_force(const struct region *r, const struct region_change *c)
     }
 }
 
-static void change_withdrawn(struct region *r, struct region_admin_task_run *t)
+static void change_withdrawn(struct replication *r, struct region_admin_task_run *t)
 {
     (void)r;
     region_admin_task_finish(t, ERR_REGION_FOREIGN);
 }
 
-static void change_too_old(struct region *r, struct region_admin_task_run *t)
+static void change_too_old(struct replication *r, struct region_admin_task_run *t)
 {
     (void)r;
     EXPLAIN(t,
@@ -136,7 +137,7 @@ static void change_too_old(struct region *r, struct region_admin_task_run *t)
 /* Reports which region has yet to confirm the table change. Withdraws the change if it adds a
  * region that can never confirm, because that region belongs to another federation, has a different
  * name, or runs too old a release. */
-void region_admin_task_explain_missing_acks(struct region *r, struct region_admin_task_run *t)
+void region_admin_task_explain_missing_acks(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
     uint32_t awaited = regions_yet_to_ack_proposed_table_mask(r->n->machine.regions);
@@ -148,18 +149,18 @@ void region_admin_task_explain_missing_acks(struct region *r, struct region_admi
         EXPLAIN(t, "the change waits for %s%s%s", x->channel.name, x->error[0] ? ": " : "",
                 x->error);
         if (span_equal(x->name, t->task.change.name) && !x->listed_ms &&
-            (x->refusal == FEED_REFUSED_FEDERATION || x->refusal == FEED_REFUSED_REGION ||
-             x->refusal == FEED_REFUSED_VERSION)) {
+            (x->refusal == REGION_REFUSED_FEDERATION || x->refusal == REGION_REFUSED_REGION ||
+             x->refusal == REGION_REFUSED_VERSION)) {
             struct region_change withdraw = { .kind = REGION_CHANGE_WITHDRAW };
             t->proposed = propose_change(r, &withdraw, &t->proposer.waiter);
             region_admin_task_set_step(
-                r, t, x->refusal == FEED_REFUSED_VERSION ? change_too_old : change_withdrawn);
+                r, t, x->refusal == REGION_REFUSED_VERSION ? change_too_old : change_withdrawn);
         }
     }
 }
 
 /* Returns an unreachable region that has to confirm the task's change, or NULL. */
-static const struct remote_region *find_absent_confirmer(const struct region *r,
+static const struct remote_region *find_absent_confirmer(const struct replication *r,
                                                          const struct region_admin_task_run *t,
                                                          uint32_t awaited,
                                                          const struct region_table *table)
@@ -168,7 +169,7 @@ static const struct remote_region *find_absent_confirmer(const struct region *r,
         const struct remote_region *x = remote_region_find(r, table->regions[i].name);
         bool heard = t->step == task_change_begin
                          ? region_is_reachable_for_table_change(r, x, &t->task.change)
-                         : region_is_reachable(r, x);
+                         : region_is_reachable_directly_or_by_relay(r, x);
         if (x && awaited >> i & 1 && !heard && !span_equal(x->name, t->task.change.name))
             return x;
     }
@@ -176,7 +177,7 @@ static const struct remote_region *find_absent_confirmer(const struct region *r,
 }
 
 /* Ends the task early if its proposed change is waiting for an unreachable region. */
-static void report_stuck_proposal(struct region *r, struct region_admin_task_run *t)
+static void report_stuck_proposal(struct replication *r, struct region_admin_task_run *t)
 {
     const struct regions *regions = r->n->machine.regions;
     const struct remote_region *x = find_absent_confirmer(
@@ -191,14 +192,14 @@ static void report_stuck_proposal(struct region *r, struct region_admin_task_run
     region_admin_task_finish(t, ERR_REGION_WAITING);
 }
 
-static bool is_target(const struct region *r, const struct region_change *c)
+static bool is_target(const struct replication *r, const struct region_change *c)
 {
     return c->prefix.len && span_equal(region_active_table(r)->target.prefix, c->prefix);
 }
 
 /* After a change of a prefix's replication rule, waits until the regions that share the prefix have
  * exchanged all writes made under the old rule. */
-static void change_switch(struct region *r, struct region_admin_task_run *t)
+static void change_switch(struct replication *r, struct region_admin_task_run *t)
 {
     const struct remote_region *x = find_absent_confirmer(r, t, UINT32_MAX, region_active_table(r));
     if (is_target(r, &t->task.change)) {
@@ -217,7 +218,7 @@ static void change_switch(struct region *r, struct region_admin_task_run *t)
 /* Handles a table change that `region` refused because it has not finished copying a prefix. A
  * small prefix is copied within moments, so the change is retried for RETRY_MS before the task
  * fails. */
-static void await_copy(struct region *r, struct region_admin_task_run *t, struct span region)
+static void await_copy(struct replication *r, struct region_admin_task_run *t, struct span region)
 {
     EXPLAIN(t, "nothing was changed: %.*s has not finished copying a prefix; try again",
             SPAN_ARG(region));
@@ -228,7 +229,7 @@ static void await_copy(struct region *r, struct region_admin_task_run *t, struct
         region_admin_task_finish(t, ERR_REGION_JOINING);
 }
 
-static void change_confirm(struct region *r, struct region_admin_task_run *t)
+static void change_confirm(struct replication *r, struct region_admin_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
     struct span by = SPAN_NONE;
@@ -255,7 +256,7 @@ static void change_confirm(struct region *r, struct region_admin_task_run *t)
     }
 }
 
-bool region_is_home_of_any_prefix(const struct region *r)
+bool region_is_home_of_any_prefix(const struct replication *r)
 {
     const struct region_table *table = region_active_table(r);
     for (size_t i = 0; i < table->n_rules; i++)
@@ -267,7 +268,7 @@ bool region_is_home_of_any_prefix(const struct region *r)
 
 /* Tells the operator if the region was already removed. A removal can complete after the command
  * has timed out, so operators may repeat it. */
-static void explain_repeated_removal(struct region *r, struct region_admin_task_run *t)
+static void explain_repeated_removal(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *table = region_active_table(r);
     for (const struct region_retired_writer *e = table->ended; e < table->ended + table->n_ended;
@@ -277,7 +278,7 @@ static void explain_repeated_removal(struct region *r, struct region_admin_task_
                     SPAN_ARG(e->name));
 }
 
-void task_change_logged(struct region *r, struct region_admin_task_run *t)
+void task_change_logged(struct replication *r, struct region_admin_task_run *t)
 {
     enum err e = t->proposed;
     bool early = region_now_ms(r) - t->begun_ms < RETRY_MS;
@@ -300,12 +301,12 @@ void task_change_logged(struct region *r, struct region_admin_task_run *t)
             explain_repeated_removal(r, t);
         if (e == ERR_REGION_PENDING && t->task.change.kind == REGION_CHANGE_WITHDRAW)
             EXPLAIN(t, "another region has proposed this change; run the command there");
-        region_format_share_prefix_error(r, t->task.change.prefix, e, t->detail);
+        region_explain_why_prefix_cannot_be_shared(r, t->task.change.prefix, e, t->detail);
         region_admin_task_finish(t, e);
     }
 }
 
-bool region_admin_task_fail_if_last_replica(struct region *r, struct region_admin_task_run *t,
+bool region_admin_task_fail_if_last_replica(struct replication *r, struct region_admin_task_run *t,
                                             struct span name)
 {
     bool refused = !t->task.force && region_holds_last_replica(r, name, t->detail);
@@ -317,7 +318,7 @@ bool region_admin_task_fail_if_last_replica(struct region *r, struct region_admi
 /* Adds to a forced removal the regions that the pending region table change would remove. For
  * example, regions A and B are both lost. The removal of A stays pending, because B cannot confirm
  * it. A later removal of B replaces that pending change, so it must remove both. */
-static void keep_pending_removals(struct region *r, struct region_admin_task_run *t)
+static void keep_pending_removals(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *table = region_active_table(r),
                               *next = regions_proposed_table(r->n->machine.regions);
@@ -336,7 +337,7 @@ static void keep_pending_removals(struct region *r, struct region_admin_task_run
 
 /* True if the change to the region table affects the data of other regions: where their keys are
  * replicated, or which region takes over from them as the home region. */
-static bool affects_other_regions(const struct region *r, const struct region_change *c)
+static bool affects_other_regions(const struct replication *r, const struct region_change *c)
 {
     if (c->kind == REGION_CHANGE_REMOVE || c->kind == REGION_CHANGE_URLS)
         return !span_equal(c->name, region_own_name(r));
@@ -345,7 +346,7 @@ static bool affects_other_regions(const struct region *r, const struct region_ch
 }
 
 /* Ends the task if this region may not make the change. */
-static bool refuse_change(struct region *r, struct region_admin_task_run *t)
+static bool refuse_change(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_change *c = &t->task.change;
     const struct region_table *table = region_active_table(r);
@@ -353,7 +354,7 @@ static bool refuse_change(struct region *r, struct region_admin_task_run *t)
     if (table && affects_other_regions(r, c) && region_auth_is_disabled_only_locally(r->sync, 1)) {
         region_admin_task_finish(t, ERR_REGION_AUTH_OFF);
     } else if (c->kind == REGION_CHANGE_UNSHARE && !table->upgraded) {
-        region_format_share_prefix_error(r, t->task.change.prefix, ERR_LEVEL, t->detail);
+        region_explain_why_prefix_cannot_be_shared(r, t->task.change.prefix, ERR_LEVEL, t->detail);
         region_admin_task_finish(t, ERR_LEVEL);
     } else if (region_change_needs_force(r, c, t->detail)) {
         region_admin_task_finish(t, ERR_REGION_INSIDE);
@@ -365,7 +366,7 @@ static bool refuse_change(struct region *r, struct region_admin_task_run *t)
 
 /* True if the change cannot be proposed, because a region that has to confirm it is unreachable.
  * The task ends unless that region responds within RETRY_MS. */
-static bool awaits_absent_region(struct region *r, struct region_admin_task_run *t)
+static bool awaits_absent_region(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_change *c = &t->task.change;
     const struct remote_region *x = find_absent_confirmer(r, t, UINT32_MAX, region_active_table(r));
@@ -382,7 +383,7 @@ static bool awaits_absent_region(struct region *r, struct region_admin_task_run 
 }
 
 /* Describes for the operator what a cluster loses and gains by being added as a region. */
-static void describe_add(struct region *r, struct region_admin_task_run *t,
+static void describe_add(struct replication *r, struct region_admin_task_run *t,
                          const struct region_table *next)
 {
     struct span name = t->task.change.name;
@@ -400,7 +401,7 @@ static void describe_add(struct region *r, struct region_admin_task_run *t,
 }
 
 /* Describes the effect of adding the region. In a dry run, also ends the task and returns true. */
-static bool preview_add(struct region *r, struct region_admin_task_run *t)
+static bool preview_add(struct replication *r, struct region_admin_task_run *t)
 {
     struct region_table next;
     enum err e =
@@ -417,7 +418,7 @@ static bool preview_add(struct region *r, struct region_admin_task_run *t)
     return true;
 }
 
-void task_change_begin(struct region *r, struct region_admin_task_run *t)
+void task_change_begin(struct replication *r, struct region_admin_task_run *t)
 {
     struct region_change *c = &t->task.change;
     if (refuse_change(r, t) || awaits_absent_region(r, t) ||
@@ -438,7 +439,7 @@ void task_change_begin(struct region *r, struct region_admin_task_run *t)
     region_admin_task_set_step(r, t, task_change_logged);
 }
 
-static void fill_own_urls(struct region *r, struct region_admin_task_run *t)
+static void fill_own_urls(struct replication *r, struct region_admin_task_run *t)
 {
     const struct cluster *cluster = replica_cluster(r->n);
     struct span *urls = ARENA_ARRAY(&t->arena, struct span, REGION_URLS_MAX);
@@ -453,11 +454,11 @@ static void fill_own_urls(struct region *r, struct region_admin_task_run *t)
     t->task.change.n_urls = count;
 }
 
-void task_change_check(struct region *r, struct region_admin_task_run *t)
+void task_change_check(struct replication *r, struct region_admin_task_run *t)
 {
     struct region_change *c = &t->task.change;
     struct tcp_address a;
-    if (c->kind == REGION_CHANGE_FOUND && !region_conn_has_listener(r->n)) {
+    if (c->kind == REGION_CHANGE_FOUND && !region_conn_can_accept_incoming(r->n)) {
         region_admin_task_finish(t, ERR_REGION_NO_ADDRESS);
         return;
     }

@@ -28,7 +28,7 @@ struct stored_trust {
     int64_t wall_ms;
 };
 
-static struct stored_trust read_stored(const struct region *r)
+static struct stored_trust read_stored(const struct replication *r)
 {
     const struct kv_version *v = kv_get(r->n->machine.kv, TRUST_KEY, 0);
     struct span value = v ? kv_value(v) : SPAN_NONE;
@@ -47,7 +47,7 @@ static void advance(struct trust *t, int64_t age_ms)
     t->known = true;
 }
 
-static void follow_stored(struct region *r)
+static void follow_stored(struct replication *r)
 {
     struct stored_trust s = read_stored(r);
     int64_t age_ms = loop_wall_ms(r->n->loop) - s.wall_ms;
@@ -62,16 +62,16 @@ static void follow_stored(struct region *r)
 }
 
 /* Returns the time up to which this member has all writes of a region. */
-static int64_t complete_ms(const struct region *r, struct span name, uint32_t group)
+static int64_t complete_ms(const struct replication *r, struct span name, uint32_t group)
 {
-    const struct progress *p =
+    const struct region_group_progress *p =
         remote_region_find_replication_progress(remote_region_find(r, name), group);
     if (span_equal(name, region_own_name(r)))
         return region_now_ms(r);
     return p && p->complete_ms ? p->complete_ms : NEVER_MS;
 }
 
-static int64_t majority_complete_ms(const struct region *r, uint32_t group)
+static int64_t majority_complete_ms(const struct replication *r, uint32_t group)
 {
     const struct region_table *t = region_active_table(r);
     int64_t newest_first[REGIONS_MAX] = { NEVER_MS };
@@ -85,7 +85,7 @@ static int64_t majority_complete_ms(const struct region *r, uint32_t group)
     return newest_first[t->n_regions / 2];
 }
 
-static void follow_replication(struct region *r, struct region_key_placement place)
+static void follow_replication(struct replication *r, struct region_key_placement place)
 {
     struct trust *t = &r->trust;
     int64_t majority_ms = majority_complete_ms(r, place.group);
@@ -102,7 +102,7 @@ static void follow_replication(struct region *r, struct region_key_placement pla
 
 /* True if this cluster may have lost some of its own writes. That is the case after a restore or a
  * disk rollback, until the region has a new writer id. */
-static bool may_lack_own_writes(const struct region *r)
+static bool may_lack_own_writes(const struct replication *r)
 {
     enum writer_retirement_reason why = regions_writer_id_change_reason(r->n->machine.regions);
     return standby_mode_is_on(r) || (why && why != REGION_END_RESTAMPED);
@@ -110,7 +110,7 @@ static bool may_lack_own_writes(const struct region *r)
 
 /* True if this region's users and roles cannot be stale. That is the case if it is their home
  * region, has all its data, and cannot be replaced by an automatic failover. */
-static bool is_authoritative(const struct region *r)
+static bool is_authoritative(const struct replication *r)
 {
     struct region_key_placement place =
         region_get_key_placement(r->n->machine.regions, REGION_OWN_RULE);
@@ -119,7 +119,7 @@ static bool is_authoritative(const struct region *r)
            !regions_local_region_is_joining_group(r->n->machine.regions, place.group);
 }
 
-static void trust_update(struct region *r)
+static void trust_update(struct replication *r)
 {
     const struct machine *m = &r->n->machine;
     if (transfer_is_loading_snapshot(r->n) || !region_active_table(r))
@@ -133,17 +133,17 @@ static void trust_update(struct region *r)
         follow_replication(r, place);
 }
 
-static int64_t uptime_ms(const struct region *r)
+static int64_t uptime_ms(const struct replication *r)
 {
     return r->first_tick_ms ? region_now_ms(r) - r->first_tick_ms : 0;
 }
 
-static int64_t users_age_ms(const struct region *r)
+static int64_t users_age_ms(const struct replication *r)
 {
     return r->trust.known ? loop_lasting_ms() - r->trust.current_ms : uptime_ms(r);
 }
 
-bool replicated_users_are_too_stale(struct region *r)
+bool replicated_users_are_too_stale(struct replication *r)
 {
     int64_t limit_ms = r->n->params.region_trust * 1000;
     if (!r->trust.known || users_age_ms(r) > limit_ms)
@@ -158,7 +158,7 @@ bool region_must_distrust_replicated_users(const struct node *n)
             replicated_users_are_too_stale(n->state.region));
 }
 
-static bool must_store(const struct region *r, int64_t wall_ms)
+static bool must_store(const struct replication *r, int64_t wall_ms)
 {
     struct stored_trust s = read_stored(r);
     int64_t interval_ms = r->n->params.region_trust * 1000 / STORES_PER_PERIOD;
@@ -168,7 +168,7 @@ static bool must_store(const struct region *r, int64_t wall_ms)
            llabs(loop_wall_ms(r->n->loop) - s.wall_ms) > interval_ms;
 }
 
-void replicated_users_persist_last_sync_time(struct region *r)
+void replicated_users_persist_last_sync_time(struct replication *r)
 {
     struct node *n = r->n;
     struct txn t = { .arena = &n->turn };
@@ -184,7 +184,7 @@ void replicated_users_persist_last_sync_time(struct region *r)
     (void)!replica_propose_txn(n, &t);
 }
 
-void replicated_users_check_staleness_tick(struct region *r)
+void replicated_users_check_staleness_tick(struct replication *r)
 {
     trust_update(r);
     bool refused = r->trust.refuses;

@@ -10,13 +10,14 @@ enum { CONFLICTS_STEP = 4000, CONFLICTS_STEPS = 16, SCRUB_STEP = 500, HOUR_MS = 
 
 /* ---- homes ---- */
 
-struct span region_get_prefix_home(const struct region *r, const struct region_prefix_rule *rule)
+struct span region_get_prefix_home(const struct replication *r,
+                                   const struct region_prefix_rule *rule)
 {
     struct region_home_status home = regions_get_home_region_status(r->n->machine.regions, rule);
     return home.handed.len ? home.handed : home.region;
 }
 
-enum err region_propose_home_move(struct region *r, const struct region_home_move *m,
+enum err region_propose_home_move(struct replication *r, const struct region_home_move *m,
                                   struct waiter *waiter)
 {
     if (clock_skew_blocks_writes(r))
@@ -37,12 +38,13 @@ enum err region_propose_home_move(struct region *r, const struct region_home_mov
     return region_propose_command(r, &c, waiter);
 }
 
-bool region_peer_has_auth_disabled(const struct region *r, struct span name)
+bool region_peer_has_auth_disabled(const struct replication *r, struct span name)
 {
     return auth_enabled(r->n->machine.auth) && !region_sync_get_peer_status(r->sync, name).auth;
 }
 
-static bool majority_lost_contact(const struct region *r, const struct region_table *t, int place)
+static bool majority_lost_contact(const struct replication *r, const struct region_table *t,
+                                  int place)
 {
     int64_t seconds = r->n->params.region_failover_seconds;
     size_t missing = 1;
@@ -61,7 +63,7 @@ static bool majority_lost_contact(const struct region *r, const struct region_ta
 /* True if this region should take over from a lost home region. The successor is the first eligible
  * region in the table. It waits until it has caught up with the other regions, because one of them
  * may already have taken over, or may have the old home's last writes. */
-static bool is_successor(const struct region *r, uint32_t group, uint64_t old, bool removed)
+static bool is_successor(const struct replication *r, uint32_t group, uint64_t old, bool removed)
 {
     const struct region_table *t = region_active_table(r);
     int self = region_find_index_by_name(t, region_own_name(r));
@@ -70,7 +72,7 @@ static bool is_successor(const struct region *r, uint32_t group, uint64_t old, b
         if (!x || !region_is_in_replication_group(t, x->name, group) ||
             region_now_ms(r) - x->heard_ms > REGION_AWAY_MS)
             continue;
-        bool eligible = x->state == FEED_UP && (removed || x->takes_homes) &&
+        bool eligible = x->state == REGION_REPORTED_UP && (removed || x->takes_homes) &&
                         !region_peer_has_auth_disabled(r, x->name);
         if (((int)i < self && eligible) ||
             region_staleness_ms(r->n, x->name, group) > REGION_AWAY_MS ||
@@ -80,7 +82,7 @@ static bool is_successor(const struct region *r, uint32_t group, uint64_t old, b
     return region_is_in_replication_group(t, region_own_name(r), group);
 }
 
-static void take_over_lost_homes(struct region *r, const struct region_table *t)
+static void take_over_lost_homes(struct replication *r, const struct region_table *t)
 {
     for (size_t i = 0; i < t->n_rules; i++) {
         const struct region_prefix_rule *rule = &t->rules[i];
@@ -98,7 +100,7 @@ static void take_over_lost_homes(struct region *r, const struct region_table *t)
 
 /* ---- conflicts ---- */
 
-int64_t region_conflict_count(const struct region *r)
+int64_t region_conflict_count(const struct replication *r)
 {
     return kv_count(r->n->machine.kv, keys_prefix(KEYS_CONFLICT), keys_prefix_end(KEYS_CONFLICT));
 }
@@ -269,7 +271,7 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
     txn_require_unchanged(&t, n->machine.kv, c.key);
     /* Pass 0 as the current time, so that the revocation is restored even if it seems to have
      * expired. Our clock may be ahead. */
-    if (region_denylist_value_revokes_more(c.value, now ? kv_value(now) : SPAN_NONE, 0))
+    if (region_denylist_value_is_stricter(c.value, now ? kv_value(now) : SPAN_NONE, 0))
         t.ops[t.n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = c.key, .value = c.value } };
     txn_delete(&t, kv_key(v), SPAN_NONE);
@@ -277,7 +279,7 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
 }
 
 /* Examines the next page of conflicts, and starts again after the last. */
-static void scrub_conflicts(struct region *r)
+static void scrub_conflicts(struct replication *r)
 {
     struct node *n = r->n;
     struct kv_page page;
@@ -296,27 +298,27 @@ static void scrub_conflicts(struct region *r)
 
 /* ---- the periodic entry point ---- */
 
-static void store_backup_note(struct region *r)
+static void store_backup_note(struct replication *r)
 {
     struct txn t = { .arena = &r->n->turn };
     struct buf value;
     buf_open(&value, &r->n->alloc);
     if (node_is_copy(r->n) || !replica_leader_id(r->n) ||
-        !region_sync_encode_backup_restore_marker(r->sync, &value))
+        !region_sync_encode_restored_backup_id(r->sync, &value))
         return;
     txn_put(&t, SPAN(REGION_BACKUP_KEY), &value);
     /* Ignore errors: the proposal is repeated every second until it is applied. */
     (void)!replica_propose_txn(r->n, &t);
 }
 
-static void leader_upkeep(struct region *r, const struct region_table *t)
+static void leader_upkeep(struct replication *r, const struct region_table *t)
 {
     uint64_t proof = secrets_seal_key_fingerprint(r->n, t->federation);
     struct region_command clock = { .kind = REGION_DO_CLOCK };
     if (proof != r->proof &&
         region_propose_command_with_cluster_id(r, clock, t->federation, NULL) == ERR_OK)
         r->proof = proof;
-    if (r->state == FEED_UP || r->state == FEED_JOINING)
+    if (r->state == REGION_REPORTED_UP || r->state == REGION_REPORTED_JOINING)
         take_over_lost_homes(r, t);
     region_propose_version_upgrade(r);
     home_lease_persist_auto_failover_setting(r);
@@ -328,7 +330,7 @@ static void leader_upkeep(struct region *r, const struct region_table *t)
     scrub_conflicts(r);
 }
 
-void region_run_maintenance(struct region *r)
+void region_run_maintenance(struct replication *r)
 {
     struct node *n = r->n;
     struct outbox_limits bounds = { loop_wall_ms(n->loop), n->params.region_log_hours * HOUR_MS,

@@ -395,7 +395,7 @@ static void begin_store(struct large *x)
     x->batch.without_now = n->machine.level >= MACHINE_LEVEL_GUARDS && !c->consent->now;
     x->phase = STORING;
     x->revision = 0;
-    batch_build_txn_to_store_main_record(&x->batch, &n->turn, &txn);
+    batch_build_txn_to_store_metadata(&x->batch, &n->turn, &txn);
     (void)propose(x, &txn);
 }
 
@@ -557,7 +557,7 @@ static bool share_of_batches_is_used_up(struct node *n, struct span user)
         total += unfinished;
         own += unfinished && span_equal(kv_author(n->machine.kv, all[i].head), user);
     }
-    return user_quota_is_exhausted(own, total, BATCHES_RUNNING_MAX);
+    return user_has_reached_fair_share(own, total, BATCHES_RUNNING_MAX);
 }
 
 void batch_handle_large_change_set(struct call *call)
@@ -571,9 +571,9 @@ void batch_handle_large_change_set(struct call *call)
                          "whose members all run this release");
         return;
     }
-    struct span user = user_quota_get_username(call->rest->world);
-    if (user_quota_is_exhausted(count_of_user(n->state.larges, user), n->state.larges->items.n,
-                                LARGE_MAX)) {
+    struct span user = user_name_for_fair_share_limit(call->rest->world);
+    if (user_has_reached_fair_share(count_of_user(n->state.larges, user), n->state.larges->items.n,
+                                    LARGE_MAX)) {
         call_refuse_http(call, ERR_TOO_MANY_REQUESTS,
                          "too many large imports and rollbacks are in progress on this member, or "
                          "the remaining slots are kept for other users: try again later");
@@ -753,7 +753,7 @@ static void resume(struct call_request *request, const struct batch *b)
                          .auth_revision = REQUEST_BY_NODE };
     next.state = BATCH_RUNNING;
     next.why = SPAN_NONE;
-    batch_build_txn_to_store_main_record(&next, &call->arena, &r.txn);
+    batch_build_txn_to_store_metadata(&next, &call->arena, &r.txn);
     request->keeps_author = true;
     call_commit(request, &r);
 }

@@ -350,11 +350,11 @@ static bool admit(struct request_state *a)
     struct rollouts *s = a->call->node->state.rollouts;
     if (a->admitted || a->ask->what == ROLLOUTS_COMMAND)
         return true;
-    struct span user = user_quota_get_username(a->call->rest->world);
+    struct span user = user_name_for_fair_share_limit(a->call->rest->world);
     size_t own = 0;
     for (size_t i = 0; i < s->n_calls && user.len; i++)
         own += span_equal(s->calls[i]->user, user);
-    if (user_quota_is_exhausted(own, s->n_calls, ROLLOUT_CALLS_MAX))
+    if (user_has_reached_fair_share(own, s->n_calls, ROLLOUT_CALLS_MAX))
         return false;
     s->calls[s->n_calls++] = &a->request;
     a->admitted = true;

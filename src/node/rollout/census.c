@@ -50,7 +50,7 @@ static void count_own(struct client_census *c)
     }
     buf_open(&page, &n->alloc);
     rollout_encode_page_of_affected_clients(n, c->rollout, c->plan, &c->cursor, &page);
-    CHECK(rollout_decode_and_add_clients(&c->clients, buf_all(&page), &c->arena));
+    CHECK(rollout_census_add_encoded_clients(&c->clients, buf_all(&page), &c->arena));
     buf_close(&page);
     c->own_done = !c->cursor.len;
 }
@@ -64,7 +64,7 @@ static void finish(struct client_census *c)
     }
     if (replica_is_leader(c->node))
         c->report = rollout_format_control_loop_status(c->node, c->rollout, &c->arena);
-    rollout_sort_and_dedup_clients(&c->clients, &c->arena);
+    rollout_census_sort_and_dedup(&c->clients, &c->arena);
     c->done(c->context);
 }
 
@@ -166,7 +166,7 @@ static void send_page(struct node *n, uint64_t to, const struct peer_census *q)
 
 static void on_page(struct client_census *c, struct asked *m, const struct peer_counted *page)
 {
-    bool good = rollout_decode_and_add_clients(&c->clients, page->clients, &c->arena);
+    bool good = rollout_census_add_encoded_clients(&c->clients, page->clients, &c->arena);
     m->awaited = false;
     m->complete = good && !page->next.len;
     if (page->report.len)

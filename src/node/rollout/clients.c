@@ -51,7 +51,7 @@ static const struct rollout_state *state_at(struct client_scan *x, int64_t revis
 static bool had_new_values(struct client_scan *x, bool flags, int64_t revision)
 {
     const struct rollout_state *s = x->rollout && revision ? state_at(x, revision) : NULL;
-    return s && (flags ? rollout_current_wave_targets_flag_users(&x->plan, s)
+    return s && (flags ? rollout_current_wave_selects_end_users(&x->plan, s)
                        : rollout_first_wave_for_client(s, x->client.place) > 0);
 }
 
@@ -291,8 +291,8 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
         return row->error;
     struct span root = keys_prefix(s->kind == DELIVERY_FLAGS ? KEYS_FLAG : KEYS_CONFIG);
     struct span key = ARENA_JOIN(&x->arena, root, s->environment, SPAN("/"), s->text);
-    return client_error_tag_with_required_read_access(row->error, key, s->kind != DELIVERY_KEY,
-                                                      &x->arena);
+    return client_error_restrict_to_readers_of_key(row->error, key, s->kind != DELIVERY_KEY,
+                                                   &x->arena);
 }
 
 /* True if the census should list the clients of `user`. A running rollout lists only users whose

@@ -77,7 +77,7 @@ void rollout_write_region_report(struct node *n, const struct rollout *r,
 }
 
 /* Removes the reports of rollouts older than the oldest running one. */
-void rollout_remove_old_reports(struct node *n)
+void rollout_delete_old_region_reports(struct node *n)
 {
     const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
     struct span self = regions_local_name(n->machine.regions),

@@ -98,6 +98,6 @@ struct rollout_regions rollout_list_region_names(struct node *n, struct arena *a
 void rollout_write_region_report(struct node *n, const struct rollout *r,
                                  struct rollout_leader_state *leader,
                                  const struct rollout_inputs *inputs);
-void rollout_remove_old_reports(struct node *n);
+void rollout_delete_old_region_reports(struct node *n);
 
 /* ---- calls.c ---- */

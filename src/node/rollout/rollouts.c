@@ -28,7 +28,7 @@ static void close(struct node *n)
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     (void)d;
-    if (rollout_previous_active_set(config_get_rollout_index(n)) !=
+    if (rollout_active_set_before_last_apply(config_get_rollout_index(n)) !=
         rollout_active_set(config_get_rollout_index(n)))
         rollout_start_or_stop_control_loops(n);
 }
@@ -55,7 +55,7 @@ static void on_tick(struct node *n)
     rollout_start_or_stop_control_loops(n);
     if (!replica_is_caught_up_leader(n) || transfer_is_loading_snapshot(n))
         return;
-    rollout_remove_old_reports(n);
+    rollout_delete_old_region_reports(n);
     if (replica_is_in_config_home_region(n))
         remove_old(n);
 }

@@ -136,7 +136,7 @@ static void on_forward_response(struct routing_call_state *x)
         x->answerer = SPAN_NONE;
         run_here(x->call);
     } else {
-        forward_send_response(x);
+        forward_send_response_to_client(x);
     }
 }
 

@@ -17,7 +17,7 @@ void routing_note_if_caught_up_with_leader(struct node *n)
     f->caught_up = f->caught_up || (!transfer_is_loading_snapshot(n) && replica_is_caught_up(n));
 }
 
-void read_barrier_on_state_machine_dropped(struct node *n)
+void routing_on_state_machine_dropped(struct node *n)
 {
     n->state.federation->caught_up = false;
     n->state.federation->push_token_revision = 0;
@@ -31,12 +31,12 @@ static bool bounded_needs_leader(struct call *call)
     return call->bounded && !call_is_within_max_staleness(call) && replica_leader_id(call->node);
 }
 
-bool read_barrier_may_be_needed(const struct call *call)
+bool routing_may_need_read_index(const struct call *call)
 {
     if (call->regional && call->regional->past_barrier)
         return false;
     return !call->node->state.federation->caught_up ||
-           session_consistency_level(call) >= CONSISTENCY_HOME || call->bounded ||
+           routing_requested_consistency_level(call) >= CONSISTENCY_HOME || call->bounded ||
            session_token_has_newer_region_table(call);
 }
 
@@ -44,7 +44,7 @@ static bool barrier_needed(const struct routing_call_state *probe)
 {
     struct call *call = probe->call;
     struct node *n = call->node;
-    enum consistency level = session_consistency_level(call);
+    enum consistency level = routing_requested_consistency_level(call);
     bool forwarded =
         probe->forwardable &&
         region_get_key_placement(n->machine.regions, probe->key).may == REGION_ELSEWHERE;
@@ -79,7 +79,7 @@ static void on_read_index(struct call *call, enum err e)
     struct barrier *b = (struct barrier *)call->work;
     leave_barrier(call);
     call_pop_work_item(call, &b->work);
-    if (e == ERR_TIMEOUT && call_requests_region_quorum(call) && call->node->machine.regions)
+    if (e == ERR_TIMEOUT && call_requires_global_quorum(call) && call->node->machine.regions)
         /* Report that the global quorum is unreachable, not a timeout. The request has certainly
          * not run, while ERR_TIMEOUT would tell the client that its write may have taken effect. */
         e = ERR_QUORUM_UNREACHABLE;
@@ -93,8 +93,8 @@ static void on_read_index(struct call *call, enum err e)
     b->resume(call);
 }
 
-bool read_barrier_wait_if_needed(const struct routing_call_state *probe,
-                                 void (*resume)(struct call *call))
+bool routing_await_read_index_if_needed(const struct routing_call_state *probe,
+                                        void (*resume)(struct call *call))
 {
     static const struct work_ops ops = { .read = on_read_index, .gone = leave_barrier };
     struct call *call = probe->call;

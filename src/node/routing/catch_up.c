@@ -27,7 +27,7 @@ static void reject(struct call *call, enum err e)
 
 static void on_replicated(struct routing_call_state *x)
 {
-    if (session_token_needs_no_more_waiting(x))
+    if (session_token_wait_is_over(x))
         x->caught_up(x->call);
     else
         reject(x->call, ERR_REGION_UNREACHABLE);
@@ -39,7 +39,7 @@ static void on_home_response(struct routing_call_state *x)
 {
     x->answerer = SPAN_NONE;
     if (x->answer && (x->answer->status == 200 || x->answer->status == 404))
-        routing_wait_until(x, session_token_needs_no_more_waiting, FORWARD_MS, on_replicated);
+        routing_wait_until(x, session_token_wait_is_over, FORWARD_MS, on_replicated);
     else if (x->answer && x->answer->status == 401 && !auth_enabled(x->call->node->machine.auth))
         reject(x->call, ERR_REGION_AUTH_OFF);
     else if (x->answer)
@@ -107,7 +107,7 @@ static void on_lease_decided(struct routing_call_state *x)
         reject(x->call, e);
 }
 
-bool routing_catch_up_with_home(struct call *call, void (*resume)(struct call *call))
+bool routing_defer_until_caught_up_with_home(struct call *call, void (*resume)(struct call *call))
 {
     if (check_is_home(call->node) == ERR_OK || call->waiter.dry_run)
         return false;

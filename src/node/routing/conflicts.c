@@ -319,7 +319,7 @@ static const struct work_ops restoring = { .replied = on_restored };
 static void on_restored_at_home(struct routing_call_state *x)
 {
     if (!x->answer || x->answer->status != 200) {
-        forward_send_response(x);
+        forward_send_response_to_client(x);
         return;
     }
     x->answerer = SPAN_NONE;
@@ -424,7 +424,7 @@ static const char *mount_restore_refusal(struct call *call, const struct region_
     struct mount_table table = mount_table_read(call->node->machine.kv, &call->arena);
     const struct mount *lost = mount_decode(c->key, c->value, &call->arena);
     const struct mount *other = c->lost.deleted ? mount_find_by_path(&table, span_text(lost->path))
-                                                : mount_find_conflicting(&table, lost);
+                                                : mount_find_conflict_with_new_mount(&table, lost);
     return other ? arena_format(&call->arena,
                                 "restoring this write would displace the mount %s/: make the "
                                 "change with Vault's API if you want it, and discard the conflict",
@@ -467,7 +467,7 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
     if (mount_is_auth_path(m->path))
         t->ops[t->n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT,
-                            .put = { .key = mount_build_accessor_store_key(m, &call->arena),
+                            .put = { .key = mount_build_accessor_index_key(m, &call->arena),
                                      .value = span_text(m->store) } };
 }
 
@@ -477,7 +477,7 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
 static bool is_restored_with_mount(const struct kv *kv, const struct region_conflict *c)
 {
     return mount_key_is_internal(c->key) ||
-           (mount_is_accessor_store_key(c->key) && !c->lost.deleted && kv_get(kv, c->key, 0));
+           (mount_is_accessor_index_key(c->key) && !c->lost.deleted && kv_get(kv, c->key, 0));
 }
 
 static struct span value_to_restore(const struct machine *m, const struct conflict *c,
@@ -614,7 +614,7 @@ static void restore(struct call *call, const struct region_conflict *c)
         forward_call_to_region(routing_get_call_state(call), writer, FORWARD_MS,
                                on_restored_at_home);
     } else if (conflict_key_is_keyring(call, c)) {
-        if (conflict_can_merge_keyring(call, c))
+        if (conflict_require_mergeable_keyring(call, c))
             discard(call, (struct conflict *)call->work);
     } else if (refusal) {
         call_refuse_http(call, ERR_PRECONDITION, refusal);

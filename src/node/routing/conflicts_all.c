@@ -229,7 +229,7 @@ static void on_response(struct routing_call_state *x)
     if (searching && status != 200 && status != 404 &&
         (status || (verb == REGIONS_RESTORE && x->err == ERR_HOME_SILENT))) {
         call->http.method = s->method;
-        forward_send_response(x);
+        forward_send_response_to_client(x);
         return;
     }
     s->timed_out |= x->err == ERR_HOME_SILENT;

@@ -74,7 +74,7 @@ static void on_replicated(struct routing_call_state *x)
     struct reply reply = { .type = REQUEST_TXN, .err = outcome_of(x) };
     struct request local;
     x->answerer = SPAN_NONE;
-    if (x->answer && !session_token_needs_no_more_waiting(x))
+    if (x->answer && !session_token_wait_is_over(x))
         reply.err = ERR_HOME_SILENT;
     if (reply.err == ERR_OK && x->rest_of_command.len) {
         CHECK(machine_command_read(x->rest_of_command, &call->arena, &local) == ERR_OK);
@@ -90,8 +90,7 @@ static void on_replicated(struct routing_call_state *x)
 
 static void on_home_response(struct routing_call_state *x)
 {
-    routing_wait_until(x, session_token_needs_no_more_waiting, x->answer ? FORWARD_MS : 0,
-                       on_replicated);
+    routing_wait_until(x, session_token_wait_is_over, x->answer ? FORWARD_MS : 0, on_replicated);
 }
 
 static bool is_logout_in_drained_region(const struct node *n, const struct request *r)
@@ -102,7 +101,7 @@ static bool is_logout_in_drained_region(const struct node *n, const struct reque
            span_starts(r->txn.success[0].put.key, keys_prefix(KEYS_REVOKED));
 }
 
-bool routing_delegate_write_to_home_region(struct call *call, const struct request *r)
+bool routing_try_delegate_write_to_home_region(struct call *call, const struct request *r)
 {
     struct region_key_placement place =
         region_get_key_placement(call->node->machine.regions, HOME_KEY);

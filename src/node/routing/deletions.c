@@ -54,7 +54,7 @@ static int64_t group_size(struct node *n, uint32_t group)
     return keys;
 }
 
-bool mass_delete_guard_admit_or_reject(struct routing_call_state *routing, struct span user,
+bool mass_delete_limit_admit_or_reject(struct routing_call_state *routing, struct span user,
                                        const struct region_verdict *verdict)
 {
     struct node *n = routing->call->node;
@@ -86,7 +86,7 @@ bool mass_delete_guard_admit_or_reject(struct routing_call_state *routing, struc
     return false;
 }
 
-void mass_delete_guard_close(struct node *n)
+void mass_delete_limit_close(struct node *n)
 {
     struct federation *f = n->state.federation;
     if (f->deleters)

@@ -141,7 +141,7 @@ static void close(struct node *n)
 {
     struct federation *f = n->state.federation;
     CHECK(!f->waiting.n && !f->incoming && !f->n_forwarded);
-    mass_delete_guard_close(n);
+    mass_delete_limit_close(n);
     buf_close(&f->push_token);
     VEC_CLOSE(&f->waiting, &n->alloc);
     VEC_CLOSE(&f->blocking, &n->alloc);
@@ -152,6 +152,6 @@ const struct subsystem federation_subsystem = { .name = "federation",
                                                 .open = open,
                                                 .end = end,
                                                 .close = close,
-                                                .dropped = read_barrier_on_state_machine_dropped,
+                                                .dropped = routing_on_state_machine_dropped,
                                                 .reauthorize = forward_reauthorize_blocking_queries,
                                                 .tick = tick };

@@ -76,7 +76,7 @@ bool flag_override_try_disable_in_local_region(struct routing_call_state *routin
     struct node *n = call->node;
     struct rest_call *rest = call->rest;
     if (!rest || !routing->go_on || routing->reads || call->from->relayed ||
-        call_requests_region_quorum(call) || rest->consistency == CONSISTENCY_HOME ||
+        call_requires_global_quorum(call) || rest->consistency == CONSISTENCY_HOME ||
         call->consistency == CONSISTENCY_HOME || n->machine.level < MACHINE_LEVEL_REGIONS ||
         !rest_request_only_disables_flags(rest, &n->turn))
         return false;
@@ -248,7 +248,7 @@ static void end_override(struct node *n, const struct kv_version *override, stru
     txn_put(&t, keys_prefix(KEYS_PENDING), &empty);
     const struct kv_version *now = stored_flag(n, key);
     if (!now || !is_off_for_everybody(n, now, override))
-        region_add_flag_override_end_alarm_to_txn(n, &t, key, !now);
+        region_add_lost_flag_override_alarm(n, &t, key, !now);
     struct request r = txn_to_request(&t, true);
     r.author = SPAN("regions");
     if (replica_propose(n, &r, NULL, 0) == ERR_OK)
@@ -292,7 +292,7 @@ static struct span build_change(struct node *n, const struct kv_version *overrid
     return arena_take(&n->turn, &body);
 }
 
-static void on_delivered(void *context, enum err e, const struct feed_answer *a)
+static void on_delivered(void *context, enum err e, const struct region_frame_answer *a)
 {
     struct override_delivery *d = context;
     struct node *n = d->node;
@@ -321,11 +321,11 @@ static void deliver(struct node *n, const struct kv_version *override, struct sp
     if (sending >= SENDING_MAX)
         return;
     struct override_delivery *d = mem_zero(&n->alloc, sizeof(*d));
-    struct feed_request q = { .user = kv_author(n->machine.kv, override),
-                              .method = SPAN("POST"),
-                              .path = SPAN("/v1/txn"),
-                              .headers = forward_build_internal_headers(n, &n->turn),
-                              .body = build_change(n, override, key) };
+    struct region_frame_request q = { .user = kv_author(n->machine.kv, override),
+                                      .method = SPAN("POST"),
+                                      .path = SPAN("/v1/txn"),
+                                      .headers = forward_build_internal_headers(n, &n->turn),
+                                      .body = build_change(n, override, key) };
     d->node = n;
     rollout_override_key_to_flag_key(kv_key(override), &d->flag);
     VEC_PUSH(&f->deliveries, &n->alloc, d);

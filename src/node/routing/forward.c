@@ -25,7 +25,8 @@ static void put_number(struct buf *out, const char *name, int64_t value)
 
 static bool read_header(struct span *in, struct http_header *out)
 {
-    return span_sized(in, FEED_PATH_MAX, &out->name) && span_sized(in, FEED_PATH_MAX, &out->value);
+    return span_sized(in, REGION_FRAME_PATH_MAX, &out->name) &&
+           span_sized(in, REGION_FRAME_PATH_MAX, &out->value);
 }
 
 /* ---- sending ---- */
@@ -42,7 +43,7 @@ static bool is_stripped_header(struct span name)
     return false;
 }
 
-static void copy_response(struct routing_call_state *x, const struct feed_answer *a)
+static void copy_response(struct routing_call_state *x, const struct region_frame_answer *a)
 {
     struct arena *arena = &x->call->arena;
     struct http_answer *out = x->answer = ARENA_NEW(arena, struct http_answer);
@@ -75,7 +76,7 @@ static void untrack(struct routing_call_state *x)
     x->blocks = false;
 }
 
-static void on_answer(void *context, enum err e, const struct feed_answer *a)
+static void on_answer(void *context, enum err e, const struct region_frame_answer *a)
 {
     struct routing_call_state *x = context;
     struct node *n = x->call->node;
@@ -128,19 +129,20 @@ void forward_request_to_region(struct routing_call_state *routing, const struct 
     put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(routing->call));
     /* Forward the idempotency key of a GLOBAL_QUORUM request. If the outcome is unknown, the
      * receiving region puts the key in its error message for the client. */
-    if (routing->id_key.len && call_requests_region_quorum(routing->call))
+    if (routing->id_key.len && call_requires_global_quorum(routing->call))
         put_header(&headers, SPAN(ID_HEADER), routing->id_key);
     for (size_t i = 0; i < r->header_count; i++)
         if (!is_stripped_header(r->headers[i].name))
             put_header(&headers, r->headers[i].name, r->headers[i].value);
-    struct feed_request request = { .key = span_of(routing->id,
-                                                   routing->has_id ? sizeof(routing->id) : 0),
-                                    .user = user,
-                                    .method = r->method,
-                                    .path = r->path,
-                                    .query = r->query,
-                                    .headers = buf_all(&headers),
-                                    .body = r->body };
+    struct region_frame_request request = {
+        .key = span_of(routing->id, routing->has_id ? sizeof(routing->id) : 0),
+        .user = user,
+        .method = r->method,
+        .path = r->path,
+        .query = r->query,
+        .headers = buf_all(&headers),
+        .body = r->body
+    };
     routing->declined = false;
     routing->forwarding = region_forward_request(n, routing->target, routing->groups, &request,
                                                  timeout_ms, on_answer, routing);
@@ -158,8 +160,8 @@ static bool fits(const struct http_request *r, struct span user)
     size_t head = r->path.len + r->query.len;
     for (size_t i = 0; i < r->header_count; i++)
         head += r->headers[i].name.len + r->headers[i].value.len;
-    return head <= FEED_PATH_MAX / 4 && r->header_count <= HEADERS_MAX / 2 &&
-           r->body.len <= FEED_BODY_MAX && user.len <= FEED_USER_MAX;
+    return head <= REGION_FRAME_PATH_MAX / 4 && r->header_count <= HEADERS_MAX / 2 &&
+           r->body.len <= REGION_FRAME_BODY_MAX && user.len <= REGION_FRAME_USER_MAX;
 }
 
 /* Returns the caller's user name if it is authenticated, so that the other region can trust it.
@@ -175,7 +177,7 @@ void forward_call_to_region(struct routing_call_state *routing, struct span regi
                             void (*answered)(struct routing_call_state *routing))
 {
     const char *level = !region.len                                  ? "local"
-                        : call_requests_region_quorum(routing->call) ? "global_quorum"
+                        : call_requires_global_quorum(routing->call) ? "global_quorum"
                                                                      : "home";
     const struct http_header at_home = { SPAN("consistency"), span_text(level) };
     struct call *call = routing->call;
@@ -294,13 +296,13 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
     forward_request_to_region(x, &r, proven_user(call, &who), wait_ms + FORWARD_MS);
 }
 
-void forward_send_response(struct routing_call_state *routing)
+void forward_send_response_to_client(struct routing_call_state *routing)
 {
     enum { GRPC_CODE_MAX = 16 };
     struct call *call = routing->call;
     const struct http_answer *a = routing->answer;
     int code = a ? a->status - RELAY_GRPC_OK : 0;
-    if (!a && routing->err == ERR_HOME_SILENT && call_requests_region_quorum(call)) {
+    if (!a && routing->err == ERR_HOME_SILENT && call_requires_global_quorum(call)) {
         routing_reject_call(call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s",
                             TEXT(routing->id_key));
     } else if (!a) {
@@ -327,7 +329,7 @@ void forward_send_response(struct routing_call_state *routing)
 /* ---- receiving ---- */
 
 struct incoming {
-    struct relay relay;
+    struct forwarded_call relay;
     struct call *call;
     struct region_caller caller;
     struct incoming *next, **link;
@@ -335,11 +337,11 @@ struct incoming {
 
 /* Builds the error for a response that is too large for one frame. If the request was a successful
  * write, the error says that it was executed, so that the client does not retry it. */
-static struct feed_answer size_refusal(const struct call *call, int status)
+static struct region_frame_answer size_refusal(const struct call *call, int status)
 {
     const enum err e = ERR_ANSWER_TOO_LARGE;
     bool executed = call->proposed && (call->method ? status == RELAY_GRPC_OK : status < 400);
-    return (struct feed_answer){
+    return (struct region_frame_answer){
         .status = (uint64_t)(call->method ? RELAY_GRPC_OK + err_grpc(e) : err_http(e)),
         .body = executed ? SPAN("the request was executed, but its response is too large to send")
                          : span_text(err_text(e))
@@ -379,7 +381,7 @@ static bool should_decline(const struct call *call, int status)
             is_cut_off(n) || is_sealed(n));
 }
 
-static void send_response(struct relay *relay, const struct http_answer *a)
+static void send_response(struct forwarded_call *relay, const struct http_answer *a)
 {
     struct incoming *in = (struct incoming *)relay;
     struct node *n = in->call->node;
@@ -390,14 +392,14 @@ static void send_response(struct relay *relay, const struct http_answer *a)
         put_number(&headers, DECLINED_HEADER, 1);
     for (size_t i = 0; i < a->header_count; i++)
         put_header(&headers, a->headers[i].name, a->headers[i].value);
-    for (size_t i = session_build_headers(in->call, state); i-- > 0;)
+    for (size_t i = session_build_response_headers(in->call, state); i-- > 0;)
         put_header(&headers, state[i].name, state[i].value);
-    struct feed_answer answer = { .status = (uint64_t)a->status,
-                                  .headers = buf_all(&headers),
-                                  .body = a->body };
-    if (a->body.len > FEED_BODY_MAX)
+    struct region_frame_answer answer = { .status = (uint64_t)a->status,
+                                          .headers = buf_all(&headers),
+                                          .body = a->body };
+    if (a->body.len > REGION_FRAME_BODY_MAX)
         answer = size_refusal(in->call, a->status);
-    region_send_response(n, in->caller, &answer);
+    region_respond_to_forwarded_request(n, in->caller, &answer);
     buf_close(&headers);
     *in->link = in->next;
     if (in->next)
@@ -406,7 +408,7 @@ static void send_response(struct relay *relay, const struct http_answer *a)
     mem_free(&n->alloc, in, sizeof(*in));
 }
 
-static void copy_request(struct call *call, const struct feed_request *r)
+static void copy_request(struct call *call, const struct region_frame_request *r)
 {
     struct arena *arena = &call->arena;
     struct http_header h;
@@ -460,7 +462,7 @@ static void run_consul_call(struct call *call, enum err refusal)
 }
 
 void forward_handle_incoming_request(struct node *n, struct region_caller caller, struct span from,
-                                     const struct feed_request *r)
+                                     const struct region_frame_request *r)
 {
     struct federation *f = n->state.federation;
     struct incoming *in = mem_alloc(&n->alloc, sizeof(*in));

@@ -24,7 +24,7 @@ struct local_read {
 static bool demands_consistency(const struct call *call)
 {
     return call_has_session_token(call) || call->bounded ||
-           session_consistency_level(call) >= CONSISTENCY_HOME;
+           routing_requested_consistency_level(call) >= CONSISTENCY_HOME;
 }
 
 static bool awaits_copy(const struct call *call, struct span key)
@@ -64,14 +64,14 @@ static bool table_is_outdated(const struct routing_call_state *x)
 
 static bool awaits_home(const struct routing_call_state *x)
 {
-    return session_consistency_level(x->call) == CONSISTENCY_HOME &&
+    return routing_requested_consistency_level(x->call) == CONSISTENCY_HOME &&
            (x->home_in_transit ||
             (x->homed_here && region_home_lease_state(x->call->node) == REGION_LEASE_AWAITED));
 }
 
 static bool is_ready(struct routing_call_state *x)
 {
-    return !table_is_outdated(x) && !awaits_home(x) && session_token_needs_no_more_waiting(x);
+    return !table_is_outdated(x) && !awaits_home(x) && session_token_wait_is_over(x);
 }
 
 /* Checks that this region can serve the read with the requested consistency. If not, rejects the
@@ -80,13 +80,14 @@ static bool check(struct routing_call_state *x)
 {
     if (table_is_outdated(x))
         call_end(x->call, x->arriving ? ERR_REGION_JOINING : ERR_SESSION_NOT_READY);
-    else if (session_consistency_level(x->call) == CONSISTENCY_GLOBAL && (x->groups || x->absent))
+    else if (routing_requested_consistency_level(x->call) == CONSISTENCY_GLOBAL &&
+             (x->groups || x->absent))
         routing_reject_call(x->call, ERR_BAD_REQUEST,
                             "GLOBAL_QUORUM is not available for watches, xDS and flagd's API");
     else if (x->home_in_transit && awaits_home(x))
         call_end(x->call, ERR_REGION_MOVING);
     else
-        return session_admit_call_if_region_is_fresh(x);
+        return session_admit_call_unless_region_stale(x);
     return false;
 }
 
@@ -127,7 +128,7 @@ bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *
         return true;
     }
     bool checked = demands_consistency(call) || awaits_copy(call, HOME_KEY) || is_removed(call);
-    if (!checked || (!call_vault(call) && !routing_is_authenticated(call)))
+    if (!checked || (!call_vault(call) && !routing_caller_is_authenticated(call)))
         return false;
     if (is_removed(call)) {
         call_end(call, ERR_REGION_ABSENT);
@@ -136,7 +137,7 @@ bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *
     struct routing_call_state *x = routing_get_call_state(call);
     /* An unauthenticated caller gets no session token. A Vault request can still be unauthenticated
      * here, because its Vault token is checked later. */
-    x->anonymous = !routing_is_authenticated(call);
+    x->anonymous = !routing_caller_is_authenticated(call);
     x->reads = !call_vault(call);
     wait_until_ready(x, HOME_KEY, SPAN_NONE, resume, check_and_resume);
     return true;
@@ -145,9 +146,9 @@ bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *
 /* Checks that this region's data is recent enough for an xDS stream. If not, rejects the call and
  * returns false. It does not wait for the region to catch up, because xDS clients reconnect by
  * themselves. */
-bool routing_admit_stream_if_fresh(struct call *call)
+bool routing_admit_stream_unless_region_stale(struct call *call)
 {
-    if (!demands_consistency(call) || !routing_is_authenticated(call))
+    if (!demands_consistency(call) || !routing_caller_is_authenticated(call))
         return true;
     struct routing_call_state *x = routing_get_call_state(call);
     x->reads = true;
@@ -198,7 +199,7 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct c
 {
     int route = call->rest->route;
     bool streams = rest_is_event_stream(call->rest) || route == ROUTE_SNAPSHOT;
-    enum consistency level = session_consistency_level(call);
+    enum consistency level = routing_requested_consistency_level(call);
     /* These requests cannot be served by waiting for replication: reads with a global quorum, and
      * streams that ask for home consistency or were forwarded. The normal routing code rejects
      * them. */
@@ -208,7 +209,7 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct c
     bool lacks_copy =
         subscribes_by_query(call) && (awaits_copy(call, HOME_KEY) || is_removed(call));
     bool checked = demands_consistency(call) && (route == ROUTE_SNAPSHOT || reads_own_keys(call));
-    if (!(lacks_copy || checked) || !routing_is_authenticated(call))
+    if (!(lacks_copy || checked) || !routing_caller_is_authenticated(call))
         return false;
     if (lacks_copy && is_removed(call)) {
         call_end(call, ERR_REGION_ABSENT);
@@ -224,7 +225,7 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct c
     return true;
 }
 
-bool routing_admit_subscription_if_fresh(struct call *call)
+bool routing_admit_subscription_unless_stale(struct call *call)
 {
     struct routing_call_state *x = call->regional;
     if (!x || !x->local_read)
@@ -264,7 +265,7 @@ bool routing_defer_watch_if_stale(struct call *call, const struct request *r, st
         return false;
     struct routing_call_state *x = routing_get_call_state(call);
     if (!x->local_read) {
-        if (r->type != REQUEST_WATCH_ADD || !routing_is_authenticated(call))
+        if (r->type != REQUEST_WATCH_ADD || !routing_caller_is_authenticated(call))
             return false;
         x->reads = true;
         classify(x, r->watch.key, r->watch.range_end);

@@ -5,14 +5,14 @@
 
 struct quorum_call {
     struct work work;
-    struct region_quorum_request *rounds;
+    struct global_quorum_request *rounds;
     uint32_t group;
     /* The time of the last change to any prefix rule (the region table's `cut`), as of the start of
      * the vote. Used to detect that a rule changed during the vote. */
     uint64_t cut;
 };
 
-bool call_requests_region_quorum(const struct call *call)
+bool call_requires_global_quorum(const struct call *call)
 {
     return (call->consistency == CONSISTENCY_GLOBAL ||
             (call->rest && call->rest->consistency == CONSISTENCY_GLOBAL)) &&
@@ -25,7 +25,7 @@ static bool concerns_users_or_roles(const struct request *r)
            (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST);
 }
 
-bool region_quorum_applies_to_request_type(const struct request *r)
+bool global_quorum_supports_request_type(const struct request *r)
 {
     return r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
            r->type == REQUEST_TXN || concerns_users_or_roles(r);
@@ -34,7 +34,7 @@ bool region_quorum_applies_to_request_type(const struct request *r)
 /* Returns what this member must catch up on before it runs the GLOBAL_QUORUM request `r`. `r` is
  * NULL for a request on confman's own data, such as configs and flags, which all has one home
  * region. */
-static struct region_quorum_requirement need_of(const struct routing_call_state *x,
+static struct global_quorum_requirement need_of(const struct routing_call_state *x,
                                                 const struct request *r)
 {
     const struct machine *m = &x->call->node->machine;
@@ -42,7 +42,7 @@ static struct region_quorum_requirement need_of(const struct routing_call_state 
     if (!r || concerns_users_or_roles(r)) {
         bool ours =
             !x->reads && region_get_key_placement(m->regions, HOME_KEY).may == REGION_WRITABLE;
-        return (struct region_quorum_requirement){ .kind = ours ? REGION_NEEDS_HOME
+        return (struct global_quorum_requirement){ .kind = ours ? REGION_NEEDS_HOME
                                                                 : REGION_NEEDS_ALL };
     }
     if (r->type == REQUEST_RANGE)
@@ -53,15 +53,16 @@ static struct region_quorum_requirement need_of(const struct routing_call_state 
         op = (struct kv_op){ .type = KV_OP_DELETE, .del = r->del };
     else if (r->type == REQUEST_TXN)
         op = (struct kv_op){ .type = KV_OP_TXN, .txn = &r->txn };
-    struct region_quorum_requirement need = region_quorum_requirement_for_op(m->region, &op);
+    struct global_quorum_requirement need = region_global_quorum_requirement_for_op(m->region, &op);
     need.key = arena_copy(&x->call->arena, need.key);
     return need;
 }
 
-void quorum_set_requirement_for_request(struct routing_call_state *routing, const struct request *r)
+void routing_set_global_quorum_requirement(struct routing_call_state *routing,
+                                           const struct request *r)
 {
     const struct rest_call *c = routing->call->rest;
-    if (call_requests_region_quorum(routing->call) && routing->groups)
+    if (call_requires_global_quorum(routing->call) && routing->groups)
         routing->need = need_of(routing, r ? r : rest_needs_home_region(c) ? NULL : &c->request);
 }
 
@@ -69,7 +70,7 @@ static void release_quorum(struct call *call)
 {
     struct quorum_call *q = call->regional->quorum;
     call->node->state.federation->n_forwarded--;
-    region_quorum_request_close(call->node, q->rounds);
+    global_quorum_request_close(call->node, q->rounds);
 }
 
 static void finish(struct routing_call_state *x)
@@ -87,8 +88,8 @@ static bool repeats_lost_write(const struct routing_call_state *x)
     int repeated =
         call->rest ? err_http(ERR_REGION_REPEATED) : RELAY_GRPC_OK + err_grpc(ERR_REGION_REPEATED);
     return x->has_id && x->answer->status == repeated &&
-           region_request_may_have_lost_a_write(call->node->machine.region, x->id,
-                                                &call->node->turn);
+           region_request_write_may_be_discarded(call->node->machine.region, x->id,
+                                                 &call->node->turn);
 }
 
 /* True if the call's key has moved out of the replication group `group`, so that a majority of that
@@ -112,7 +113,7 @@ static bool votes_are_void(const struct routing_call_state *x)
            (x->reads && x->need.kind != REGION_NEEDS_KEY && t->cut != x->quorum->cut);
 }
 
-static void conclude(struct routing_call_state *x, enum region_quorum_step step)
+static void conclude(struct routing_call_state *x, enum global_quorum_step step)
 {
     if (step == REGION_QUORUM_DONE && votes_are_void(x))
         step = REGION_QUORUM_UNKNOWN;
@@ -123,7 +124,7 @@ static void conclude(struct routing_call_state *x, enum region_quorum_step step)
                                  "effect: see confman region conflicts, read the key, and write it "
                                  "again with a new idempotency key if needed");
     else if (step == REGION_QUORUM_DONE)
-        forward_send_response(x);
+        forward_send_response_to_client(x);
     else if (x->reads || step == REGION_QUORUM_UNREACHABLE)
         call_end(x->call, ERR_QUORUM_UNREACHABLE);
     else
@@ -148,12 +149,12 @@ static bool may_yet_be_written(const struct routing_call_state *x)
 static void on_local_result(struct routing_call_state *x)
 {
     if (x->answer && !may_yet_be_written(x))
-        region_quorum_request_on_executed(x->call->node, x->quorum->rounds);
+        global_quorum_request_on_executed(x->call->node, x->quorum->rounds);
     else
         conclude(x, REGION_QUORUM_UNKNOWN);
 }
 
-static void on_quorum_step(void *context, enum region_quorum_step step)
+static void on_quorum_step(void *context, enum global_quorum_step step)
 {
     if (step == REGION_QUORUM_RUN)
         forward_call_to_region(context, SPAN_NONE, FORWARD_LONG_MS, on_local_result);
@@ -161,7 +162,7 @@ static void on_quorum_step(void *context, enum region_quorum_step step)
         conclude(context, step);
 }
 
-void quorum_begin_request(struct routing_call_state *routing)
+void routing_begin_global_quorum_request(struct routing_call_state *routing)
 {
     static const struct work_ops ops = { .gone = release_quorum };
     struct call *call = routing->call;
@@ -189,7 +190,7 @@ void quorum_begin_request(struct routing_call_state *routing)
     routing->quorum = ARENA_NEW(&call->arena, struct quorum_call);
     routing->quorum->group = group;
     routing->quorum->cut = t->cut;
-    routing->quorum->rounds = region_quorum_request_open(
+    routing->quorum->rounds = global_quorum_request_open(
         n, group, routing->need, routing->has_id && !routing->reads ? routing->id : NULL,
         on_quorum_step, routing);
     call_push_work_item(call, &routing->quorum->work, &ops);

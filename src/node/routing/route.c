@@ -100,13 +100,13 @@ static bool reject_write_on_standby(const struct routing_call_state *x)
 static void run_here(struct routing_call_state *x)
 {
     int64_t revision = earlier_attempt(x);
-    if (call_requests_region_quorum(x->call) && x->call->waiter.dry_run)
+    if (call_requires_global_quorum(x->call) && x->call->waiter.dry_run)
         call_answer_dry_run(x->call, "permissions and state, for a GLOBAL_QUORUM write", NULL);
-    else if (call_requests_region_quorum(x->call))
-        quorum_begin_request(x);
+    else if (call_requires_global_quorum(x->call))
+        routing_begin_global_quorum_request(x);
     else if (revision)
         routing_reject_call(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);
-    else if (!reject_write_on_standby(x) && session_admit_call_if_region_is_fresh(x))
+    else if (!reject_write_on_standby(x) && session_admit_call_unless_region_stale(x))
         x->go_on(x->call);
 }
 
@@ -116,8 +116,8 @@ static void on_home_response(struct routing_call_state *x)
 {
     if ((!x->answer || x->answer->status == 503) && flag_override_try_disable_in_local_region(x))
         return;
-    routing_wait_until(x, session_token_needs_no_more_waiting,
-                       x->answer && !x->reads ? SESSION_WAIT_MS : 0, forward_send_response);
+    routing_wait_until(x, session_token_wait_is_over, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
+                       forward_send_response_to_client);
 }
 
 static bool is_moving(const struct routing_call_state *x)
@@ -187,10 +187,10 @@ static void route(struct routing_call_state *x)
     else if (!x->go_on || forwards)
         forward_home(x, place.home, is_long ? FORWARD_LONG_MS : FORWARD_MS);
     else
-        routing_wait_until(x, session_token_needs_no_more_waiting, SESSION_WAIT_MS, run_here);
+        routing_wait_until(x, session_token_wait_is_over, SESSION_WAIT_MS, run_here);
 }
 
-bool routing_is_authenticated(struct call *call)
+bool routing_caller_is_authenticated(struct call *call)
 {
     return call_authorize_kv_request(call, &(struct request){ .type = REQUEST_TXN }) == ERR_OK;
 }
@@ -224,7 +224,7 @@ static bool refuse_other_type(struct call *call)
 {
     const struct routing_call_state *x = call->regional;
     if (!x || !x->crdt_type.len || span_equal(x->crdt_type, crdt_type_of(call)) ||
-        !routing_is_authenticated(call))
+        !routing_caller_is_authenticated(call))
         return false;
     call_refuse_http(call, ERR_PRECONDITION, "the key's prefix does not have the expected policy");
     return true;
@@ -257,7 +257,7 @@ static void derive_request_id(struct routing_call_state *x, const struct http_re
 static void assign_request_id(struct routing_call_state *x, const struct http_request *r)
 {
     char key[2 * REGION_REQUEST_BYTES + 1];
-    if (!x->has_id && !x->id_key.len && !x->reads && call_requests_region_quorum(x->call)) {
+    if (!x->has_id && !x->id_key.len && !x->reads && call_requires_global_quorum(x->call)) {
         snprintf(key, sizeof(key), "%016llx%016llx", (unsigned long long)loop_random(),
                  (unsigned long long)loop_random());
         x->id_key = arena_copy(&x->call->arena, span_text(key));
@@ -311,9 +311,9 @@ static bool wants_home(const struct call *call)
 static bool refuse_arriving(const struct routing_call_state *probe)
 {
     struct call *call = probe->call;
-    bool strict = wants_home(call) || call_requests_region_quorum(call) || call->bounded ||
+    bool strict = wants_home(call) || call_requires_global_quorum(call) || call->bounded ||
                   (call->regional && call->regional->session.n);
-    if (!probe->arriving || !strict || !routing_is_authenticated(call))
+    if (!probe->arriving || !strict || !routing_caller_is_authenticated(call))
         return false;
     call_end(call, ERR_REGION_JOINING);
     return true;
@@ -352,12 +352,12 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
     if (refuse_arriving(x))
         return true;
     assign_request_id(x, &call->http);
-    if ((!x->groups && !x->absent && !x->key.len && !call_requests_region_quorum(call)) ||
-        !routing_is_authenticated(call))
+    if ((!x->groups && !x->absent && !x->key.len && !call_requires_global_quorum(call)) ||
+        !routing_caller_is_authenticated(call))
         return false;
     if (shed(call))
         return true;
-    quorum_set_requirement_for_request(x, NULL);
+    routing_set_global_quorum_requirement(x, NULL);
     x->go_on = go_on;
     routing_wait_until(x, home_settled, MOVE_WAIT_MS, route);
     return true;
@@ -381,12 +381,12 @@ static bool on_rest_request(struct call *call, void (*go_on)(struct call *call))
     note_expected_type(call);
     if (refuse_other_type(call) || routing_defer_rest_read_if_stale(call, go_on))
         return true;
-    if (read_barrier_may_be_needed(call) &&
+    if (routing_may_need_read_index(call) &&
         (rest_needs_home_region(call->rest) || rest_is_raw_kv_request(call->rest) ||
-         call_requests_region_quorum(call))) {
+         call_requires_global_quorum(call))) {
         struct routing_call_state probe = { .call = call };
         classify_rest(&probe);
-        if (read_barrier_wait_if_needed(&probe, resume_rest)) {
+        if (routing_await_read_index_if_needed(&probe, resume_rest)) {
             routing_get_call_state(call)->go_on = go_on;
             return true;
         }
@@ -407,7 +407,7 @@ static void classify_message(struct routing_call_state *x, const struct request 
     struct region_verdict v;
     x->reads = !request_writes(r);
     session_record_keys_accessed_by_request(x, r);
-    x->forwardable = wants_home(call) || (call_requests_region_quorum(call) && !x->reads);
+    x->forwardable = wants_home(call) || (call_requires_global_quorum(call) && !x->reads);
     if (!x->forwardable || x->reads || (!x->groups && !x->key.len))
         return;
     /* Find the home region from the written keys. All of them must have the same home region. */
@@ -423,16 +423,16 @@ static bool wants_global_lock(const struct call *call, const struct request *r)
 {
     return (r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN || r->type == REQUEST_PROCLAIM ||
             r->type == REQUEST_LEADER) &&
-           call_requests_region_quorum(call);
+           call_requires_global_quorum(call);
 }
 
 static bool needs_routing(const struct call *call, const struct request *r)
 {
     if (call->regional && call->regional->go_on) /* already routed */
         return false;
-    return (region_quorum_applies_to_request_type(r) || wants_global_lock(call, r)) &&
+    return (global_quorum_supports_request_type(r) || wants_global_lock(call, r)) &&
            (call->node->machine.regions || call_has_session_token(call) ||
-            read_barrier_may_be_needed(call));
+            routing_may_need_read_index(call));
 }
 
 static bool runs_without_checks(const struct routing_call_state *x)
@@ -446,15 +446,16 @@ __attribute__((noinline)) static bool classify_and_route(struct call *call, stru
     struct routing_call_state probe = { .call = call };
     classify_message(&probe, r);
     call->writes |= !probe.reads && !call->waiter.dry_run;
-    if (read_barrier_may_be_needed(call) && read_barrier_wait_if_needed(&probe, decode_again)) {
+    if (routing_may_need_read_index(call) &&
+        routing_await_read_index_if_needed(&probe, decode_again)) {
         routing_get_call_state(call)->message = arena_copy(&call->arena, bytes);
         return true;
     }
     if (session_reject_token_if_not_federated(call) || refuse_arriving(&probe))
         return true;
-    bool global = call_requests_region_quorum(call) && call->node->machine.regions;
+    bool global = call_requires_global_quorum(call) && call->node->machine.regions;
     if ((!(probe.groups | probe.absent) && !probe.key.len && !global) ||
-        !routing_is_authenticated(call))
+        !routing_caller_is_authenticated(call))
         return false;
     struct routing_call_state *x = routing_get_call_state(call);
     x->groups = probe.groups;
@@ -469,7 +470,7 @@ __attribute__((noinline)) static bool classify_and_route(struct call *call, stru
     assign_request_id(x, &(struct http_request){ .path = span_text(call->method->path) });
     if (!global && runs_without_checks(x))
         return false;
-    quorum_set_requirement_for_request(x, r);
+    routing_set_global_quorum_requirement(x, r);
     x->message = arena_copy(&call->arena, bytes);
     x->go_on = decode_again;
     routing_wait_until(x, home_settled, MOVE_WAIT_MS, route);
@@ -603,10 +604,10 @@ static bool on_propose_shared(struct call *call, struct request *r)
      * limit. */
     bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;
     v.deletions = steps ? count_range(call, &r->del) : v.deletions;
-    if ((e == ERR_OK || steps) && !mass_delete_guard_admit_or_reject(x, r->author, &v))
+    if ((e == ERR_OK || steps) && !mass_delete_limit_admit_or_reject(x, r->author, &v))
         return true;
     if (e != ERR_OK) {
-        if (!routing_delegate_write_to_home_region(call, r) && !on_home_moved(call, e))
+        if (!routing_try_delegate_write_to_home_region(call, r) && !on_home_moved(call, e))
             reject_with_verdict(call, &v);
         return true;
     }
@@ -635,25 +636,25 @@ static bool reject_mass_deletion(struct call *call, size_t count)
     };
     struct request who = { .type = REQUEST_TXN };
     return v.group && login_set_request_author(call, &who) == ERR_OK &&
-           !mass_delete_guard_admit_or_reject(routing_get_call_state(call), who.author, &v);
+           !mass_delete_limit_admit_or_reject(routing_get_call_state(call), who.author, &v);
 }
 
-const struct regional_hooks federation_hooks = { .head = on_head,
-                                                 .rest = on_rest_request,
-                                                 .message = on_message,
-                                                 .local_read = routing_defer_read_if_stale,
-                                                 .may_subscribe =
-                                                     routing_admit_subscription_if_fresh,
-                                                 .may_stream = routing_admit_stream_if_fresh,
-                                                 .push_token = session_token_for_configs_and_flags,
-                                                 .propose = on_propose,
-                                                 .moved = on_home_moved,
-                                                 .deletes = reject_mass_deletion,
-                                                 .delegate = routing_delegate_write_to_home_region,
-                                                 .catch_up = routing_catch_up_with_home,
-                                                 .overrides = flag_override_validate_write,
-                                                 .consul = forward_consul_call,
-                                                 .distrusts = region_must_distrust_replicated_users,
-                                                 .may_lack_writes =
-                                                     region_may_lack_previous_home_writes,
-                                                 .headers = session_build_headers };
+const struct regional_hooks federation_hooks = {
+    .head = on_head,
+    .rest = on_rest_request,
+    .message = on_message,
+    .local_read = routing_defer_read_if_stale,
+    .may_subscribe = routing_admit_subscription_unless_stale,
+    .may_stream = routing_admit_stream_unless_region_stale,
+    .push_token = session_token_for_configs_and_flags,
+    .propose = on_propose,
+    .moved = on_home_moved,
+    .deletes = reject_mass_deletion,
+    .delegate = routing_try_delegate_write_to_home_region,
+    .catch_up = routing_defer_until_caught_up_with_home,
+    .overrides = flag_override_validate_write,
+    .consul = forward_consul_call,
+    .distrusts = region_must_distrust_replicated_users,
+    .may_lack_writes = region_may_lack_previous_home_writes,
+    .headers = session_build_response_headers
+};

@@ -94,7 +94,7 @@ struct routing_call_state {
     struct span crdt_type;
     struct quorum_call *quorum;
     /* What this member must have applied before it runs a GLOBAL_QUORUM request. */
-    struct region_quorum_requirement need;
+    struct global_quorum_requirement need;
     bool forwardable;
     bool past_barrier;
     /* Runs the call in this region; NULL if the call must start again in the home region. */
@@ -146,7 +146,7 @@ void json_response_send(struct call *call, struct json_response *response);
 
 /* True if the caller is authenticated. Other callers must learn nothing about regions; their API
  * rejects them. */
-bool routing_is_authenticated(struct call *call);
+bool routing_caller_is_authenticated(struct call *call);
 /* If this cluster is on standby (node/replication/standby.c), rejects the call with the error e and
  * a message that says so, and returns true. */
 bool routing_reject_on_standby(struct call *call, enum err e);
@@ -156,25 +156,26 @@ bool routing_reject_on_standby(struct call *call, enum err e);
 bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *call));
 bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct call *call));
 bool routing_defer_watch_if_stale(struct call *call, const struct request *r, struct span message);
-bool routing_admit_subscription_if_fresh(struct call *call); /* false if it rejected the call */
-bool routing_admit_stream_if_fresh(struct call *call);       /* false if it rejected the call */
+bool routing_admit_subscription_unless_stale(struct call *call); /* false if it rejected the call */
+/* False if it rejected the call. */
+bool routing_admit_stream_unless_region_stale(struct call *call);
 
 /* ---- barrier.c ---- */
 
-/* A cheap check before read_barrier_wait_if_needed. It is false for most requests. */
-bool read_barrier_may_be_needed(const struct call *call);
+/* A cheap check before routing_await_read_index_if_needed. It is false for most requests. */
+bool routing_may_need_read_index(const struct call *call);
 /* Makes the call wait for a read index if our region table may be too old to route it. `routing`
  * describes the request according to that table. Returns true if the caller must stop: either the
  * call has ended, or `resume` will route it again after the wait. */
-bool read_barrier_wait_if_needed(const struct routing_call_state *routing,
-                                 void (*resume)(struct call *call));
+bool routing_await_read_index_if_needed(const struct routing_call_state *routing,
+                                        void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
 void routing_note_if_caught_up_with_leader(struct node *n);
-void read_barrier_on_state_machine_dropped(struct node *n);
+void routing_on_state_machine_dropped(struct node *n);
 
 /* ---- session.c ---- */
 
-enum consistency session_consistency_level(const struct call *call);
+enum consistency routing_requested_consistency_level(const struct call *call);
 /* True if the request carries a session token, which identifies the replicated writes that the
  * client has seen. */
 bool call_has_session_token(const struct call *call);
@@ -195,11 +196,11 @@ void session_record_keys_accessed_by_request(struct routing_call_state *routing,
 /* True if the call need not wait for its session token. Either this region has applied all that the
  * session has seen in the accessed replication groups, or it has left one of those groups and will
  * never catch up. */
-bool session_token_needs_no_more_waiting(struct routing_call_state *routing);
+bool session_token_wait_is_over(struct routing_call_state *routing);
 /* Returns false, and rejects the call, if this region cannot satisfy its session or
  * max_staleness_ms. */
-bool session_admit_call_if_region_is_fresh(struct routing_call_state *routing);
-size_t session_build_headers(struct call *call, struct http_header *out);
+bool session_admit_call_unless_region_stale(struct routing_call_state *routing);
+size_t session_build_response_headers(struct call *call, struct http_header *out);
 
 /* ---- forward.c ---- */
 
@@ -219,10 +220,10 @@ void forward_reauthorize_blocking_queries(struct node *n);
 /* Returns the encoded headers for a request that this member sends on its own behalf, and not for a
  * client. */
 struct span forward_build_internal_headers(struct node *n, struct arena *arena);
-void forward_send_response(
+void forward_send_response_to_client(
     struct routing_call_state *routing); /* sends the response or the error to the client */
 void forward_handle_incoming_request(struct node *n, struct region_caller caller, struct span from,
-                                     const struct feed_request *r);
+                                     const struct region_frame_request *r);
 void forward_abort_all_incoming(struct node *n);
 /* If this member is cut off from its cluster, declines the forwarded requests that have not written
  * anything yet, so that the sending region can try another member. */
@@ -230,20 +231,20 @@ void forward_reject_incoming_if_partitioned(struct node *n);
 
 /* ---- quorum.c ---- */
 
-bool call_requests_region_quorum(const struct call *call);
+bool call_requires_global_quorum(const struct call *call);
 /* true for requests on keys, users or roles */
-bool region_quorum_applies_to_request_type(const struct request *r);
-void quorum_set_requirement_for_request(struct routing_call_state *routing,
-                                        const struct request *r); /* r is NULL for a REST call */
-void quorum_begin_request(struct routing_call_state *routing);
+bool global_quorum_supports_request_type(const struct request *r);
+void routing_set_global_quorum_requirement(struct routing_call_state *routing,
+                                           const struct request *r); /* r is NULL for a REST call */
+void routing_begin_global_quorum_request(struct routing_call_state *routing);
 
 /* ---- catch_up.c ---- */
 
-bool routing_catch_up_with_home(struct call *call, void (*resume)(struct call *call));
+bool routing_defer_until_caught_up_with_home(struct call *call, void (*resume)(struct call *call));
 
 /* ---- delegate.c ---- */
 
-bool routing_delegate_write_to_home_region(struct call *call, const struct request *r);
+bool routing_try_delegate_write_to_home_region(struct call *call, const struct request *r);
 void routing_run_delegated_write(struct call *call, enum err refusal);
 /* Returns the write as a log command in the call's arena. */
 struct span routing_encode_delegated_write(struct call *call, const struct request *r);
@@ -268,9 +269,9 @@ bool conflict_webhook_url_is_allowed(struct span webhook, struct arena *arena);
 
 /* ---- deletions.c ---- */
 
-bool mass_delete_guard_admit_or_reject(struct routing_call_state *routing, struct span user,
+bool mass_delete_limit_admit_or_reject(struct routing_call_state *routing, struct span user,
                                        const struct region_verdict *verdict);
-void mass_delete_guard_close(struct node *n);
+void mass_delete_limit_close(struct node *n);
 
 /* ---- admin.c, status.c, traffic.c, conflicts.c: REST handlers ---- */
 
@@ -300,7 +301,7 @@ void conflict_archive_replaced_keyring(struct call *call, const struct region_co
                                        struct txn *t);
 /* True if the conflict's losing write differs only by encryption keys, so that archiving those keys
  * restores all that was lost. Otherwise refuses the call and returns false. */
-bool conflict_can_merge_keyring(struct call *call, const struct region_conflict *c);
+bool conflict_require_mergeable_keyring(struct call *call, const struct region_conflict *c);
 /* Adds to `t` a write that saves the conflict's encryption keys, if any, in the key archive. On
  * failure, refuses the call and returns false. */
 bool conflict_archive_encryption_keys(struct call *call, const struct region_conflict *c,

@@ -10,7 +10,7 @@ static const struct region_table *table_of(const struct routing_call_state *x)
     return regions_current_table(x->call->node->machine.regions);
 }
 
-enum consistency session_consistency_level(const struct call *call)
+enum consistency routing_requested_consistency_level(const struct call *call)
 {
     return call->rest && call->rest->consistency > call->consistency ? call->rest->consistency
                                                                      : call->consistency;
@@ -33,7 +33,7 @@ bool session_token_has_newer_region_table(const struct call *call)
 bool session_reject_token_if_not_federated(struct call *call)
 {
     if (!call_has_session_token(call) || regions_current_table(call->node->machine.regions) ||
-        !routing_is_authenticated(call))
+        !routing_caller_is_authenticated(call))
         return false;
     call->node->metrics.region_sessions_refused++;
     routing_reject_call(call, ERR_SESSION_NOT_READY,
@@ -200,13 +200,13 @@ static enum err coverage(const struct routing_call_state *x)
         for (size_t k = 0; k < t->seen.n; k++)
             if (region_vector_get(region_applied_version_vector(s, t->group),
                                   t->seen.items[k].origin) <
-                region_record_number_needed_by_dependency(s, t->group, t->seen.items[k]))
+                region_last_record_required_by_dependency(s, t->group, t->seen.items[k]))
                 return ERR_SESSION_NOT_READY;
     }
     return ERR_OK;
 }
 
-bool session_token_needs_no_more_waiting(struct routing_call_state *routing)
+bool session_token_wait_is_over(struct routing_call_state *routing)
 {
     enum err e = cluster_can_serve_reads(routing->call->node) ? coverage(routing) : ERR_UNHEALTHY;
     return e == ERR_OK || e == ERR_REGION_ABSENT;
@@ -269,13 +269,15 @@ static int64_t staleness_ms(const struct routing_call_state *x, struct span only
  * federation and does not store the keys has no such copy. */
 static bool has_abandoned_copy(const struct routing_call_state *x, bool bounded)
 {
-    return x->absent && (bounded || session_consistency_level(x->call) == CONSISTENCY_HOME) &&
+    return x->absent &&
+           (bounded || routing_requested_consistency_level(x->call) == CONSISTENCY_HOME) &&
            regions_local_region_removal_reason(x->call->node->machine.regions);
 }
 
 static bool misses_home(const struct routing_call_state *x)
 {
-    return x->reads && x->homed_elsewhere && session_consistency_level(x->call) == CONSISTENCY_HOME;
+    return x->reads && x->homed_elsewhere &&
+           routing_requested_consistency_level(x->call) == CONSISTENCY_HOME;
 }
 
 /* True if this region is the home of the call's keys but does not hold its home lease
@@ -290,7 +292,7 @@ static bool home_is_fenced(const struct routing_call_state *x)
  * its lease rejects reads with home consistency. */
 static bool reject_without_authority(struct routing_call_state *x, bool bounded)
 {
-    bool home = x->reads && session_consistency_level(x->call) == CONSISTENCY_HOME;
+    bool home = x->reads && routing_requested_consistency_level(x->call) == CONSISTENCY_HOME;
     if (x->groups && (home || bounded) &&
         routing_reject_on_standby(x->call, home ? ERR_REGION_JOINING : ERR_REGION_STALE))
         return true;
@@ -300,7 +302,7 @@ static bool reject_without_authority(struct routing_call_state *x, bool bounded)
     return true;
 }
 
-bool session_admit_call_if_region_is_fresh(struct routing_call_state *routing)
+bool session_admit_call_unless_region_stale(struct routing_call_state *routing)
 {
     struct call *call = routing->call;
     struct span worst = SPAN_NONE;
@@ -371,7 +373,7 @@ struct span session_token_for_configs_and_flags(struct node *n)
     return buf_all(&f->push_token);
 }
 
-size_t session_build_headers(struct call *call, struct http_header *out)
+size_t session_build_response_headers(struct call *call, struct http_header *out)
 {
     struct routing_call_state *x = call->regional;
     const struct regions *regions = call->node->machine.regions;

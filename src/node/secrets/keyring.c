@@ -50,7 +50,7 @@ static struct kv_range_result entries_below(struct node *n, struct span prefix, 
 
 /* ---- reading ---- */
 
-uint64_t key_archive_first_version_fingerprint(const struct secret_keys *key)
+uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key)
 {
     char why[JSONR_WHY_MAX];
     json_t *settings;
@@ -67,9 +67,9 @@ uint64_t key_archive_first_version_fingerprint(const struct secret_keys *key)
 /* True if `marker` records the deletion of `key`, and not that of another key with its name. */
 static bool marker_is_of(const struct kv_version *marker, const struct secret_keys *key)
 {
-    return key->n && (keyring_deletion_record_has_fingerprint(
-                          kv_value(marker), key_archive_first_version_fingerprint(key)) ||
-                      keyring_deletion_record_has_any_key(kv_value(marker), key));
+    return key->n && (keyring_deletion_marker_lists_fingerprint(
+                          kv_value(marker), key_archive_compute_transit_key_id(key)) ||
+                      keyring_deletion_marker_lists_any_key(kv_value(marker), key));
 }
 
 static struct kv_range_result deletion_markers(struct node *n, struct span ring_key)
@@ -97,7 +97,7 @@ static bool was_deleted(const struct kv_range_result *markers, const struct secr
 {
     uint64_t fingerprint = markers->n ? keyring_key_fingerprint(k) : 0;
     for (size_t i = 0; i < markers->n; i++)
-        if (keyring_deletion_record_has_fingerprint(kv_value(markers->items[i]), fingerprint))
+        if (keyring_deletion_marker_lists_fingerprint(kv_value(markers->items[i]), fingerprint))
             return true;
     return false;
 }
@@ -337,7 +337,7 @@ void key_archive_delete_range(struct node *n, struct txn *t, struct span from, s
  * copies of those versions arrive later from another region, they are ignored. The marker is
  * written only if the home region was ever moved by force, because no such copies exist
  * otherwise. */
-void key_archive_add_deletion_record(struct node *n, struct txn *t, struct span ring_key)
+void key_archive_add_deletion_marker(struct node *n, struct txn *t, struct span ring_key)
 {
     struct secret_keys ring;
     struct buf b;
@@ -351,8 +351,8 @@ void key_archive_add_deletion_record(struct node *n, struct txn *t, struct span 
         for (size_t k = 0; k < keys->n; k++)
             buf_u64(&b, keyring_key_fingerprint(&keys->items[k]));
     }
-    if (key_archive_first_version_fingerprint(&ring) != keyring_key_fingerprint(ring.items))
-        buf_u64(&b, key_archive_first_version_fingerprint(&ring));
+    if (key_archive_compute_transit_key_id(&ring) != keyring_key_fingerprint(ring.items))
+        buf_u64(&b, key_archive_compute_transit_key_id(&ring));
     uint64_t hash = siphash((struct siphash_key){ 0, 0 }, buf_all(&b), SPAN_NONE);
     struct span id = arena_format_span(t->arena, "%016" PRIx64, hash);
     txn_put(
@@ -361,7 +361,7 @@ void key_archive_add_deletion_record(struct node *n, struct txn *t, struct span 
         &b);
 }
 
-void key_archive_remove_deletion_records(struct node *n, struct txn *t, struct span ring_key,
+void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct span ring_key,
                                          struct span restored)
 {
     struct kv_range_result markers = deletion_markers(n, ring_key);

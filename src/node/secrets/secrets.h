@@ -127,15 +127,15 @@ void key_archive_add_keys(struct node *n, struct txn *t, struct span ring_key,
                           const struct secret_keys *keys);
 /* Adds to t a deletion marker for the versions of this transit key, so that saved copies which
  * arrive later from another region are ignored. */
-void key_archive_add_deletion_record(struct node *n, struct txn *t, struct span ring_key);
+void key_archive_add_deletion_marker(struct node *n, struct txn *t, struct span ring_key);
 /* Adds to t the removal of the deletion markers of the transit key whose versions are in
  * `restored`, a key ring or an archive entry. Other deleted keys of that name stay deleted. */
-void key_archive_remove_deletion_records(struct node *n, struct txn *t, struct span ring_key,
+void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct span ring_key,
                                          struct span restored);
 /* Returns the id by which a deletion marker names a transit key: the fingerprint of the key's first
  * version. Whoever removes that version saves the id in the key's settings, in hex. `key` must have
  * a version. */
-uint64_t key_archive_first_version_fingerprint(const struct secret_keys *key);
+uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key);
 #define KEY_ARCHIVE_ID_SETTING "first_fingerprint"
 /* Adds to t the deletion of any encryption keys that key_archive_add_keys has saved in the
  * range. */
@@ -161,7 +161,7 @@ void secrets_verify_records_under_prefix(struct node *n, struct span prefix,
                                          secrets_verifier *verify,
                                          struct secrets_verify_counts *counts);
 void secrets_verify_key_rings(struct node *n, struct secrets_verify_counts *counts);
-void secrets_verify_versions(struct node *n, struct secrets_verify_counts *counts);
+void secrets_verify_secret_versions(struct node *n, struct secrets_verify_counts *counts);
 void secrets_verify_transit_keys(struct node *n, struct secrets_verify_counts *counts);
 
 /* ---- requests of another protocol than REST ---- */

@@ -184,7 +184,7 @@ void secrets_verify_key_rings(struct node *n, struct secrets_verify_counts *coun
     secrets_verify_records_under_prefix(n, SPAN(SECRET_MESH), verify_lockbox, counts);
 }
 
-void secrets_verify_versions(struct node *n, struct secrets_verify_counts *counts)
+void secrets_verify_secret_versions(struct node *n, struct secrets_verify_counts *counts)
 {
     secrets_verify_records_under_prefix(n, SPAN(SECRET_ROOT), verify_secret, counts);
 }

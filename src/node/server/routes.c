@@ -20,7 +20,7 @@
 
 const struct http_api server_http_apis[] = {
     { vault_takes, vault_handle_native_request }, /* mounts, policies and AppRoles */
-    { eureka_handles_path, eureka_handle_request }, { mcp_handles_path, call_accept_mcp },
+    { eureka_handles_path, eureka_handle_request }, { mcp_handles_path, call_handle_mcp_request },
     { rest_handles_path, call_accept_rest },        { NULL, NULL },
 };
 
@@ -29,10 +29,10 @@ const struct http_api server_http_apis[] = {
 /* clang-format off */
 static const struct rest_handler
     on_store       = { .start = call_send_rest_to_store, .catches_up = true,
-                       .answering = polling_clients_on_rest_response },
+                       .answering = polling_clients_record_config_read },
     on_transaction = { .start = call_send_rest_to_store, .replied = transaction_on_rest_reply },
     on_secrets     = { .start = call_send_rest_to_store, .replied = secrets_on_rest_reply },
-    on_audit       = { .start = call_send_rest_to_store, .replied = audit_on_rest_reply },
+    on_audit       = { .start = call_send_rest_to_store, .replied = audit_search_once_authorized },
     on_access      = { .start = access_handle_rest, .replied = access_on_rest_reply },
     on_batches     = { .start = batches_handle_rest },
     on_document    = { .start = config_document_handle_rest },

@@ -237,7 +237,7 @@ static bool start_node(struct node *n)
 }
 
 /* Stops the node because its peers no longer accept it as a member. */
-static void on_banned(struct node *n)
+static void on_removed(struct node *n)
 {
     n->state.server->failed = true;
     server_stop(n);
@@ -262,7 +262,7 @@ struct node *node_open(const struct params *p, uint32_t segment_bytes)
     struct node *n = server_open_subsystems(p);
     if (!n)
         return NULL;
-    replica_set_segment_size_and_ban_callback(n, segment_bytes, on_banned);
+    replica_set_segment_size_and_removal_hook(n, segment_bytes, on_removed);
     return start_node(n) ? n : NULL;
 }
 

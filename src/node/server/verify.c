@@ -21,7 +21,7 @@ static const struct {
     const char *name;
     void (*verify)(struct node *n, struct secrets_verify_counts *tally);
 } kinds[] = { { "encryption_keys", secrets_verify_key_rings },
-              { "secret_versions", secrets_verify_versions },
+              { "secret_versions", secrets_verify_secret_versions },
               { "transit_keys", secrets_verify_transit_keys },
               { "mesh_ca_keys", mesh_verify_ca_keys },
               { "cluster_ca_keys", enroll_verify_ca_key } };

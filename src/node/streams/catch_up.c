@@ -9,7 +9,7 @@ enum {
 
 /* Sends a watcher of a single key its missed events. Unlike range watchers, it does not share a
  * history read. */
-static void read_single_key(struct node *n, struct catch_up *c, struct watcher *w)
+static void read_single_key(struct node *n, struct watcher_catch_up *c, struct watcher *w)
 {
     struct watch_batch batch;
     bool compacted;
@@ -27,7 +27,7 @@ static void read_single_key(struct node *n, struct catch_up *c, struct watcher *
 
 /* Resumes the waiting watchers that have queue space. Returns true if some waiting watchers have
  * not been examined yet. */
-static bool resume_waiting(struct node *n, struct catch_up *c)
+static bool resume_waiting(struct node *n, struct watcher_catch_up *c)
 {
     struct watch_stats stats;
     watch_stats(c->hub, &stats);
@@ -50,7 +50,7 @@ static bool resume_waiting(struct node *n, struct catch_up *c)
     return c->idle < (size_t)stats.waiting;
 }
 
-static bool read_ranges(struct node *n, struct catch_up *c)
+static bool read_ranges(struct node *n, struct watcher_catch_up *c)
 {
     struct watch_news news;
     if (!watch_read_history_step(c->hub, n->machine.kv, &n->apply, &news))
@@ -69,7 +69,7 @@ static bool read_ranges(struct node *n, struct catch_up *c)
     return true;
 }
 
-bool catch_up_lagging_watchers_step(struct node *n, struct catch_up *c)
+bool catch_up_lagging_watchers_step(struct node *n, struct watcher_catch_up *c)
 {
     bool more;
     if (watch_has_no_catch_up_work(c->hub))

@@ -11,7 +11,7 @@
 
 struct node;
 
-struct catch_up {
+struct watcher_catch_up {
     struct watch_hub *hub;
     /* How many waiting watchers in a row were examined and could not resume. The scan pauses once
      * this reaches the number of waiting watchers. */
@@ -27,4 +27,4 @@ struct catch_up {
 
 /* Sends history to lagging watchers until the time budget is used up. Returns true if more work is
  * ready. */
-bool catch_up_lagging_watchers_step(struct node *n, struct catch_up *c);
+bool catch_up_lagging_watchers_step(struct node *n, struct watcher_catch_up *c);

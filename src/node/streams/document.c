@@ -25,7 +25,7 @@ static void send_response(struct call *call, const struct document_poll *d, stru
         http_answer_add_header(a, "etag", d->tag);
     http_answer_add_header(a, "cache-control",
                            d->has_secrets ? SPAN("no-store") : SPAN("no-cache"));
-    polling_clients_on_rest_response(call, a);
+    polling_clients_record_config_read(call, a);
     call_answer_http(call, a);
 }
 
@@ -58,7 +58,7 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     call->rest->request.author = p->request.user;
     if (unchanged && !r->expired) {
         /* Record the client now, so that rollouts count it during the long poll. */
-        polling_clients_on_rest_response(call, &a);
+        polling_clients_record_config_read(call, &a);
         return false;
     }
     d->tag = arena_copy(&call->arena, tag);

@@ -90,7 +90,7 @@ static void record_call(struct call *call, bool failed)
            one ? rest->key : rest->prefix, levels, count);
 }
 
-void polling_clients_on_rest_response(struct call *call, const struct http_answer *answer)
+void polling_clients_record_config_read(struct call *call, const struct http_answer *answer)
 {
     const struct rest_call *rest = call->rest;
     /* Record the poll unless it asked for a past revision or for the stable values. A "config not

@@ -363,7 +363,7 @@ static void record_running_revision(struct resolved_subscriber *v)
     if (u->known && runs)
         delivery_acknowledge(subscription_get_delivery_table(n), u->known, runs, SPAN_NONE,
                              loop_wall_ms(n->loop));
-    secret_rotation_on_subscribe(u, runs, runs);
+    secret_rotation_notify_new_subscription(u, runs, runs);
 }
 
 static uint64_t hash_waves(const struct rollout_view *rollouts)
@@ -593,7 +593,8 @@ void resolved_views_on_changes(struct node *n, const struct kv_change *changes, 
         changed[i] = batches[i].watcher->owner;
     for (size_t i = 0; i < total; i++)
         snapshot_outdate(x, changed[i]);
-    const struct rollout_set *before = rollout_previous_active_set(config_get_rollout_index(n));
+    const struct rollout_set *before =
+        rollout_active_set_before_last_apply(config_get_rollout_index(n));
     const struct rollout_set *after = rollout_active_set(config_get_rollout_index(n));
     if (before == after)
         return;
@@ -656,7 +657,7 @@ void resolved_views_force_subscriber_update(struct subscription *subscription)
     mark_due(views_of(subscription->stream->call->node), subscription->resolved);
 }
 
-void resolved_views_mark_stream_subscribers_due(struct push_stream *s)
+void resolved_views_schedule_stream_update(struct push_stream *s)
 {
     for (struct subscription *u = s->first; u; u = u->sibling) {
         if (!u->resolved)

@@ -35,7 +35,7 @@ bool resolved_views_send_updates_step(struct node *n);
 
 /* Call after sending flags on a stream. Each of its subscriptions with `resolve` then gets its
  * changed configs, or a progress message if there are none. */
-void resolved_views_mark_stream_subscribers_due(struct push_stream *s);
+void resolved_views_schedule_stream_update(struct push_stream *s);
 
 /* True if the subscription uses the `resolve` option and its client may not have the current
  * configs. */

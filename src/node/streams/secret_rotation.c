@@ -248,7 +248,8 @@ static void visit_subscriptions(struct secret_rotation *r)
         }
 }
 
-void secret_rotation_on_changes(struct node *n, const struct kv_change *changes, size_t count)
+void secret_rotation_notify_subscribers(struct node *n, const struct kv_change *changes,
+                                        size_t count)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
     struct secret_rotation r;
@@ -298,8 +299,8 @@ static void close_after_resume(struct secret_rotation *r)
     rotation_close(r);
 }
 
-void secret_rotation_on_subscribe(struct subscription *subscription, int64_t read_revision,
-                                  int64_t running_revision)
+void secret_rotation_notify_new_subscription(struct subscription *subscription,
+                                             int64_t read_revision, int64_t running_revision)
 {
     struct secret_rotation r;
     if (!may_use_secrets(subscription) ||
@@ -325,7 +326,7 @@ void secret_rotation_on_subscribe(struct subscription *subscription, int64_t rea
     close_after_resume(&r);
 }
 
-void secret_rotation_on_watch_resumed(const struct secret_watch *w)
+void secret_rotation_notify_resumed_watch(const struct secret_watch *w)
 {
     struct secret_rotation r;
     if (!open_for_resume(&r, w->call->node, w->revision))

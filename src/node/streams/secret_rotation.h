@@ -12,11 +12,12 @@ struct secret_rotation;
 
 /* Notifies the subscribers that use a changed secret. `changes` lists the applied changes, or is
  * NULL if the whole state was replaced. */
-void secret_rotation_on_changes(struct node *n, const struct kv_change *changes, size_t count);
+void secret_rotation_notify_subscribers(struct node *n, const struct kv_change *changes,
+                                        size_t count);
 /* Handles the secrets that changed before a subscription began. `read_revision` is the revision
  * that the client has read, and `running_revision` the revision that it is using; 0 means none. */
-void secret_rotation_on_subscribe(struct subscription *subscription, int64_t read_revision,
-                                  int64_t running_revision);
+void secret_rotation_notify_new_subscription(struct subscription *subscription,
+                                             int64_t read_revision, int64_t running_revision);
 
 /* A watch of /v1/watch with secrets=true. */
 struct secret_watch {
@@ -27,7 +28,7 @@ struct secret_watch {
 void secret_rotation_queue_watch_notification(struct secret_rotation *r,
                                               const struct secret_watch *w);
 /* Notifies a resuming watch of the secrets that changed after w->revision. */
-void secret_rotation_on_watch_resumed(const struct secret_watch *w);
+void secret_rotation_notify_resumed_watch(const struct secret_watch *w);
 
 /* Calls secret_rotation_queue_watch_notification for each watch with secrets=true. Defined in
  * watch_stream.c. */

@@ -110,7 +110,7 @@ static void changed(struct node *n, const struct machine_done *d)
         watch_stream_send_rollout_changes(n, d->own, d->n_own);
         subscription_deliver_changes(n, d->own, d->n_own);
         resolved_views_on_changes(n, d->own, d->n_own);
-        secret_rotation_on_changes(n, d->own, d->n_own);
+        secret_rotation_notify_subscribers(n, d->own, d->n_own);
     }
 }
 
@@ -132,7 +132,7 @@ static void installed(struct node *n)
     locks_on_state_replaced(n);
     watch_on_store_replaced(n->state.streams->hub);
     subscription_on_state_replaced(n);
-    secret_rotation_on_changes(n, NULL, 0);
+    secret_rotation_notify_subscribers(n, NULL, 0);
 }
 
 static bool step(struct node *n)

@@ -59,7 +59,7 @@ void config_document_handle_rest(struct call *call);
 
 struct http_answer;
 /* Records the client of a REST call that has read configs with X-Confman-Client. */
-void polling_clients_on_rest_response(struct call *call, const struct http_answer *answer);
+void polling_clients_record_config_read(struct call *call, const struct http_answer *answer);
 
 /* ---- queries for other modules ---- */
 

@@ -27,7 +27,7 @@ struct streams {
 
     /* State of the watch streams (watch_stream.c). */
     struct watch_hub *hub;
-    struct catch_up behind;
+    struct watcher_catch_up behind;
     /* Cache of encoded events, shared by the watchers that receive the same history. */
     struct etcd_events alike;
     /* True if a stream is marked to be ended once the current round of events has been sent. */

@@ -384,7 +384,7 @@ static void start_changes(struct subscription *u, const struct push_message *m)
             s->call, m->region)) { /* another region's revisions are meaningless here */
         push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
         push_send_notice(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
-        secret_rotation_on_subscribe(u, 0, 0);
+        secret_rotation_notify_new_subscription(u, 0, 0);
         return;
     }
     int64_t runs = m->has_runs ? m->runs : m->has_revision ? m->revision : 0;
@@ -394,7 +394,7 @@ static void start_changes(struct subscription *u, const struct push_message *m)
         delivery_acknowledge(p->table, u->known, runs, SPAN_NONE, loop_wall_ms(n->loop));
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id,
                      m->has_revision ? m->revision : kv_revision(n->machine.kv));
-    secret_rotation_on_subscribe(u, m->revision, runs);
+    secret_rotation_notify_new_subscription(u, m->revision, runs);
     if (m->has_revision)
         subscription_resume(u, m);
 }
@@ -488,8 +488,8 @@ static void hello(struct push_stream *s, const struct push_message *m)
     }
     struct delivery_table *table = n->state.streams->subscriptions->table;
     if (m->waves && !s->labels.len)
-        s->labels = arena_copy(&s->call->arena, rollout_build_labels_from_client_hello(
-                                                    m->client, m->instance, m->labels, &n->turn));
+        s->labels = arena_copy(&s->call->arena, rollout_build_client_labels(m->client, m->instance,
+                                                                            m->labels, &n->turn));
     struct span shown =
         m->labels.len || !s->labels.len ? m->labels : rollout_labels_to_json(s->labels, &n->turn);
     s->named = true;

@@ -48,7 +48,7 @@ struct subscriptions {
     const struct push_topic_ops *services;
     /* Watchers of the shared views, and of the subscriptions that read history. */
     struct watch_hub *hub;
-    struct catch_up catching;
+    struct watcher_catch_up catching;
     uint64_t step; /* counts the catch-up steps */
     struct delivery_table *table, *pollers;
     struct push_stream *streams;

@@ -25,7 +25,7 @@ static void send_changes(struct subscription *u, int64_t revision, struct span t
     u->seen = revision;
     u->stream->call->node->metrics.push_changes++;
     if (u->view->scope->kind == DELIVERY_FLAGS)
-        resolved_views_mark_stream_subscribers_due(u->stream);
+        resolved_views_schedule_stream_update(u->stream);
 }
 
 /* Sends a change that is specific to this subscriber and may not apply to others in its view. */
@@ -45,8 +45,8 @@ static void resend_rollout_values(struct subscription *u)
     const struct delivery_scope *s = u->view->scope;
     if (u->relabeled && u->relabeled >= kv_compact_revision(n->machine.kv) &&
         rollouts_may_affect_scope_since(n, s, u->relabeled)) {
-        struct rollout_transition w =
-            rollout_load_active_sets_at_two_revisions(n, u->relabeled, u->seen, &n->turn);
+        struct rollout_delta w =
+            rollout_delta_between_revisions(n, u->relabeled, u->seen, &n->turn);
         w.anew = true;
         struct span text = rollout_encode_changes_for_client(n, &w, s, u->stream->labels, &n->turn);
         if (text.len)
@@ -64,8 +64,7 @@ static void note_due(struct subscription *u, int64_t runs)
     if (!u->known || runs >= u->seen || runs < kv_compact_revision(n->machine.kv) ||
         !rollouts_may_affect_scope_since(n, u->view->scope, runs))
         return;
-    struct rollout_transition w =
-        rollout_load_active_sets_at_two_revisions(n, runs, u->seen, &n->turn);
+    struct rollout_delta w = rollout_delta_between_revisions(n, runs, u->seen, &n->turn);
     if (rollout_encode_changes_for_client(n, &w, u->view->scope, u->stream->labels, &n->turn).len)
         delivery_due(u->known, runs + 1);
 }
@@ -230,14 +229,14 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
     return true;
 }
 
-static struct rollout_transition newest_step(const struct node *n)
+static struct rollout_delta newest_step(const struct node *n)
 {
     int64_t revision = kv_revision(n->machine.kv);
-    return (struct rollout_transition){ .before = rollout_previous_active_set(
-                                            config_get_rollout_index(n)),
-                                        .after = rollout_active_set(config_get_rollout_index(n)),
-                                        .from = revision - 1,
-                                        .revision = revision };
+    return (struct rollout_delta){ .before = rollout_active_set_before_last_apply(
+                                       config_get_rollout_index(n)),
+                                   .after = rollout_active_set(config_get_rollout_index(n)),
+                                   .from = revision - 1,
+                                   .revision = revision };
 }
 
 /* Restarts the history replay of a lagging subscription at its current position, this time
@@ -253,9 +252,9 @@ static void read_waves_too(struct subscription *u, int64_t revision)
  * nothing, if no rollout affects the view. */
 static bool send_per_subscriber(struct node *n, struct view *v, struct view_changes h)
 {
-    struct rollout_transition w = newest_step(n);
+    struct rollout_delta w = newest_step(n);
     v->told = w.revision;
-    if (!rollout_transition_affects_scope(&w, v->scope))
+    if (!rollout_delta_affects_scope(&w, v->scope))
         return false;
     w.changes = h.changes;
     w.n = h.n;
@@ -319,7 +318,7 @@ void subscription_deliver_changes(struct node *n, const struct kv_change *change
             ;
         send_to_view(n, v, &batches[i], end - i);
     }
-    struct rollout_transition w = newest_step(n);
+    struct rollout_delta w = newest_step(n);
     if (w.before == w.after)
         return;
     /* Advancing a rollout changes no watched key, so also check the subscriptions whose watchers
@@ -380,11 +379,10 @@ static void send_rollout_history(struct node *n, struct subscription *u,
         i = revision_end(batch, 0);
     }
     arena_open(&scratch, &n->alloc);
-    struct rollout_transition w =
-        rollout_load_active_sets_at_two_revisions(n, from, from, &scratch);
+    struct rollout_delta w = rollout_delta_between_revisions(n, from, from, &scratch);
     for (size_t end; i < batch->n; i = end) {
         end = revision_end(batch, i);
-        rollout_transition_advance_to_next_revision(n, &w, batch->changes + i, end - i, &scratch);
+        rollout_delta_advance_to_next_revision(n, &w, batch->changes + i, end - i, &scratch);
         struct span text =
             rollout_encode_changes_for_client(n, &w, u->view->scope, u->stream->labels, &scratch);
         if (text.len && !push_has_queue_space(u->stream)) {
@@ -464,10 +462,10 @@ bool subscriptions_catch_up_step(struct node *n)
 
 void subscriptions_init_catch_up_callbacks(struct subscriptions *subscriptions)
 {
-    subscriptions->catching = (struct catch_up){ .hub = subscriptions->hub,
-                                                 .has_room = has_drained,
-                                                 .tell = send_history,
-                                                 .level = on_caught_up,
-                                                 .lost = on_compacted,
-                                                 .told = on_step_done };
+    subscriptions->catching = (struct watcher_catch_up){ .hub = subscriptions->hub,
+                                                         .has_room = has_drained,
+                                                         .tell = send_history,
+                                                         .level = on_caught_up,
+                                                         .lost = on_compacted,
+                                                         .told = on_step_done };
 }

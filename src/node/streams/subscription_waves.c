@@ -13,34 +13,32 @@ struct waves_encoded_changes {
     struct span text;
 };
 
-bool rollout_transition_affects_scope(const struct rollout_transition *transition,
-                                      const struct delivery_scope *scope)
+bool rollout_delta_affects_scope(const struct rollout_delta *delta,
+                                 const struct delivery_scope *scope)
 {
-    return rest_subscription_in_rollout(scope, transition->after) ||
-           (transition->before != transition->after &&
-            rest_subscription_in_rollout(scope, transition->before));
+    return rest_subscription_in_rollout(scope, delta->after) ||
+           (delta->before != delta->after && rest_subscription_in_rollout(scope, delta->before));
 }
 
-struct span rollout_encode_changes_for_client(struct node *n, struct rollout_transition *transition,
+struct span rollout_encode_changes_for_client(struct node *n, struct rollout_delta *delta,
                                               const struct delivery_scope *scope,
                                               struct span labels, struct arena *arena)
 {
     const struct kv *kv = n->machine.kv;
     struct buf *tail = &n->state.streams->subscriptions->tail;
     struct rollout_update_input step = {
-        rollout_make_client_view(transition->before, kv, transition->from, labels),
-        rollout_make_client_view(transition->after, kv, transition->revision, labels),
-        transition->changes, transition->n, transition->anew
+        rollout_make_client_view(delta->before, kv, delta->from, labels),
+        rollout_make_client_view(delta->after, kv, delta->revision, labels), delta->changes,
+        delta->n, delta->anew
     };
-    struct waves_encoded_changes *t = transition->texts;
+    struct waves_encoded_changes *t = delta->texts;
     while (t && (t->before != step.before.in || t->after != step.after.in))
         t = t->next;
     if (t)
         return t->text;
     t = ARENA_NEW(arena, struct waves_encoded_changes);
-    *t = (struct waves_encoded_changes){ transition->texts, step.before.in, step.after.in,
-                                         SPAN_NONE };
-    transition->texts = t;
+    *t = (struct waves_encoded_changes){ delta->texts, step.before.in, step.after.in, SPAN_NONE };
+    delta->texts = t;
     buf_shrink(tail, KEEP_BYTES);
     if (rest_encode_rollout_update(scope, &step, arena, tail))
         t->text = arena_copy(arena, buf_all(tail));
@@ -56,14 +54,12 @@ bool rollouts_may_affect_scope_since(const struct node *n, const struct delivery
             rest_subscription_in_rollout(scope, rollout_active_set(x)));
 }
 
-struct rollout_transition rollout_load_active_sets_at_two_revisions(const struct node *n,
-                                                                    int64_t from_revision,
-                                                                    int64_t revision,
-                                                                    struct arena *arena)
+struct rollout_delta rollout_delta_between_revisions(const struct node *n, int64_t from_revision,
+                                                     int64_t revision, struct arena *arena)
 {
     const struct rollout_index *x = config_get_rollout_index(n);
-    struct rollout_transition w = { .from = from_revision > 1 ? from_revision : 1,
-                                    .revision = revision > 1 ? revision : 1 };
+    struct rollout_delta w = { .from = from_revision > 1 ? from_revision : 1,
+                               .revision = revision > 1 ? revision : 1 };
     w.before = rollout_load_set_at_revision(x, n->machine.kv, w.from, arena);
     w.after = from_revision == revision
                   ? w.before
@@ -71,24 +67,22 @@ struct rollout_transition rollout_load_active_sets_at_two_revisions(const struct
     return w;
 }
 
-void rollout_transition_advance_to_next_revision(const struct node *n,
-                                                 struct rollout_transition *transition,
-                                                 const struct kv_change **changes, size_t count,
-                                                 struct arena *arena)
+void rollout_delta_advance_to_next_revision(const struct node *n, struct rollout_delta *delta,
+                                            const struct kv_change **changes, size_t count,
+                                            struct arena *arena)
 {
     int64_t revision = changes[0]->now->mod_revision;
     bool touched = false;
-    CHECK(revision > transition->revision);
-    *transition = (struct rollout_transition){ .before = transition->after,
-                                               .after = transition->after,
-                                               .from = revision - 1,
-                                               .revision = revision,
-                                               .changes = changes,
-                                               .n = count };
+    CHECK(revision > delta->revision);
+    *delta = (struct rollout_delta){ .before = delta->after,
+                                     .after = delta->after,
+                                     .from = revision - 1,
+                                     .revision = revision,
+                                     .changes = changes,
+                                     .n = count };
     for (size_t i = 0; i < count && !touched; i++)
-        touched =
-            rollout_key_may_affect_active_rollouts(transition->before, kv_key(changes[i]->now));
+        touched = rollout_key_may_affect_active_rollouts(delta->before, kv_key(changes[i]->now));
     if (touched)
-        transition->after = rollout_load_set_at_revision(config_get_rollout_index(n), n->machine.kv,
-                                                         revision, arena);
+        delta->after = rollout_load_set_at_revision(config_get_rollout_index(n), n->machine.kv,
+                                                    revision, arena);
 }

@@ -3,8 +3,8 @@
 #include "api/rest/change/rollout.h"
 #include "node/streams/subscription_int.h"
 
-/* A transition from one revision to another, for the subscribers of one scope. */
-struct rollout_transition {
+/* The delta between two revisions, for the subscribers of one scope. */
+struct rollout_delta {
     const struct rollout_set *before, *after;
     int64_t from, revision;
     const struct kv_change **changes; /* the changes made by `revision` */
@@ -13,25 +13,22 @@ struct rollout_transition {
     struct waves_encoded_changes *texts; /* cache of the message bodies encoded so far */
 };
 
-/* Returns the transition between two revisions, with the rollouts that were active at each. */
-struct rollout_transition rollout_load_active_sets_at_two_revisions(const struct node *n,
-                                                                    int64_t from_revision,
-                                                                    int64_t revision,
-                                                                    struct arena *arena);
+/* Returns the delta between two revisions, with the rollouts that were active at each. */
+struct rollout_delta rollout_delta_between_revisions(const struct node *n, int64_t from_revision,
+                                                     int64_t revision, struct arena *arena);
 /*
- * Moves the transition on to the revision of `changes`, which is the next revision that changed
+ * Moves the delta on to the revision of `changes`, which is the next revision that changed
  * configs, flags or rollouts.
  */
-void rollout_transition_advance_to_next_revision(const struct node *n,
-                                                 struct rollout_transition *transition,
-                                                 const struct kv_change **changes, size_t count,
-                                                 struct arena *arena);
+void rollout_delta_advance_to_next_revision(const struct node *n, struct rollout_delta *delta,
+                                            const struct kv_change **changes, size_t count,
+                                            struct arena *arena);
 /*
- * True if a rollout affects the subscription's keys during this transition. Otherwise all
- * subscribers of those keys get the same changes.
+ * True if a rollout affects the subscription's keys in this delta. Otherwise all subscribers of
+ * those keys get the same changes.
  */
-bool rollout_transition_affects_scope(const struct rollout_transition *transition,
-                                      const struct delivery_scope *scope);
+bool rollout_delta_affects_scope(const struct rollout_delta *delta,
+                                 const struct delivery_scope *scope);
 /* True if rollouts may have affected the subscription's keys at any time after `revision`. */
 bool rollouts_may_affect_scope_since(const struct node *n, const struct delivery_scope *scope,
                                      int64_t revision);
@@ -39,6 +36,6 @@ bool rollouts_may_affect_scope_since(const struct node *n, const struct delivery
  * Returns the message body that follows push_begin_message for a subscriber with these labels, or
  * an empty span if there is nothing to send.
  */
-struct span rollout_encode_changes_for_client(struct node *n, struct rollout_transition *transition,
+struct span rollout_encode_changes_for_client(struct node *n, struct rollout_delta *delta,
                                               const struct delivery_scope *scope,
                                               struct span labels, struct arena *arena);

@@ -396,12 +396,12 @@ static void on_step_done(struct node *n)
 void watch_stream_init(struct node *n)
 {
     n->state.streams->alike.arena = &n->apply;
-    n->state.streams->behind = (struct catch_up){ .hub = n->state.streams->hub,
-                                                  .has_room = has_drained,
-                                                  .tell = send_history,
-                                                  .level = on_caught_up,
-                                                  .lost = end_compacted,
-                                                  .told = on_step_done };
+    n->state.streams->behind = (struct watcher_catch_up){ .hub = n->state.streams->hub,
+                                                          .has_room = has_drained,
+                                                          .tell = send_history,
+                                                          .level = on_caught_up,
+                                                          .lost = end_compacted,
+                                                          .told = on_step_done };
 }
 
 bool watch_stream_catch_up(struct node *n)
@@ -506,7 +506,7 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
     s->first = w;
     map_set(&s->watchers, (uint64_t)id, w);
     if (watches_secrets(s))
-        secret_rotation_on_watch_resumed(&(struct secret_watch){
+        secret_rotation_notify_resumed_watch(&(struct secret_watch){
             s->call, s->user, r->start_revision ? r->start_revision - 1 : 0 });
     if (!w->synced)
         node_request_loop_iteration(n);

@@ -253,7 +253,7 @@ void vault_key_save_id_before_trimming_versions(struct vault_work *w, struct vau
         vault_set_string(
             k->settings, KEY_ARCHIVE_ID_SETTING,
             VAULT_TEXT(w, "%016llx",
-                       (unsigned long long)key_archive_first_version_fingerprint(old_versions)));
+                       (unsigned long long)key_archive_compute_transit_key_id(old_versions)));
 }
 
 /* ---- new versions ---- */
@@ -496,7 +496,7 @@ static bool delete_key(struct vault_work *w, const struct vault_key *k)
     bool allowed = jsonr_get_bool(k->settings, "deletion_allowed") ||
                    w->node->machine.level < MACHINE_LEVEL_KEYS;
     vault_remove(w, k->at);
-    key_archive_add_deletion_record(w->node, w->txn, k->ring.at);
+    key_archive_add_deletion_marker(w->node, w->txn, k->ring.at);
     vault_destroy_archived_keys(w, VAULT_TEXT(w, "%s//", k->at));
     return (k->latest && allowed) || VAULT_BAD(w, "error deleting policy %s: %s", k->name,
                                                k->latest ? "deletion is not allowed for this key"

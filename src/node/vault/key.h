@@ -72,7 +72,7 @@ bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t ve
                            int64_t created_ms, const struct vault_key_material *m);
 bool vault_key_save(struct vault_work *w, struct vault_key *k);
 /* Call before saving `k` without the first of its former versions, `old_versions`. Keeps the key's
- * id (key_archive_first_version_fingerprint) unchanged. */
+ * id (key_archive_compute_transit_key_id) unchanged. */
 void vault_key_save_id_before_trimming_versions(struct vault_work *w, struct vault_key *k,
                                                 const struct secret_keys *old_versions);
 /* Validates the settings of a new key and assigns them to k. */

@@ -479,7 +479,7 @@ static bool path_is_free(struct vault_work *w, const char *path, enum vault_engi
     if (kind_of(m.type)->fixed || span_is(first, "identity") || !strcmp(path, "auth") ||
         is_displaced_name(path) || (!strcmp(m.path, "auth/userpass") && !same))
         return VAULT_BAD(w, "cannot mount \"%s/\"", path);
-    const struct mount *other = mount_find_overlapping(recorded_mounts(w), path);
+    const struct mount *other = mount_find_overlapping_path(recorded_mounts(w), path);
     if (other && other->state == MOUNT_DISPLACED && !m.record)
         return VAULT_BAD(w, "path is already in use at %s/; move or disable %s/ first", other->path,
                          mount_name(other, w->arena));
@@ -593,7 +593,7 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
 {
     const struct mount *x = NULL;
     while ((x = mount_next_by_storage_name(all_mounts(w), m->store, x)))
-        if (mount_auth_methods_share_storage_keys(x, m->type, m->store) &&
+        if (mount_auth_method_storage_collides(x, m->type, m->store) &&
             (!placed || x->recorded || x->state == MOUNT_LIVE))
             break;
     return x;
@@ -687,7 +687,8 @@ bool vault_on_mount_tune(struct vault_work *w)
         return VAULT_BAD(w, "cannot tune \"%s/\"", path);
     /* Tuning a built-in mount creates a record for it, which must not overlap the path of another
      * mount. */
-    const struct mount *below = m.record ? NULL : mount_find_overlapping(recorded_mounts(w), path);
+    const struct mount *below =
+        m.record ? NULL : mount_find_overlapping_path(recorded_mounts(w), path);
     if (w->request.method == VAULT_POST && below)
         return VAULT_BAD(w, "cannot tune \"%s/\": move the mount %s/ first", path,
                          mount_name(below, w->arena));

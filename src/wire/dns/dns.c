@@ -232,17 +232,17 @@ bool dns_get_client_subnet(const struct dns_question *q, uint8_t address[16], un
     return true;
 }
 
-void dns_begin_response(struct dns_answer *a, const struct dns_question *q, uint8_t *room,
+void dns_begin_response(struct dns_response *a, const struct dns_question *q, uint8_t *room,
                         size_t size)
 {
     size_t name = q->name.len;
     CHECK(size >= DNS_UDP_BYTES &&
           DNS_HEADER_BYTES + name + 4 + opt_record_bytes(q) <= DNS_UDP_BYTES);
-    *a = (struct dns_answer){ .question = q,
-                              .data = room,
-                              .len = DNS_HEADER_BYTES,
-                              .most = size - opt_record_bytes(q),
-                              .authoritative = q->code == DNS_OK };
+    *a = (struct dns_response){ .question = q,
+                                .data = room,
+                                .len = DNS_HEADER_BYTES,
+                                .most = size - opt_record_bytes(q),
+                                .authoritative = q->code == DNS_OK };
     if (!name)
         return;
     memcpy(room + DNS_HEADER_BYTES, q->name.data, name);
@@ -251,7 +251,7 @@ void dns_begin_response(struct dns_answer *a, const struct dns_question *q, uint
     a->len += name + 4;
 }
 
-void dns_begin_section(struct dns_answer *a, enum dns_section section)
+void dns_begin_section(struct dns_response *a, enum dns_section section)
 {
     CHECK(section >= a->section);
     a->section = section;
@@ -279,7 +279,7 @@ static uint8_t *put_ref(uint8_t *p, struct dns_ref r)
 /* Writes a record's header and returns the space for its data, or NULL if it does not fit. The
  * response is marked as truncated only if a record of the answer section does not fit (RFC 2181
  * 9). */
-static uint8_t *put_record(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
+static uint8_t *put_record(struct dns_response *a, struct dns_ref owner, enum dns_type type,
                            size_t len)
 {
     size_t need = ref_bytes(owner) + RECORD_BYTES + len;
@@ -297,12 +297,12 @@ static uint8_t *put_record(struct dns_answer *a, struct dns_ref owner, enum dns_
     return p + RECORD_BYTES;
 }
 
-static size_t offset_of(const struct dns_answer *a, const uint8_t *p)
+static size_t offset_of(const struct dns_response *a, const uint8_t *p)
 {
     return (size_t)(p - a->data);
 }
 
-size_t dns_put_record(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
+size_t dns_put_record(struct dns_response *a, struct dns_ref owner, enum dns_type type,
                       struct span data)
 {
     uint8_t *p = put_record(a, owner, type, data.len);
@@ -313,7 +313,7 @@ size_t dns_put_record(struct dns_answer *a, struct dns_ref owner, enum dns_type 
     return offset_of(a, p);
 }
 
-size_t dns_put_name_record(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
+size_t dns_put_name_record(struct dns_response *a, struct dns_ref owner, enum dns_type type,
                            struct dns_ref name)
 {
     uint8_t *p = put_record(a, owner, type, ref_bytes(name));
@@ -323,7 +323,7 @@ size_t dns_put_name_record(struct dns_answer *a, struct dns_ref owner, enum dns_
     return offset_of(a, p);
 }
 
-size_t dns_put_srv(struct dns_answer *a, struct dns_ref owner, struct dns_srv srv,
+size_t dns_put_srv(struct dns_response *a, struct dns_ref owner, struct dns_srv srv,
                    struct span target)
 {
     uint8_t *p = put_record(a, owner, DNS_SRV, DNS_SRV_TARGET + target.len);
@@ -336,7 +336,7 @@ size_t dns_put_srv(struct dns_answer *a, struct dns_ref owner, struct dns_srv sr
     return offset_of(a, p);
 }
 
-size_t dns_put_soa(struct dns_answer *a, struct dns_ref owner, const struct dns_soa *soa)
+size_t dns_put_soa(struct dns_response *a, struct dns_ref owner, const struct dns_soa *soa)
 {
     const uint32_t numbers[] = { soa->serial, soa->refresh_s, soa->retry_s, soa->expire_s,
                                  soa->minimum_s };
@@ -350,7 +350,7 @@ size_t dns_put_soa(struct dns_answer *a, struct dns_ref owner, const struct dns_
     return offset_of(a, p);
 }
 
-size_t dns_put_txt_record(struct dns_answer *a, struct dns_ref owner, struct span text)
+size_t dns_put_txt_record(struct dns_response *a, struct dns_ref owner, struct span text)
 {
     size_t strings = text.len ? (text.len + DNS_TEXT_MAX - 1) / DNS_TEXT_MAX : 1;
     uint8_t *p = put_record(a, owner, DNS_TXT, text.len + strings), *at = p;
@@ -365,7 +365,7 @@ size_t dns_put_txt_record(struct dns_answer *a, struct dns_ref owner, struct spa
     return p ? offset_of(a, p) : 0;
 }
 
-void dns_truncate_last_records(struct dns_answer *a, size_t new_len, uint16_t record_count)
+void dns_truncate_last_records(struct dns_response *a, size_t new_len, uint16_t record_count)
 {
     CHECK(new_len <= a->len && record_count <= a->counts[a->section]);
     a->len = new_len;
@@ -374,7 +374,7 @@ void dns_truncate_last_records(struct dns_answer *a, size_t new_len, uint16_t re
 
 /* Writes the OPT record, which holds the upper bits of the response code (RFC 6891 6.1.3) and
  * echoes the client's DO bit (RFC 3225 3). */
-static void put_opt(struct dns_answer *a, enum dns_code code)
+static void put_opt(struct dns_response *a, enum dns_code code)
 {
     const struct dns_question *q = a->question;
     uint8_t *p = a->data + a->len;
@@ -394,7 +394,7 @@ static void put_opt(struct dns_answer *a, enum dns_code code)
     a->counts[DNS_ADDITIONALS]++;
 }
 
-size_t dns_finish_response(struct dns_answer *a, enum dns_code code)
+size_t dns_finish_response(struct dns_response *a, enum dns_code code)
 {
     const struct dns_question *q = a->question;
     if (q->edns)
@@ -518,7 +518,7 @@ static bool is_bare_error(struct span query, struct span reply)
     return flags & QR && (flags & RCODE) != DNS_OK && get16(reply.data + 4) == 0;
 }
 
-enum dns_reply dns_check_reply(struct span query, struct span reply)
+enum dns_reply dns_classify_reply(struct span query, struct span reply)
 {
     size_t end = question_end(query);
     if (is_bare_error(query, reply))
@@ -542,7 +542,7 @@ enum dns_reply dns_check_reply(struct span query, struct span reply)
 /* Copies the records of a recursor's reply into our response. Each record keeps its offset, so that
  * compression pointers stay valid. Copying stops at the recursor's OPT record, because skipping it
  * would shift the records after it. */
-enum dns_code dns_copy_reply(struct dns_answer *a, struct span reply)
+enum dns_code dns_copy_recursor_reply(struct dns_response *a, struct span reply)
 {
     struct record r = { .end = question_end(reply) };
     enum dns_code code = (enum dns_code)(get16(reply.data + 2) & RCODE);
@@ -560,8 +560,8 @@ enum dns_code dns_copy_reply(struct dns_answer *a, struct span reply)
     return code;
 }
 
-void dns_copy_addresses_from_recursor_reply(struct dns_answer *a, struct span reply, size_t name_at,
-                                            uint32_t limit)
+void dns_copy_addresses_from_recursor_reply(struct dns_response *a, struct span reply,
+                                            size_t name_at, uint32_t limit)
 {
     struct record r = { .end = question_end(reply) };
     uint8_t name[DNS_NAME_MAX], owner[DNS_NAME_MAX];

@@ -93,7 +93,7 @@ bool dns_append_labels(struct span text, uint8_t *out, size_t max, size_t *len);
 
 enum dns_section { DNS_ANSWERS, DNS_AUTHORITIES, DNS_ADDITIONALS, DNS_SECTIONS };
 
-struct dns_answer {
+struct dns_response {
     const struct dns_question *question;
     uint8_t *data;
     /* `most` is the size limit, minus the space reserved for the final OPT record. */
@@ -124,39 +124,39 @@ static inline struct dns_ref dns_ref_to_name(size_t at, struct span name)
 }
 
 /* Starts a response in the buffer. `size` is the size limit in bytes, at least DNS_UDP_BYTES. */
-void dns_begin_response(struct dns_answer *a, const struct dns_question *q, uint8_t *buffer,
+void dns_begin_response(struct dns_response *a, const struct dns_question *q, uint8_t *buffer,
                         size_t size);
 /* Selects the section that the next records go to. Sections must be written in order. */
-void dns_begin_section(struct dns_answer *a, enum dns_section section);
+void dns_begin_section(struct dns_response *a, enum dns_section section);
 
 /* This function and the other record writers each append one record. They return the offset of its
  * data, or 0 if it does not fit and nothing was written. */
-size_t dns_put_record(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
+size_t dns_put_record(struct dns_response *a, struct dns_ref owner, enum dns_type type,
                       struct span data);
 /* Appends an NS, CNAME or PTR record. */
-size_t dns_put_name_record(struct dns_answer *a, struct dns_ref owner, enum dns_type type,
+size_t dns_put_name_record(struct dns_response *a, struct dns_ref owner, enum dns_type type,
                            struct dns_ref name);
 struct dns_srv {
     uint16_t priority, weight, port;
 };
 /* Appends an SRV record. `target` must end with the root label, and is written uncompressed (RFC
  * 2782). */
-size_t dns_put_srv(struct dns_answer *a, struct dns_ref owner, struct dns_srv srv,
+size_t dns_put_srv(struct dns_response *a, struct dns_ref owner, struct dns_srv srv,
                    struct span target);
 enum { DNS_SRV_TARGET = 6 }; /* offset of the target in an SRV record's data */
 struct dns_soa {
     struct dns_ref server, person;
     uint32_t serial, refresh_s, retry_s, expire_s, minimum_s;
 };
-size_t dns_put_soa(struct dns_answer *a, struct dns_ref owner, const struct dns_soa *soa);
+size_t dns_put_soa(struct dns_response *a, struct dns_ref owner, const struct dns_soa *soa);
 /* Writes a TXT record, splitting the text into strings of up to DNS_TEXT_MAX bytes. */
-size_t dns_put_txt_record(struct dns_answer *a, struct dns_ref owner, struct span text);
+size_t dns_put_txt_record(struct dns_response *a, struct dns_ref owner, struct span text);
 
 /* Removes the last n records of the current section by truncating the message to len bytes. */
-void dns_truncate_last_records(struct dns_answer *a, size_t new_len, uint16_t record_count);
+void dns_truncate_last_records(struct dns_response *a, size_t new_len, uint16_t record_count);
 
 /* Writes the header and, for EDNS, the OPT record. Returns the length of the message. */
-size_t dns_finish_response(struct dns_answer *a, enum dns_code code);
+size_t dns_finish_response(struct dns_response *a, enum dns_code code);
 
 /* ---- asking a recursor ---- */
 
@@ -175,14 +175,14 @@ enum dns_reply {
     DNS_REPLY_GOOD,
 };
 /* Classifies a message that was received in reply to a query from dns_write_query. */
-enum dns_reply dns_check_reply(struct span query, struct span reply);
+enum dns_reply dns_classify_reply(struct span query, struct span reply);
 
 /* Copies as many records as fit from a recursor's valid reply into an empty response to the same
  * question. Returns the reply's response code. */
-enum dns_code dns_copy_reply(struct dns_answer *a, struct span reply);
+enum dns_code dns_copy_recursor_reply(struct dns_response *a, struct span reply);
 /* Copies records from a recursor's reply, which must already be validated, to our response: the
  * chain of CNAMEs, and up to `limit` of the addresses at its end (0 means all). The chain starts at
  * the name that the recursor was asked for. `name_at` is the offset of that name in our
  * response. */
-void dns_copy_addresses_from_recursor_reply(struct dns_answer *a, struct span reply, size_t name_at,
-                                            uint32_t limit);
+void dns_copy_addresses_from_recursor_reply(struct dns_response *a, struct span reply,
+                                            size_t name_at, uint32_t limit);

@@ -9,7 +9,7 @@ static uint8_t room[DNS_TCP_BYTES], words[1024];
 
 static void answer(const struct dns_question *q, uint8_t wish, size_t most)
 {
-    struct dns_answer a;
+    struct dns_response a;
     struct dns_name name;
     struct span whole = q->name;
     dns_split_name(q->name, &name);
@@ -33,7 +33,7 @@ static void answer(const struct dns_question *q, uint8_t wish, size_t most)
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct dns_question q;
-    struct dns_answer a;
+    struct dns_response a;
     if (size == 0 || !dns_parse_query(span_of(data + 1, size - 1), &q))
         return 0;
     if (q.code == DNS_OK) {

@@ -8,7 +8,7 @@ static const char *parse_outcome(struct span message)
 {
     static uint8_t room[DNS_UDP_BYTES];
     struct dns_question q;
-    struct dns_answer a;
+    struct dns_response a;
     if (!dns_parse_query(message, &q))
         return "dropped";
     if (q.code == DNS_OK)
@@ -145,7 +145,7 @@ TEST(dns_writes_each_record)
 {
     uint8_t ask[DNS_UDP_BYTES], room[DNS_UDP_BYTES], label[64];
     struct dns_question q;
-    struct dns_answer a;
+    struct dns_response a;
     size_t len = 0;
     struct span target = SPAN("\1t\6consul");
     struct span subnet = SPAN("\0\0\x29\x10\0\0\0\x80\0\0\x0b\0\x08\0\7\0\1\x18\0\x0a\1\2");
@@ -183,7 +183,7 @@ TEST(dns_cuts_answers_at_their_bound)
     static uint8_t room[DNS_TCP_BYTES], large[600];
     uint8_t ask[DNS_UDP_BYTES];
     struct dns_question q;
-    struct dns_answer a;
+    struct dns_response a;
     int n = 0;
     EXPECT(dns_parse_query(dns_build_query(ask, "a", DNS_A, DNS_EDNS("\2", "\0")), &q));
     dns_begin_response(&a, &q, room, DNS_UDP_BYTES);
@@ -214,7 +214,7 @@ TEST(dns_fills_answers_to_the_last_byte)
     static uint8_t room[DNS_UDP_BYTES], large[600];
     uint8_t ask[DNS_UDP_BYTES];
     struct dns_question q;
-    struct dns_answer a;
+    struct dns_response a;
     EXPECT(dns_parse_query(dns_build_query(ask, "a", DNS_ANY, SPAN_NONE), &q));
     for (size_t len = 1; len <= 480; len++) {
         size_t strings = (len + DNS_TEXT_MAX - 1) / DNS_TEXT_MAX;
@@ -244,7 +244,7 @@ TEST(dns_tells_whether_dnssec_was_wanted)
     for (int wanted = 0; wanted < 2; wanted++) {
         uint8_t ask[DNS_UDP_BYTES];
         struct dns_question q;
-        struct dns_answer a;
+        struct dns_response a;
         EXPECT(dns_parse_query(dns_build_query(ask, "a", DNS_A, opts[wanted]), &q) &&
                q.dnssec == wanted);
         dns_begin_response(&a, &q, room, sizeof(room));
@@ -299,14 +299,14 @@ TEST(dns_checks_replies)
             "\1x\0", "\1", "\4") "\6\6\6\6" RECORD("\xc0\x21", "\1", "\4") "\1\2\3\4");
     uint8_t asked[DNS_UDP_BYTES], sent[DNS_QUERY_BYTES], room[DNS_UDP_BYTES];
     struct dns_question q, again;
-    struct dns_answer a;
+    struct dns_response a;
     EXPECT(dns_parse_query(dns_build_query(asked, "a.B", DNS_A, SPAN_NONE), &q) && q.recursive);
     struct span query = span_of(sent, dns_write_query(&q, q.name, sent));
     EXPECT(dns_parse_query(query, &again) && again.code == DNS_OK && !again.recursive);
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
-        EXPECT(dns_check_reply(query, rows[i].reply) == rows[i].want);
+        EXPECT(dns_classify_reply(query, rows[i].reply) == rows[i].want);
     for (size_t len = 0; len <= good.len; len++)
-        EXPECT((dns_check_reply(query, span_of(good.data, len)) == DNS_REPLY_GOOD) ==
+        EXPECT((dns_classify_reply(query, span_of(good.data, len)) == DNS_REPLY_GOOD) ==
                (len == good.len));
     dns_begin_response(&a, &q, room, sizeof(room));
     dns_copy_addresses_from_recursor_reply(&a, good, DNS_QUESTION_AT, 0);

@@ -73,7 +73,7 @@ void feed_write_change(const struct feed_change *c, struct buf *out)
     out->len = (size_t)(at - out->data);
 }
 
-void feed_write_page_end(const struct feed_page *p, struct buf *out)
+void feed_write_page_trailer(const struct feed_page *p, struct buf *out)
 {
     buf_u8(out, TAG_END);
     buf_u8(out, (uint8_t)((p->more ? END_MORE : 0) | (p->moved ? END_MOVED : 0)));

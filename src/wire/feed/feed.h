@@ -53,9 +53,9 @@ struct feed_page {
     bool moved;
 };
 
-/* To write a page, call feed_write_change for each change and then feed_write_page_end. */
+/* To write a page, call feed_write_change for each change and then feed_write_page_trailer. */
 void feed_write_change(const struct feed_change *c, struct buf *out);
-void feed_write_page_end(const struct feed_page *p, struct buf *out);
+void feed_write_page_trailer(const struct feed_page *p, struct buf *out);
 /* Decodes a page; its spans point into the input. Returns false if it is malformed or
  * incomplete. */
 bool feed_decode_page(struct span in, struct arena *arena, struct feed_page *out);

@@ -31,7 +31,7 @@ static void choose(int i, struct subscription *s, struct region_offer *offers, u
                                          .source = s->source,
                                          .received = offers[i].has,
                                          .last = last };
-    s->source = region_relay_choose_source(&s->relay, &c, world.now_ms);
+    s->source = region_relay_choose_region_to_pull_from(&s->relay, &c, world.now_ms);
 }
 
 static void choose_in(int i, uint32_t group)

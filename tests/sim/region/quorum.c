@@ -20,39 +20,39 @@ static uint64_t line_to(void *client, struct span region)
     return 1 + world.links[((struct client *)client)->site][site_of(region)].hang_ups;
 }
 
-static void send_poll(void *client, struct span region, const struct region_poll *p)
+static void send_poll(void *client, struct span region, const struct region_vote_request *p)
 {
     send_message(((struct client *)client)->site, site_of(region),
                  (struct message){ .kind = POLL, .bytes = p->heads, .poll = *p });
 }
 
-static bool vote(int i, int asker, struct message m)
+static bool vote(int i, int requester, struct message m)
 {
     struct buf heads;
     buf_open(&heads, &world.heap);
     m.poll.heads = m.bytes;
-    bool votes =
-        region_answer_quorum_poll_if_ready(world.sites[i].sync, site_name(asker), &m.poll, &heads);
+    bool votes = region_global_quorum_vote_if_caught_up(world.sites[i].sync, site_name(requester),
+                                                        &m.poll, &heads);
     if (votes)
-        send_message(i, asker,
+        send_message(i, requester,
                      (struct message){ .kind = VOTE, .bytes = buf_all(&heads), .poll = m.poll });
     buf_close(&heads);
     return votes || world.now_ms - m.due_ms > REGION_QUORUM_MS;
 }
 
-static void answer_polls(int i, int asker)
+static void answer_polls(int i, int requester)
 {
-    struct queue *q = &world.links[asker][i].polls;
+    struct queue *q = &world.links[requester][i].polls;
     for (size_t at = q->list.n; at-- > 0;)
-        if (vote(i, asker, q->list.items[at]))
+        if (vote(i, requester, q->list.items[at]))
             q->list.items[at] = q->list.items[--q->list.n];
 }
 
-void replication_on_quorum_vote(int i, int remote, struct message m)
+void global_quorum_on_vote_frame(int i, int remote, struct message m)
 {
     for (struct client *c = world.clients; c < world.clients + world.n_clients; c++)
         if (c->quorum && c->site == i)
-            region_quorum_on_vote(c->quorum, site_name(remote), m.poll.id, m.bytes);
+            region_global_quorum_on_vote(c->quorum, site_name(remote), m.poll.id, m.bytes);
 }
 
 /* ---- the oracle ---- */
@@ -107,11 +107,11 @@ void quorum_check_end(void)
 
 /* ---- clients ---- */
 
-static void end(struct client *c, enum region_quorum_step outcome)
+static void end(struct client *c, enum global_quorum_step outcome)
 {
     trace("%c: quorum request %d on %s: outcome %d, wrote w%d, saw w%d, floor w%d", 'a' + c->site,
           (int)(c - world.clients), c->text, outcome, c->write, c->saw, c->floor);
-    region_quorum_close(c->quorum);
+    region_global_quorum_close(c->quorum);
     c->quorum = NULL;
     c->outcome = outcome;
     MUST(outcome != REGION_QUORUM_UNREACHABLE || c->write < 0, "P10");
@@ -131,12 +131,12 @@ static void run_request(struct client *c)
         world.request = NULL;
         c->refused = c->write < 0 && (c->text[0] != '-' || c->saw >= 0);
     }
-    region_quorum_on_request_executed(c->quorum, true, world.now_ms);
+    region_global_quorum_on_request_executed(c->quorum, true, world.now_ms);
 }
 
 static void step(struct client *c)
 {
-    enum region_quorum_step next = region_quorum_step(c->quorum, world.now_ms);
+    enum global_quorum_step next = region_global_quorum_step(c->quorum, world.now_ms);
     if (next == REGION_QUORUM_RUN)
         c->run_at_ms = world.now_ms + c->pause_ms;
     if (c->run_at_ms == world.now_ms) {
@@ -163,10 +163,11 @@ struct client *quorum_request(int i, const char *text, struct client how)
     struct kv_op op = c->reads         ? (struct kv_op){ .type = KV_OP_RANGE, .range.key = key }
                       : text[0] == '-' ? (struct kv_op){ .type = KV_OP_DELETE, .del.key = key }
                                        : (struct kv_op){ .type = KV_OP_PUT, .put.key = key };
-    struct region_quorum_requirement need = region_quorum_requirement_for_op(site_state(i), &op);
-    c->quorum = region_quorum_open(world.sites[i].sync, &voters, 1,
-                                   c->whole ? (struct region_quorum_requirement){ 0 } : need,
-                                   c->reads ? NULL : c->id, world.now_ms);
+    struct global_quorum_requirement need =
+        region_global_quorum_requirement_for_op(site_state(i), &op);
+    c->quorum = region_global_quorum_open(world.sites[i].sync, &voters, 1,
+                                          c->whole ? (struct global_quorum_requirement){ 0 } : need,
+                                          c->reads ? NULL : c->id, world.now_ms);
     trace("%c: quorum request %d begins", 'a' + i, world.n_clients - 1);
     step(c);
     return c;
@@ -185,8 +186,8 @@ void quorum_random(int i)
 
 void quorum_tick(int i)
 {
-    for (int asker = 0; asker < world.n_sites; asker++)
-        answer_polls(i, asker);
+    for (int requester = 0; requester < world.n_sites; requester++)
+        answer_polls(i, requester);
     for (struct client *c = world.clients; c < world.clients + world.n_clients; c++)
         if (c->quorum && c->site == i)
             step(c);

@@ -140,13 +140,13 @@ static void respond(enum disaster disaster, int victim, int i)
 static void one_tick(void)
 {
     int i = pick(world.n_sites), j = pick(world.n_sites), writer = pick(world.n_sites);
-    int asker = pick(world.n_sites);
+    int requester = pick(world.n_sites);
     if (site_in(writer, 1))
         (pick(6) ? write_something : change_auth)(writer);
     if (world.typed && site_in(j, 1))
         typed_random(j);
-    if (site_in(asker, 1))
-        quorum_random(asker);
+    if (site_in(requester, 1))
+        quorum_random(requester);
     if (!pick(5))
         network_fault(i, j);
     if (!pick(3) && site_in(i, 1))

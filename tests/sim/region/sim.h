@@ -54,7 +54,7 @@ struct message {
     int64_t due_ms;
     struct span bytes;
     int64_t sent_ms;
-    struct region_poll poll;
+    struct region_vote_request poll;
 };
 
 struct queue {
@@ -75,8 +75,8 @@ struct client {
     bool reads, whole;            /* whole: it rests on all of the group, as a list does */
     int64_t pause_ms;             /* between the decision to run it and the run */
     int64_t step_ms;              /* of its region's clock, just then */
-    struct region_quorum *quorum; /* NULL: it has ended */
-    enum region_quorum_step outcome;
+    struct global_quorum_state *quorum; /* NULL: it has ended */
+    enum global_quorum_step outcome;
     int site;
     const char *text; /* the key; "-key" deletes */
     uint8_t id[REGION_REQUEST_BYTES];
@@ -235,7 +235,7 @@ struct subscription *hubs_subscription(int i, uint32_t group, uint64_t origin);
 /* how: its first four members. */
 struct client *quorum_request(int i, const char *text, struct client how);
 void quorum_random(int i);
-void replication_on_quorum_vote(int i, int remote, struct message m);
+void global_quorum_on_vote_frame(int i, int remote, struct message m);
 void quorum_tick(int i);
 void quorum_abort(int i);
 void quorum_check_end(void);

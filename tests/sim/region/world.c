@@ -174,13 +174,13 @@ static void deliver(int from, int to, struct message m)
                            .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_on_heartbeat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
-        region_sync_set_peer_state_time(s->sync, site_name(from), m.sent_ms);
+        region_sync_set_peer_heartbeat_time(s->sync, site_name(from), m.sent_ms);
         world.links[from][to].greeted = true;
         world.links[from][to].heard_ms = world.now_ms;
     } else if (m.kind == POLL) {
         VEC_PUSH(&world.links[from][to].polls.list, &world.heap, m);
     } else if (m.kind == VOTE) {
-        replication_on_quorum_vote(to, from, m);
+        global_quorum_on_vote_frame(to, from, m);
     } else if (m.kind == QUESTION) {
         if (m.bytes.data[0] == QUESTION_OPEN)
             world.sites[from].pinned[to] = s->disk.known;

@@ -117,7 +117,7 @@ static void changes_write(struct jsonw *w, const struct rest_call *call, const s
     jsonw_array_end(w);
 }
 
-static void tally_write(struct jsonw *w, const struct rollout_tally *t)
+static void tally_write(struct jsonw *w, const struct rollout_client_group_counts *t)
 {
     jsonw_put_number(w, "units", t->units);
     jsonw_put_number(w, "in", t->in);
@@ -128,7 +128,7 @@ static void tally_write(struct jsonw *w, const struct rollout_tally *t)
 static void waves_write(struct jsonw *w, const struct rollout *r, const struct rollout_census *c,
                         struct arena *arena)
 {
-    struct rollout_tally tallies[ROLLOUT_ALL_WAVES_MAX];
+    struct rollout_client_group_counts tallies[ROLLOUT_ALL_WAVES_MAX];
     if (c)
         rollout_count_client_groups_per_wave(&r->plan, &r->state, c, tallies);
     jsonw_put_array(w, "waves");
@@ -146,11 +146,11 @@ static void waves_write(struct jsonw *w, const struct rollout *r, const struct r
 static void clients_write(struct jsonw *w, const struct rollout *r, const struct rollout_census *c)
 {
     struct rollout_counts k = rollout_count_client_groups(&r->state, c);
-    struct rollout_tally zones[ZONES_LISTED_MAX];
+    struct rollout_client_group_counts zones[ZONES_LISTED_MAX];
     size_t n = rollout_count_client_groups_per_zone(&r->state, c, zones, ZONES_LISTED_MAX);
     jsonw_put_object(w, "clients");
-    tally_write(
-        w, &(struct rollout_tally){ SPAN_NONE, k.units, k.in, k.running, k.failed + k.looping });
+    tally_write(w, &(struct rollout_client_group_counts){ SPAN_NONE, k.units, k.in, k.running,
+                                                          k.failed + k.looping });
     jsonw_put_number(w, "silent", k.silent);
     jsonw_put_number(w, "away", k.away);
     jsonw_put_number(w, "polling", k.polling + k.others_polling);

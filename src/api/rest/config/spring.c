@@ -263,7 +263,7 @@ static enum err order_environments(struct rest_call *c, const struct kv *kv, str
         c->environment = a->profiles[p];
         size_t levels = rest_load_environment_chain(c, kv, arena);
         if (levels > 1 &&
-            !environment_ancestry_readable_at_revision(kv, c->revision, arena, c->chain, levels))
+            !environment_ancestry_is_not_compacted(kv, c->revision, arena, c->chain, levels))
             return ERR_COMPACTED;
         for (size_t i = 0; i < levels; i++)
             place_last(a, c->chain[i], a->profiles[p]);
@@ -701,14 +701,14 @@ static void read_sources(struct source_reader *x, int64_t revision)
 {
     const struct spring_ask *a = x->call->spring;
     struct spring_response *r = x->response = ARENA_NEW(x->arena, struct spring_response);
-    *r = (struct spring_response){
-        .encoder = { .encode = spring_response_encode, .close = spring_response_close },
-        .format = a->format,
-        .placeholders = a->placeholders,
-        .head = write_head(a, revision, x->arena),
-        .sources = ARENA_ARRAY(x->arena, struct spring_source, x->parts.n + 1),
-        .bytes_max = x->call->answer_bytes_max
-    };
+    *r = (struct spring_response){ .encoder = { .encode = spring_encode_config_server_response,
+                                                .close = spring_response_close },
+                                   .format = a->format,
+                                   .placeholders = a->placeholders,
+                                   .head = write_head(a, revision, x->arena),
+                                   .sources =
+                                       ARENA_ARRAY(x->arena, struct spring_source, x->parts.n + 1),
+                                   .bytes_max = x->call->answer_bytes_max };
     for (; r->n < x->parts.n && may_continue(x); r->n++) {
         const struct part *p = &x->parts.items[r->n];
         struct spring_source *s = &r->sources[r->n];

@@ -74,7 +74,8 @@ struct span spring_config_key_to_property_name(struct buf *name, struct span key
 /* True if the filter selects the property `name`. Adds the cost of the lookup, in bytes, to
  * *cost_bytes. */
 bool spring_filter_matches_property(struct spring_filter f, struct span name, size_t *cost_bytes);
-struct encoded spring_response_encode(const struct encoder *e, size_t budget, struct arena *arena);
+struct encoded spring_encode_config_server_response(const struct encoder *e, size_t work_budget,
+                                                    struct arena *arena);
 void spring_response_close(struct encoder *e);
 
 /* ---- spring_file.c ---- */

@@ -190,13 +190,14 @@ static void write_file(struct property_writer *x)
     json_decref(file.sources);
 }
 
-struct encoded spring_response_encode(const struct encoder *e, size_t budget, struct arena *arena)
+struct encoded spring_encode_config_server_response(const struct encoder *e, size_t work_budget,
+                                                    struct arena *arena)
 {
     const struct spring_response *r = (const struct spring_response *)e;
     size_t left = SPRING_BYTES_MAX - r->work;
     struct property_writer x = { .response = r,
                                  .arena = arena,
-                                 .budget = budget < left ? budget : left };
+                                 .budget = work_budget < left ? work_budget : left };
     struct buf out;
     buf_open(&out, arena->alloc);
     buf_open(&x.name, arena->alloc);

@@ -1,16 +1,16 @@
 /* Sends requests of etcd's Auth service, and prints their results. */
 #include <string.h>
 #include "cli/client.h"
-#include "cli/cmd/auth_call.h"
+#include "cli/cmd/auth_rpc.h"
 #include "cli/message.h"
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/table.h"
 
-struct auth_call *auth_call_new_from_cli_args(const struct options *o, struct arena *arena)
+struct auth_rpc *auth_rpc_new_from_cli_args(const struct options *o, struct arena *arena)
 {
-    struct auth_call *c = ARENA_NEW(arena, struct auth_call);
-    *c = (struct auth_call){ .o = o, .arena = arena };
+    struct auth_rpc *c = ARENA_NEW(arena, struct auth_rpc);
+    *c = (struct auth_rpc){ .o = o, .arena = arena };
     if (o->n_args > 1)
         c->name = span_text(o->args[1]);
     if (o->n_args > 2)
@@ -19,9 +19,9 @@ struct auth_call *auth_call_new_from_cli_args(const struct options *o, struct ar
     return c;
 }
 
-int auth_call_send(struct auth_call *c, const char *path)
+int auth_rpc_send(struct auth_rpc *c, const char *grpc_method)
 {
-    int status = grpc_once(c->o, path, &c->request, c->arena, &c->answer);
+    int status = grpc_once(c->o, grpc_method, &c->request, c->arena, &c->answer);
     if (c->request.data)
         explicit_bzero(c->request.data, c->request.cap); /* the request may hold a password */
     buf_close(&c->request);
@@ -29,7 +29,7 @@ int auth_call_send(struct auth_call *c, const char *path)
 }
 
 /* Reports success: {"done":true} with --output json, otherwise the text. */
-static int told(const struct auth_call *c, const char *text)
+static int told(const struct auth_rpc *c, const char *text)
 {
     if (c->o->json)
         puts("{\"done\":true}");
@@ -38,14 +38,15 @@ static int told(const struct auth_call *c, const char *text)
     return EXIT_DONE;
 }
 
-int auth_call_send_and_print(struct auth_call *c, const char *path, const char *text)
+int auth_rpc_send_and_print(struct auth_rpc *c, const char *grpc_method,
+                            const char *success_message)
 {
-    int status = auth_call_send(c, path);
-    return status == EXIT_DONE ? told(c, text) : status;
+    int status = auth_rpc_send(c, grpc_method);
+    return status == EXIT_DONE ? told(c, success_message) : status;
 }
 
-void auth_call_print_names(const struct auth_call *c, const char *title, const struct span *names,
-                           size_t n)
+void auth_rpc_print_user_or_role_names(const struct auth_rpc *c, const char *title,
+                                       const struct span *names, size_t n)
 {
     struct buf b;
     struct jsonw w;

@@ -1,8 +1,8 @@
-/* tenure: a lease that the client keeps alive, and the lock or leadership attached to it. */
+/* lease_holder: a lease that the client keeps alive, and the lock or leadership attached to it. */
 #pragma once
 #include "libconfman/confman_int.h"
 
-enum lease_holder_kind { TENURE_LEASE, TENURE_LOCK, TENURE_ELECTION };
+enum lease_holder_kind { HOLDER_LEASE, HOLDER_LOCK, HOLDER_ELECTION };
 
 struct lease_holder {
     struct confman *client;

@@ -5,16 +5,16 @@
  * lease. The server responds once the client has acquired it. As in etcd, that request can be
  * retried with the same lease. */
 #include <stdlib.h>
-#include "libconfman/tenure.h"
+#include "libconfman/lease_holder.h"
 #include "wire/protobuf/etcd_pb.h"
 #include "wire/protobuf/protobuf.h"
 
 enum {
-    TENURE_TTL_S = 30,
-    TENURE_TTL_MAX_S = 86400,
-    TENURE_RETRY_MS = 500, /* retry delay after a failure */
+    HOLDER_TTL_S = 30,
+    HOLDER_TTL_MAX_S = 86400,
+    HOLDER_RETRY_MS = 500, /* retry delay after a failure */
     /* Retry delay after the server rejected the request, which only an operator can fix. */
-    TENURE_REFUSED_MS = 10000,
+    HOLDER_REFUSED_MS = 10000,
 };
 #define FOREVER_MS (INT64_C(100) * 365 * 86400 * 1000)
 
@@ -51,7 +51,7 @@ static struct rpc *new_call(struct lease_holder *t, const char *path, int64_t ti
 static void schedule_retry(struct lease_holder *t, const struct confman_error *error)
 {
     t->due_ms =
-        client_now(t->client) + (error_refuses(error->code) ? TENURE_REFUSED_MS : TENURE_RETRY_MS);
+        client_now(t->client) + (error_refuses(error->code) ? HOLDER_REFUSED_MS : HOLDER_RETRY_MS);
     monitor_enter(t->client->monitor);
     t->error = *error;
     monitor_wake(t->client->monitor);
@@ -70,7 +70,7 @@ static void on_acquired(struct confman *c, struct rpc *call)
     arena_open(&arena, &c->alloc);
     t->taking = NULL;
     bool ok = call->error.code == CONFMAN_OK && rpc_message(call, &message);
-    if (t->kind == TENURE_LOCK)
+    if (t->kind == HOLDER_LOCK)
         ok = ok && pb_lock_response_decode(message, &arena, &lock) == ERR_OK && lock.key.len;
     else
         ok = ok && pb_campaign_response_decode(message, &arena, &office) == ERR_OK;
@@ -94,7 +94,7 @@ static void on_acquired(struct confman *c, struct rpc *call)
 
 static void start_acquire(struct lease_holder *t)
 {
-    bool lock = t->kind == TENURE_LOCK;
+    bool lock = t->kind == HOLDER_LOCK;
     t->taking = new_call(t, lock ? "/v3lockpb.Lock/Lock" : "/v3electionpb.Election/Campaign",
                          FOREVER_MS, on_acquired);
     struct pb_lock_request l = { .name = buf_all(&t->name), .lease = t->lease };
@@ -122,7 +122,7 @@ static void update_lease(struct lease_holder *t, int64_t lease, int64_t ttl_s)
     t->lease = ended ? 0 : lease;
     t->until_ms = ended ? 0 : t->asked_ms + ttl_s * 1000;
     t->held = t->held && !ended;
-    t->over = t->over || (ended && t->kind != TENURE_ELECTION);
+    t->over = t->over || (ended && t->kind != HOLDER_ELECTION);
     monitor_wake(c->monitor);
     monitor_leave(c->monitor);
     t->due_ms = client_now(c) + (ended ? 0 : ttl_s * 1000 / 3);
@@ -161,7 +161,7 @@ static void on_renewed(struct confman *c, struct rpc *call)
     if (ok || call->error.code == CONFMAN_NOT_FOUND)
         update_lease(t, t->lease, r.ttl);
     else
-        t->due_ms = client_now(c) + TENURE_RETRY_MS;
+        t->due_ms = client_now(c) + HOLDER_RETRY_MS;
     arena_close(&arena);
     rpc_free(call);
 }
@@ -226,7 +226,7 @@ static bool step(struct lease_holder *t)
         return false;
     if (!t->asking && due)
         send_lease_request(t);
-    if (t->lease && t->kind != TENURE_LEASE && !t->held && !t->taking &&
+    if (t->lease && t->kind != HOLDER_LEASE && !t->held && !t->taking &&
         (due || t->error.code == CONFMAN_OK))
         start_acquire(t);
     return false;
@@ -271,7 +271,7 @@ int64_t lease_holder_next_timeout_ms(const struct confman *c, int64_t ms)
 
 struct open_args {
     struct work work;
-    struct lease_holder *tenure;
+    struct lease_holder *holder;
     const char *name, *value;
     int64_t ttl_ms;
 };
@@ -279,18 +279,18 @@ struct open_args {
 static void do_open(void *context)
 {
     struct open_args *p = context;
-    struct lease_holder *t = p->tenure;
+    struct lease_holder *t = p->holder;
     struct confman *c = p->work.c;
     bool named =
-        t->kind == TENURE_LEASE || (p->name && p->name[0] && utf8_valid(span_text(p->name)));
-    if (!named || p->ttl_ms < 0 || p->ttl_ms > TENURE_TTL_MAX_S * INT64_C(1000)) {
+        t->kind == HOLDER_LEASE || (p->name && p->name[0] && utf8_valid(span_text(p->name)));
+    if (!named || p->ttl_ms < 0 || p->ttl_ms > HOLDER_TTL_MAX_S * INT64_C(1000)) {
         error_set(p->work.error, CONFMAN_INVALID, "it wants a name, and a time of up to a day");
         return;
     }
     buf_text(&t->name, p->name ? p->name : "");
     buf_text(&t->value, p->value ? p->value : "");
     t->client = c;
-    t->ttl_s = p->ttl_ms ? (p->ttl_ms + 999) / 1000 : TENURE_TTL_S;
+    t->ttl_s = p->ttl_ms ? (p->ttl_ms + 999) / 1000 : HOLDER_TTL_S;
     monitor_enter(c->monitor);
     t->next = c->taking_part;
     c->taking_part = t;
@@ -299,7 +299,7 @@ static void do_open(void *context)
     monitor_leave(c->monitor);
 }
 
-static void free_tenure(struct lease_holder *t)
+static void free_holder(struct lease_holder *t)
 {
     buf_close(&t->name);
     buf_close(&t->value);
@@ -312,19 +312,19 @@ enum confman_code lease_holder_open(struct confman *c, enum lease_holder_kind ki
                                     struct lease_holder **out, struct confman_error *error)
 {
     struct open_args p = { .name = name, .value = value, .ttl_ms = ttl_ms };
-    p.tenure = calloc(1, sizeof(*p.tenure));
-    if (!p.tenure)
+    p.holder = calloc(1, sizeof(*p.holder));
+    if (!p.holder)
         return error_set(error, CONFMAN_NO_MEMORY, "no memory");
-    alloc_heap(&p.tenure->alloc);
-    p.tenure->kind = kind;
-    buf_open(&p.tenure->name, &p.tenure->alloc);
-    buf_open(&p.tenure->value, &p.tenure->alloc);
-    buf_open(&p.tenure->key, &p.tenure->alloc);
+    alloc_heap(&p.holder->alloc);
+    p.holder->kind = kind;
+    buf_open(&p.holder->name, &p.holder->alloc);
+    buf_open(&p.holder->value, &p.holder->alloc);
+    buf_open(&p.holder->key, &p.holder->alloc);
     enum confman_code code = work_run(&p.work, c, error, do_open);
     if (code == CONFMAN_OK)
-        *out = p.tenure;
+        *out = p.holder;
     else
-        free_tenure(p.tenure);
+        free_holder(p.holder);
     return code;
 }
 
@@ -343,7 +343,7 @@ static void do_close(void *context)
     /* If `closed` is not set, the background thread failed while it was still using `t`. Freeing it
      * would be unsafe, so it is leaked. */
     if (closed)
-        free_tenure(t);
+        free_holder(t);
 }
 
 void lease_holder_close(struct lease_holder *holder)
@@ -355,7 +355,7 @@ void lease_holder_close(struct lease_holder *holder)
 
 static bool is_acquired(const struct lease_holder *t)
 {
-    return t->lease && (t->kind == TENURE_LEASE || t->held);
+    return t->lease && (t->kind == HOLDER_LEASE || t->held);
 }
 
 enum confman_code lease_holder_wait_acquired(struct lease_holder *holder, int64_t timeout_ms,

@@ -1,4 +1,5 @@
-/* Collects the values that an import reader finds, grouped into the bodies of import requests. */
+/* The import session collects the values that a reader finds, and groups them into the bodies of
+ * import requests. */
 #include <ctype.h>
 #include "base/format.h"
 #include "cli/import/import_int.h"
@@ -16,25 +17,26 @@ const char *import_printable_name(struct arena *arena, struct span name)
     return arena_take_text(arena, &b);
 }
 
-bool import_collector_set_error(struct import_collector *h, struct span name, const char *why)
+bool import_fail_with_error(struct import_session *h, struct span name, const char *why)
 {
     if (!h->fault.why[0])
         sink_set_error(&h->fault, true, "%.200s: %s", import_printable_name(&h->arena, name), why);
     return false;
 }
 
-void import_collector_print_note(struct import_collector *h, struct span name, const char *text)
+void import_print_note_about_config(struct import_session *h, struct span name, const char *text)
 {
     if (!h->quiet)
-        fprintf(stderr, "%s: %s\n", terminal_escape(import_printable_name(&h->arena, name)), text);
+        fprintf(stderr, "%s: %s\n",
+                terminal_escape_single_line(import_printable_name(&h->arena, name)), text);
 }
 
-static struct span prefix_of(const struct import_collector *h)
+static struct span prefix_of(const struct import_session *h)
 {
     return span_text(option_text_or(h->o, "source-prefix", ""));
 }
 
-static bool is_wanted(const struct import_collector *h, struct span *environment, struct span name)
+static bool is_wanted(const struct import_session *h, struct span *environment, struct span name)
 {
     const char *chosen = option_text(h->o, "environment");
     if (!environment->data)
@@ -45,7 +47,7 @@ static bool is_wanted(const struct import_collector *h, struct span *environment
 
 /* Adds a value to the import request for its format and environment, and closes the value buffer. A
  * Redis SCAN may return a key twice, so a duplicate with the same value is accepted. */
-static void add_value(struct import_collector *h, const char *format, struct span environment,
+static void add_value(struct import_session *h, const char *format, struct span environment,
                       struct span name, struct buf *value)
 {
     if (is_wanted(h, &environment, name)) {
@@ -59,15 +61,14 @@ static void add_value(struct import_collector *h, const char *format, struct spa
         h->bytes += name.len + value->len;
         bool cut = strlen(key) + prefix_of(h).len != name.len;
         if (memchr(environment.data, 0, environment.len))
-            import_collector_set_error(h, environment,
-                                       "an environment's name cannot have zero bytes");
+            import_fail_with_error(h, environment, "an environment's name cannot have zero bytes");
         else if (!cut && before && !json_equal(before, text))
-            import_collector_set_error(h, name, "the source has two values for this name");
+            import_fail_with_error(h, name, "the source has two values for this name");
         else if (cut || json_object_set(unit, key, text))
-            import_collector_set_error(h, name, "a name must be UTF-8 without zero bytes");
+            import_fail_with_error(h, name, "a name must be UTF-8 without zero bytes");
         else if (h->bytes > IMPORT_BYTES_MAX)
-            import_collector_set_error(h, SPAN("the source"),
-                                       "it has more than 256 MiB; see --source-prefix");
+            import_fail_with_error(h, SPAN("the source"),
+                                   "it has more than 256 MiB; see --source-prefix");
         json_decref(text);
     }
     buf_close(value);
@@ -107,33 +108,33 @@ static void write_value(const struct jdoc *v, struct buf *out)
     }
 }
 
-void import_collector_add_jdoc(struct import_collector *h, struct span environment,
-                               struct span name, const struct jdoc *value)
+void import_add_parsed_json_config(struct import_session *h, struct span environment,
+                                   struct span name, const struct jdoc *value)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
-    bool wrapped = export_json_value_looks_like_binary(value);
+    bool wrapped = export_json_collides_with_bytes_wrapper(value);
     buf_text(&b, wrapped ? "{\"$json\":" : "");
     write_value(value, &b);
     buf_text(&b, wrapped ? "}" : "");
     add_value(h, "json", environment, name, &b);
 }
 
-void import_collector_add_json(struct import_collector *h, struct span environment,
-                               struct span name, struct span json)
+void import_add_json_config(struct import_session *h, struct span environment, struct span name,
+                            struct span json)
 {
     struct jdoc *value;
     struct jdoc_fault fault;
     if (!is_wanted(h, &environment, name))
         return;
     if (jdoc_read(json, &h->scratch, &value, &fault) == ERR_OK)
-        import_collector_add_jdoc(h, environment, name, value);
+        import_add_parsed_json_config(h, environment, name, value);
     else
-        import_collector_set_error(h, name, "its value is not JSON, though its type says so");
+        import_fail_with_error(h, name, "its value is not JSON, though its type says so");
 }
 
-void import_collector_add_bytes(struct import_collector *h, struct span environment,
-                                struct span name, struct span base64)
+void import_add_binary_config(struct import_session *h, struct span environment, struct span name,
+                              struct span base64)
 {
     struct buf b, escaped;
     buf_open(&b, &cli_heap);
@@ -154,23 +155,23 @@ void import_collector_add_bytes(struct import_collector *h, struct span environm
     add_value(h, "json", environment, name, &b);
 }
 
-void import_collector_add_text(struct import_collector *h, struct span environment,
-                               struct span name, struct span value)
+void import_add_text_config(struct import_session *h, struct span environment, struct span name,
+                            struct span value)
 {
     struct buf base64;
     if (utf8_valid(value)) {
-        import_collector_add_jdoc(h, environment, name,
-                                  &(struct jdoc){ .type = JDOC_STRING, .text = value });
+        import_add_parsed_json_config(h, environment, name,
+                                      &(struct jdoc){ .type = JDOC_STRING, .text = value });
         return;
     }
     buf_open(&base64, &cli_heap);
     base64_encode(value, false, &base64);
-    import_collector_add_bytes(h, environment, name, buf_all(&base64));
+    import_add_binary_config(h, environment, name, buf_all(&base64));
     buf_close(&base64);
 }
 
-void import_collector_add_secret(struct import_collector *h, struct span environment,
-                                 struct span name)
+void import_add_secret_reference_config(struct import_session *h, struct span environment,
+                                        struct span name)
 {
     struct buf b;
     if (!is_wanted(h, &environment, name))
@@ -183,16 +184,15 @@ void import_collector_add_secret(struct import_collector *h, struct span environ
             *at = '_';
     const char *other = json_string_value(json_object_get(h->secrets, path));
     if (other && strcmp(other, owner) != 0) {
-        import_collector_set_error(
-            h, span_text(owner),
-            arena_format(&h->scratch,
-                         "it would share a secret with %s; rename one, so that "
-                         "they differ in an ASCII letter or digit",
-                         other));
+        import_fail_with_error(h, span_text(owner),
+                               arena_format(&h->scratch,
+                                            "it would share a secret with %s; rename one, so that "
+                                            "they differ in an ASCII letter or digit",
+                                            other));
         return;
     }
     json_object_set_new(h->secrets, path, json_string_nocheck(owner));
-    import_collector_print_note(
+    import_print_note_about_config(
         h, name,
         arena_format(&h->scratch, "is encrypted; give it with: confman secret put %s value=-",
                      path));
@@ -201,8 +201,8 @@ void import_collector_add_secret(struct import_collector *h, struct span environ
     add_value(h, "json", environment, name, &b);
 }
 
-void import_collector_add_flag(struct import_collector *h, struct span environment,
-                               struct span name, struct span json)
+void import_add_feature_flag(struct import_session *h, struct span environment, struct span name,
+                             struct span json)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -210,7 +210,7 @@ void import_collector_add_flag(struct import_collector *h, struct span environme
     add_value(h, "flags", environment, name, &b);
 }
 
-void import_collector_encode_values(json_t *unit, struct buf *out)
+void import_encode_values_as_json(json_t *unit, struct buf *out)
 {
     const char *name;
     json_t *value;

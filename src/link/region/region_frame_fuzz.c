@@ -7,20 +7,20 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 enum { UNPACKED_MAX = 1 << 20 };
 
-static void check_batch(struct alloc *heap, const struct feed_batch *b)
+static void check_batch(struct alloc *heap, const struct region_frame_batch *b)
 {
     struct buf room, packed, again;
     struct span records, rest, record, back;
     buf_open(&room, heap);
     buf_open(&packed, heap);
     buf_open(&again, heap);
-    if (b->size < UNPACKED_MAX && feed_batch_decompress(b, &room, &records) == ERR_OK) {
-        struct feed_batch new = *b;
+    if (b->size < UNPACKED_MAX && region_batch_decompress(b, &room, &records) == ERR_OK) {
+        struct region_frame_batch new = *b;
         rest = records;
-        while (feed_next_record(&rest, &record))
+        while (region_batch_next_record(&rest, &record))
             CHECK(record.len < records.len);
-        feed_batch_compress(records, &new, &packed);
-        enum err e = feed_batch_decompress(&new, &again, &back);
+        region_batch_compress(records, &new, &packed);
+        enum err e = region_batch_decompress(&new, &again, &back);
         CHECK(e == ERR_OK && span_equal(back, records));
     }
     buf_close(&room);
@@ -32,13 +32,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     struct alloc heap;
     struct buf out;
-    struct feed_frame f;
+    struct region_frame f;
     alloc_heap(&heap);
     buf_open(&out, &heap);
-    if (feed_decode_frame(span_of(data, size), &f) == ERR_OK) {
-        feed_encode_frame(&f, &out);
+    if (region_frame_decode(span_of(data, size), &f) == ERR_OK) {
+        region_frame_encode(&f, &out);
         CHECK(span_equal(buf_all(&out), span_of(data, size)));
-        if (f.type == FEED_BATCH)
+        if (f.type == REGION_FRAME_BATCH)
             check_batch(&heap, &f.batch);
     }
     buf_close(&out);
