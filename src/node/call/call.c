@@ -39,7 +39,7 @@ struct call *call_new(struct conn *c)
     return call;
 }
 
-void call_take_request_id(struct call *call, const struct http_request *r)
+inline void call_take_request_id(struct call *call, const struct http_request *r)
 {
     struct span id = request_id_from_headers(r);
     if (id.len)
@@ -83,7 +83,7 @@ static void unmark_long_lived(struct call *call)
 }
 
 /* Releases everything except the call's memory, which stays until its last proposal returns. */
-void call_cleanup(struct call *call)
+inline void call_cleanup(struct call *call)
 {
     struct node *n = call->node;
     call_pop_all_work_items(call);
@@ -146,7 +146,7 @@ bool call_extend_quorum_wait(struct node *n, struct loop_timer *timer, int64_t l
 
 /* ---- gRPC responses ---- */
 
-struct buf *call_message_begin(struct call *call)
+inline struct buf *call_message_begin(struct call *call)
 {
     CHECK(call->method && !call->ended);
     if (call_gateway(call))
@@ -159,7 +159,7 @@ struct buf *call_message_begin(struct call *call)
     return net_grpc_begin_message(call->stream);
 }
 
-void call_message_end(struct call *call)
+inline void call_message_end(struct call *call)
 {
     call->node->metrics.methods[call->method->number].sent++;
     if (call_gateway(call))
@@ -387,7 +387,8 @@ void call_answer_http(struct call *call, const struct http_answer *a)
         call_send_forwarded_http_response(call, a);
         return;
     }
-    struct http_header headers[1 + CALL_HEADERS_MAX] = { { SPAN(":status"), SPAN_NONE } };
+    struct http_header headers[1 + CALL_HEADERS_MAX];
+    headers[0].name = SPAN(":status");
     size_t n = call_build_headers(call, a->headers, a->header_count, headers + 1);
     call->ended = true;
     if (call->stream) {
@@ -537,7 +538,7 @@ static void refuse_response(struct call *call, const struct reply *reply, enum e
         call_refuse_http(call, ERR_ANSWER_TOO_LARGE, applied);
 }
 
-void call_answer(struct call *call, const struct reply *reply)
+inline void call_answer(struct call *call, const struct reply *reply)
 {
     enum err e = admit_response(call, reply);
     if (e == ERR_OK)
@@ -883,7 +884,7 @@ void call_handle_grpc_message(struct call *call, struct span message, struct req
         call_decode_and_dispatch(call, message);
 }
 
-void call_decode_and_dispatch(struct call *call, struct span message)
+inline void call_decode_and_dispatch(struct call *call, struct span message)
 {
     struct request r;
     enum err e = etcd_decode(call->method, message, &call->node->turn, &r);

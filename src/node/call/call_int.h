@@ -40,8 +40,8 @@ struct share {
     int64_t ends_us; /* 0 before the iteration's first request */
     bool spent;
     unsigned etcd_calls;
-    struct conn *first,
-        *last; /* the connections with postponed calls, in the order of their turns */
+    /* The connections with postponed calls, in the order of their turns. */
+    struct conn *first, *last;
 };
 
 struct serve {

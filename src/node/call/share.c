@@ -44,7 +44,7 @@ bool call_share_is_spent(struct node *n)
 
 /* etcd's requests are the hot path, and its large reads already run in steps (long_range.c). So
  * most of them reuse the result of the last clock read. */
-bool call_must_be_postponed(struct call *call)
+inline bool call_must_be_postponed(struct call *call)
 {
     struct node *n = call->node;
     struct share *s = &n->state.serve->share;
