@@ -36,7 +36,8 @@ static size_t estimate_instance_bytes(const struct catalog_instance *i)
            (i->maintenance ? i->maintenance->value_size : 0);
 }
 
-/* Stops counting above CONSUL_LARGE_LIST_BYTES. */
+/* Estimates the size of the JSON for a service's instances and their nodes. It stops adding once
+ * the size exceeds CONSUL_LARGE_LIST_BYTES. */
 static size_t estimate_service_bytes(const struct catalog_service *s)
 {
     size_t bytes = 0;

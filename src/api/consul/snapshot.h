@@ -5,7 +5,8 @@
 #include "api/consul/consul.h"
 
 enum {
-    /* A list of the whole catalog is large if it has to examine more instances or nodes. */
+    /* A list of the whole catalog counts as large if building it examines more than this number of
+     * instances or nodes. */
     CONSUL_LARGE_LIST_ITEMS = 4096,
     /* A list of instances or checks is large if its estimated size is above this. */
     CONSUL_LARGE_LIST_BYTES = 16 << 20,

@@ -166,7 +166,9 @@ struct object_in_rollout {
 
 struct directory_command {
     struct options options; /* a copy of the command's options, with `quiet` set */
-    bool serializable;      /* True for --consistency serializable, which `options` then omits. */
+    /* True if the user gave --consistency serializable. That level is removed from `options`, so
+     * that it is not sent to the server. */
+    bool serializable;
     struct arena *arena;
     struct arena scratch; /* temporary memory for one response or one validation */
     size_t errors;

@@ -10,9 +10,9 @@ void directory_init_command_state(struct directory_command *r, const struct opti
 {
     *r = (struct directory_command){ .options = *o, .arena = arena };
     r->options.quiet = true;
-    /* An explicit level is sent with every request, and some routes refuse these two. Neither has
-     * to be passed on: these commands ask for linearizable reads themselves, and the server's
-     * default is serializable. */
+    /* An explicit consistency level is sent with every request, but some routes refuse
+     * "serializable" and "linearizable". So these two levels are not sent. Neither is needed: these
+     * commands request linearizable reads themselves, and the server's default is serializable. */
     r->serializable = o->consistency && strcmp(o->consistency, "serializable") == 0;
     if (r->serializable || (o->consistency && strcmp(o->consistency, "linearizable") == 0))
         r->options.consistency = NULL;

@@ -215,8 +215,9 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     free_instance(c, i);
 }
 
-/* Returns false for a service whose key has an escaped byte, because a comma or a space in its name
- * would have another meaning in a list of VIP addresses. */
+/* True if the record's name and its Eureka VIP addresses all equal the service's name, ignoring
+ * case. The result is false if the service's key has an escaped byte, because the name could then
+ * contain a comma or a space, which has another meaning in a list of VIP addresses. */
 static bool has_only_service_name(const struct catalog_service *s, const struct catalog_record *r)
 {
     if (catalog_compare_ignoring_case(r->name, s->key) != 0)

@@ -194,8 +194,9 @@ struct catalog_instance {
         held; /* the highest enum catalog_status_delay_reason value among the instance's checks */
     /* True if the instance has exactly one check, with the ID "service:<instance ID>". */
     bool plain;
-    /* True if the record is known to give the instance no name but its service's, not even as a
-     * Eureka VIP address. Eureka's lists then need not parse the record to check those names. */
+    /* True if the instance is known to have no name other than that of its service, so any Eureka
+     * VIP address in its record equals the service's name. Eureka's lists then need not parse the
+     * record to check the names. */
     bool has_only_service_name;
     struct catalog_check_timer *ttl; /* linked list of the timers of its checks */
     /* passing and warning are the load-balancing weights for those two statuses. */
@@ -232,9 +233,9 @@ struct catalog_service {
      * that it is added only once per batch of changes. */
     uint64_t touched;
     uint32_t n_tombstones; /* number of recently deregistered instances */
-    /* Each namespace has a hash of its list of services, which wakes blocking queries when it
-     * changes. `listed` is this service's contribution to it, and `stale` is set if `listed` is out
-     * of date. */
+    /* Each namespace stores a hash of its list of services, and a change of that hash wakes
+     * blocking queries. `listed` is this service's contribution to the hash. `stale` is true if
+     * `listed` must be computed again. */
     bool stale;
     uint64_t listed;
     int64_t buried; /* revision of the service's newest tombstone (deregistration) */
@@ -412,7 +413,8 @@ struct catalog_check_timer {
 };
 
 void catalog_set_clock(struct catalog *c, int64_t now_ms);
-/* Sets the Unix time that corresponds to the last catalog_set_clock. */
+/* Sets the current Unix time. The catalog keeps it as an offset from the monotonic time that was
+ * last passed to catalog_set_clock. */
 void catalog_set_wall_clock(struct catalog *c, int64_t wall_ms);
 /* Sets whether changes come from replaying the log. A replayed registration does not count as a
  * heartbeat. */
@@ -472,8 +474,8 @@ uint64_t catalog_get_probing_member(const struct catalog *c, const struct catalo
 /* True if the latest assignment of probes moved the instance from another member to this member. */
 bool catalog_probe_was_reassigned_to_self(const struct catalog *c,
                                           const struct catalog_instance *i);
-/* Schedules an early probe for each check of a newly assigned instance that is failing or whose
- * last probe may have been missed. */
+/* Call this for an instance that this member has just taken over probing. It schedules an early
+ * probe for each check that is failing, or whose last probe may have been missed. */
 void catalog_schedule_reassigned_probes(struct catalog *c, const struct catalog_instance *i);
 /* True if any instance has been registered, so that there is probing work to assign. */
 bool catalog_has_registrations(const struct catalog *c);
@@ -535,9 +537,9 @@ struct catalog_mass_failure_guard *catalog_mass_failure_guard_open(struct alloc 
 void catalog_mass_failure_guard_close(struct catalog_mass_failure_guard *g);
 /* call periodically */
 void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64_t now_ms);
-/* True if this instance may be marked critical because one member's probe timed out, without a
- * second member's confirmation. Only a limited number of a service's instances may fail that way
- * (guard.c), and a true result uses up one of them. */
+/* True if the instance is allowed to become critical after one member's probe timed out, without
+ * confirmation by a second member. Only a limited number of a service's instances are allowed to
+ * fail that way (guard.c). If the result is true, this instance counts against that limit. */
 bool catalog_mass_failure_guard_admit_failure(struct catalog_mass_failure_guard *g,
                                               const struct catalog_instance *i, int64_t now_ms,
                                               int64_t wall_ms);
@@ -577,9 +579,10 @@ int64_t catalog_service_list_revision(const struct catalog *c, struct span ns);
 /* Returns the revision of the namespace's list of nodes. Its lists of checks use the same
  * revision. */
 int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
-/* Returns the blocking-query index of a response that includes provisional (uncommitted) writes, or
- * 0 if it includes none. A committed revision R has the index R << 8, and the result uses the
- * numbers between two such indexes. An empty service means the whole namespace. */
+/* Returns the blocking-query index for a response about the service, if the response includes
+ * provisional (uncommitted) writes, and otherwise 0. An empty `service` means the whole namespace.
+ * A committed revision R has the index R << 8, which leaves the numbers between two revisions free
+ * for provisional writes. */
 uint64_t catalog_provisional_blocking_index(const struct catalog *c, struct span ns,
                                             struct span service);
 /* Returns the blocking-query index of a response with this revision. The index rises whenever the
@@ -688,11 +691,14 @@ struct catalog_probe_result {
      * and this is its ID. 0 if the result counts without confirmation. */
     uint64_t second;
     bool damps; /* true if the recovery of a flapping check may be delayed */
-    /* If not empty, the key that assigns probes to members; it must be unchanged at commit. */
+    /* If not empty, this is the store key that assigns probes to members. The transaction commits
+     * only if that key still has the revision `assigned`. */
     struct span assignment;
     int64_t assigned; /* the expected revision of the assignment key */
 };
-/* Applies a probe result, subject to the check's thresholds. */
+/* Builds the transaction that stores a probe result. The check's status changes only once enough
+ * consecutive results agree (see `failures`, `warnings` and `successes` in struct
+ * catalog_check). */
 enum err catalog_build_probe_result_txn(const struct catalog_write_context *context,
                                         const struct catalog_probe_result *r,
                                         struct txn *out) MUST_CHECK;
@@ -736,8 +742,8 @@ struct catalog_write {
     /* One check for CATALOG_CHECK_ADD, or an array of n_checks for CATALOG_PUT. */
     const struct catalog_check *check;
     size_t n_checks;
-    /* The name of the instance's service, if the client gave it. A registration that may take
-     * its ID from another service leaves it empty. */
+    /* The name of the instance's service, if the client gave it. Leave it empty in a registration
+     * that is allowed to take over its instance ID from another service. */
     struct span service;
     /* True if the write must fail without a quorum instead of being accepted provisionally. */
     bool strict;

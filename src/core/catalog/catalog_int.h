@@ -65,8 +65,7 @@ bool catalog_decode_maintenance(struct span value, struct arena *arena, struct s
 
 /* ---- the index ---- */
 
-bool catalog_is_unescaped_byte(
-    uint8_t c); /* true if a name in a key can contain the byte as it is */
+bool catalog_is_unescaped_byte(uint8_t c); /* true if keys store this byte without a %XX escape */
 int catalog_compare_ignoring_case(struct span a, struct span b);
 
 static inline const struct catalog_agent *catalog_agent_of_spelling(const struct tree_node *node)
@@ -194,8 +193,9 @@ void catalog_add_service_list_hash_to_txn(const struct catalog_ns *ns, uint64_t 
 const struct kv_version *catalog_get_key_from_overlay_or_store(const struct catalog *c,
                                                                const struct kv *kv,
                                                                struct span key);
-/* Overrides a key's committed value with an uncommitted value (a shadow), and adds the shadow to
- * *list. The index does not change until catalog_reindex_overlay_keys is called. */
+/* Makes the catalog use an uncommitted value for the key instead of the committed one. Returns the
+ * overlay entry that holds the value, and adds it to *list if it is new. The index does not change
+ * until catalog_reindex_overlay_keys is called. */
 struct catalog_overlay_entry *catalog_overlay_put(struct catalog *c,
                                                   const struct catalog_write_context *context,
                                                   struct catalog_overlay_entry **list,

@@ -8,19 +8,19 @@
 #include "core/catalog/catalog.h"
 
 struct catalog_copier {
-    struct alloc alloc; /* must be first; allocates from the arena */
+    struct alloc alloc; /* allocates from `arena`; must be the first field, because of a cast */
     struct arena *arena;
-    struct map copies; /* the copy of each shared object, by the address of its original */
+    struct map copies; /* maps the address of each shared object to its copy */
 };
 
 void catalog_copier_open(struct catalog_copier *c, struct arena *arena);
-void catalog_copier_close(struct catalog_copier *c); /* The copies stay valid. */
+void catalog_copier_close(struct catalog_copier *c); /* The copies stay valid in the arena. */
 
-/* Each of these two functions copies an object only once, and leaves the copy's lists of instances
- * empty for the caller to fill. */
+/* catalog_copy_agent and catalog_copy_service return the same copy each time they are called for
+ * the same object. The copy's lists of instances are empty, and the caller must fill them. */
 struct catalog_agent *catalog_copy_agent(struct catalog_copier *c, const struct catalog_agent *a);
 struct catalog_service *catalog_copy_service(struct catalog_copier *c,
                                              const struct catalog_service *s);
-/* The copy refers to copies of the instance's agent and service. */
+/* Copies the instance. Its agent and service are copied too, unless they already have copies. */
 struct catalog_instance *catalog_copy_instance(struct catalog_copier *c,
                                                const struct catalog_instance *i);

@@ -128,13 +128,14 @@ static int64_t period_of(const struct catalog_write *w)
     return most < UINT32_MAX ? most : UINT32_MAX;
 }
 
-/* True if the client write `old` may be removed in favour of the newer write `e`. It is kept in
- * these cases:
- * - It was also proposed to Raft (stamp is set), and that proposal may still commit.
- * - The current merge covers it but not `e`. Otherwise a client that keeps writing could keep its
- *   instance from ever being merged.
- * - It has another caller or service, so that the merge may authorize it and refuse `e`.
- * - It is a registration that may take the ID from another service, which `e` may not. */
+/* True if the pending client write `old` can be dropped because the newer write `e` replaces it.
+ * `old` must be kept in these cases:
+ * - `old` was also proposed to Raft (its stamp is set), and that proposal may still commit.
+ * - The current merge includes `old` but not `e`. If `old` were dropped, the instance of a client
+ *   that keeps writing might never be merged.
+ * - The two writes differ in caller or service, so the merge might authorize `old` and refuse `e`.
+ * - `e` is a registration that names its service, and `old` does not name one. Only a registration
+ *   that names no service can take over an instance ID from another service. */
 static bool may_replace(const struct provisional *p, const struct provisional_entry *old,
                         const struct provisional_entry *e)
 {
@@ -144,9 +145,12 @@ static bool may_replace(const struct provisional *p, const struct provisional_en
            !(e->op == CATALOG_REGISTER && e->names_service && !old->names_service);
 }
 
-/* Removes the instance's older pending writes that the one at index `at` supersedes. The caller's
- * first registration is kept, because later writes need the instance. A deregistration that names
- * its service keeps the last registration, which may have taken the ID from another service. */
+/* Removes the instance's older pending writes that the write at index `at` makes unnecessary.
+ *
+ * The caller's first registration is kept, because later writes need the instance to exist. If the
+ * write at `at` is a deregistration that names its service, the last registration that names no
+ * service is kept too. That registration may have taken over the instance ID from another service,
+ * and the deregistration alone would leave the other service's instance in place. */
 static void supersede(struct provisional *p, struct provisional_instance_writes *g, size_t at)
 {
     const struct provisional_entry *e = g->entries.items[at];

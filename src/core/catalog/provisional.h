@@ -2,13 +2,13 @@
  *
  * An entry is one client write. The entries of one instance (namespace, agent, ID) form a group.
  * The catalog shows the committed state with each group's entries replayed on top, oldest first. A
- * merge replays only the entries that win and commits the difference in one guarded transaction.
- * Members copy each other's entries, and each member merges all the entries that it has; a second
- * merge changes nothing. The member that accepted a write may have missed a revocation, so the
- * merge authorizes each entry again.
+ * merge replays only the entries that win against the committed writes, and commits the result in
+ * one transaction with compares. Members copy each other's entries, and each member merges all the
+ * entries that it has; merging an entry a second time changes nothing. The member that accepted a
+ * write may have missed a revocation, so the merge authorizes each entry again.
  *
- * This module works with ages, not clock readings, and does no I/O. See docs/services/partitions.md
- * for the rules. */
+ * Members exchange how long ago a write was accepted (its age) instead of clock readings. This
+ * module does no I/O. See docs/services/partitions.md for the rules. */
 #pragma once
 #include "core/catalog/catalog.h"
 
@@ -51,11 +51,12 @@ struct provisional_origin {
     struct span author;
     /* When this member accepted the write, on the monotonic clock of provisional_now. */
     int64_t accepted_ms;
-    /* If this write was also proposed to Raft, the wall clock time in that command, by which its
-     * commit is recognized. Otherwise 0. */
+    /* If this write was also proposed to Raft, `stamp` is the wall clock time in the proposed
+     * command. It is used to recognize the write if that proposal commits. Otherwise it is 0. */
     int64_t stamp;
-    /* True if the entry may record the credential, and that the client named the service. Members
-     * below cluster version MACHINE_LEVEL_CALLERS cannot read such an entry. */
+    /* If true, the entry stores two more facts: `credential`, and whether the client named the
+     * instance's service. Set this only from cluster version MACHINE_LEVEL_CALLERS on, because
+     * older members cannot read such an entry. */
     bool extended;
     struct span credential; /* identifies the author's credential; empty if there is none */
 };
@@ -66,9 +67,10 @@ enum err provisional_add_write(struct provisional *p, const struct catalog_write
 bool provisional_has_writes_for_instance(struct provisional *p, const struct catalog_write *w);
 /* Records a heartbeat or a passed check for the instance. Does not update the index. */
 void provisional_on_heartbeat(struct provisional *p, const struct catalog_instance *i);
-/* Records a probe result obtained while this member has no leader. Such a result (a "verdict") is
- * visible only on this member, and is never stored, copied or merged. A failure changes the status
- * only if `trusted` is set and the previous probe failed too. */
+/* Records the result of a probe that ran while this member had no leader. Such a result, called a
+ * verdict, is visible only on this member and is never stored, copied or merged. A failure changes
+ * the check's status only if the previous probe failed too and `trusted` is set. The caller clears
+ * `trusted` if this member's own network is the likely cause. */
 void provisional_record_leaderless_probe_result(struct provisional *p,
                                                 const struct catalog_instance *i,
                                                 const struct catalog_probe_report *report,
@@ -92,9 +94,9 @@ void provisional_refresh_overlay(struct provisional *p, bool has_leader);
  * Returns the value of `after_sequence` for the next call. */
 uint64_t provisional_encode_pending_writes(const struct provisional *p, uint64_t after_sequence,
                                            size_t max_bytes, struct buf *out);
-/* Adds the encoded entries that are not known yet. since_ms is the time since they were saved, and
- * estimated is true if that time comes from a wall clock. On ERR_CORRUPT or ERR_JOURNAL_FULL, the
- * entries before the error are kept. */
+/* Decodes the entries in `in`, and adds those that this member does not have yet. `since_ms` is the
+ * time that has passed since they were encoded. Set `estimated` if that time was measured with a
+ * wall clock. On ERR_CORRUPT or ERR_JOURNAL_FULL, the entries before the error are kept. */
 enum err provisional_load_entries(struct provisional *p, struct span in, int64_t since_ms,
                                   bool estimated) MUST_CHECK;
 
@@ -114,8 +116,9 @@ void provisional_record_ttl_update_time(struct provisional *p, const struct cata
 void provisional_record_health_check_edit_time(struct provisional *p, const struct catalog_write *w,
                                                const struct catalog_key_parts *key_parts,
                                                int64_t accepted_ms);
-/* Limits the next merge to the entries that exist now. Call it before requesting the merge's read
- * index, which then covers every revocation that preceded one of these entries. */
+/* Limits the next merge to the entries that exist now. Call it before requesting the read index for
+ * that merge. When the merge authorizes an entry, this member has then applied every revocation
+ * that was acknowledged before the entry was accepted. */
 void provisional_limit_next_merge(struct provisional *p);
 /* Selects the next batch of pending writes to merge, and appends a request for the other members to
  * `peer_request`. The request names the committed writes that may conflict with the batch, and asks
@@ -123,7 +126,9 @@ void provisional_limit_next_merge(struct provisional *p);
 void provisional_begin_merge(struct provisional *p, struct buf *peer_request);
 void provisional_answer_peer_write_time_query(const struct provisional *p, struct span request,
                                               struct buf *out);
-/* since_ms is the time since the other member computed the ages in its response. */
+/* Processes another member's response to the request from provisional_begin_merge, which says how
+ * long ago each conflicting write was accepted. `since_ms` is the time that has passed since that
+ * member computed the response. */
 void provisional_apply_peer_write_times(struct provisional *p, struct span response,
                                         int64_t since_ms);
 

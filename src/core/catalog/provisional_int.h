@@ -13,8 +13,8 @@ struct provisional_entry {
     struct provisional_entry *before, *after;
     uint64_t id;     /* random ID that identifies this entry on every member */
     uint64_t number; /* sequence number, local to this member */
-    /* Hash of the operation and its check IDs; a newer entry with an equal hash supersedes this
-     * one. */
+    /* A hash of the operation and its check IDs. A newer entry of the same instance can replace
+     * this entry if it has the same hash. */
     uint64_t slot;
     uint64_t caller;     /* hash of the author, the credential and the service */
     int64_t accepted_ms; /* when the write was accepted, on this member's monotonic clock */
@@ -26,7 +26,8 @@ struct provisional_entry {
     /* True if accepted_ms is only an estimate from the wall clock, because of a restart. */
     bool estimated;
     bool verdict;
-    bool names_service; /* as in struct provisional_write */
+    /* True if the client named the instance's service (see struct provisional_write). */
+    bool names_service;
     /* For a local probe result: consecutive failures that have not changed the status yet. */
     uint16_t failures;
     size_t size;
@@ -71,7 +72,8 @@ struct provisional {
     uint64_t round_newest; /* the batch covers the entries up to this sequence number */
     /* Set only while a merge transaction is being built. */
     const struct provisional_authorizer *authorizer;
-    /* The first entry that the authorizer refused for that transaction, or NULL. */
+    /* The first entry that the authorizer refused while the merge transaction was being built.
+     * `entry` is NULL if it refused none. */
     struct {
         const struct provisional_entry *entry;
         struct provisional_access access;
@@ -117,8 +119,8 @@ struct provisional_write_time {
 };
 struct provisional_write_time provisional_get_write_accept_time(const struct provisional *p,
                                                                 struct span key, int64_t revision);
-/* True if the newest known update of the check reported a different status than the pending write
- * e. */
+/* True if a client has updated the check since the pending update `e` was accepted, and the newest
+ * such update reported a different status than `e`. */
 bool provisional_health_status_is_superseded(const struct provisional *p,
                                              const struct provisional_entry *e,
                                              const struct provisional_write *b);
@@ -127,7 +129,8 @@ bool provisional_health_status_is_superseded(const struct provisional *p,
 bool provisional_health_check_edit_is_obsolete(const struct provisional *p,
                                                const struct provisional_entry *e,
                                                const struct provisional_write *b, bool registered);
-/* True if version v of a record only edits the checks of `before`, which may be NULL. */
+/* True if version `v` of an instance's record differs from the previous version, `before`, only in
+ * its health checks. `before` may be NULL. */
 bool provisional_only_health_checks_changed(struct provisional *p, const struct kv_version *before,
                                             const struct kv_version *v);
 
@@ -156,8 +159,8 @@ struct catalog_key_parts
 provisional_find_committed_instance_key(struct provisional *p, struct catalog_key_parts key_parts);
 bool provisional_history_has_health_check_edit(const struct provisional_history *h,
                                                struct span check_id);
-/* Returns the newest version of an instance's record, at or before v, that changed more than its
- * checks. */
+/* Goes back from version `v` of an instance's record, past the versions that only edited health
+ * checks. Returns the first version that changed anything else, which can be `v` itself. */
 const struct kv_version *provisional_find_last_registration_version(struct provisional *p,
                                                                     const struct kv_version *v);
 int64_t provisional_entry_wall_ms(const struct provisional *p, const struct provisional_entry *e);

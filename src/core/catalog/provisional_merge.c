@@ -220,8 +220,9 @@ bool provisional_is_ready_to_merge(const struct provisional *p,
 
 /* ---- authorizing ---- */
 
-/* Checks that the author of the pending write `e` may still write `key`. Records the first refusal
- * in p->refused, upon which the merge drops that entry and replays the others again. */
+/* Checks that the author of the pending write `e` is still allowed to write `key`. The first
+ * refusal is recorded in p->refused. The merge then drops that entry and replays the others
+ * again. */
 static void authorize(struct provisional *p, const struct provisional_entry *e,
                       const struct provisional_write *b, struct span key)
 {
@@ -364,8 +365,9 @@ static void apply(struct provisional *p, struct provisional_instance_writes *g,
     const struct catalog_write *w = &b->write;
     struct catalog_write_context x = scope_of(p, e, &b->place);
     struct txn t;
-    /* If the ID belongs to another service, a deregistration still writes its own tombstone, so
-     * that an older pending registration on another member loses. */
+    /* If the instance ID now belongs to another service, the write must not change that instance. A
+     * deregistration still writes a tombstone under the service that it names, so that an older
+     * pending registration on another member loses. */
     bool foreign = is_for_other_service(p, b);
     if (merging && foreign && e->op != CATALOG_DEREGISTER)
         e->fate = PROVISIONAL_LOSES;
@@ -622,8 +624,8 @@ void provisional_limit_next_merge(struct provisional *p)
     p->round_newest = p->stats.newest;
 }
 
-/* Returns how many of the instance's entries, from the oldest on, the current batch covers. Returns
- * 0 if an entry outside the batch is older than one inside, because they must be merged in
+/* Returns how many of the instance's oldest entries belong to the current batch of merges. Returns
+ * 0 if an entry outside the batch is older than one inside it, because entries must be merged in
  * order. */
 static size_t count_in_batch(const struct provisional *p,
                              const struct provisional_instance_writes *g)
@@ -660,7 +662,8 @@ static enum merge_step plan_batch_entries(struct provisional *p,
     size_t all = g->entries.n, covered = count_in_batch(p, g);
     if (!covered)
         return MERGE_POSTPONED;
-    /* Hide the newer entries while planning. They still show that the instance is alive. */
+    /* The entries that are newer than the batch are hidden while the transaction is built. They
+     * still prove that the instance is alive, so first record the time of its last activity. */
     if (covered < all)
         g->alive_ms = last_activity_ms(g);
     g->entries.n = covered;

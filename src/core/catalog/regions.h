@@ -18,8 +18,8 @@
 #define CATALOG_PIECES "confman/catalog/"
 
 enum {
-    /* A service is published to other regions in several keys, called pieces. This limits the
-     * average number of instances per piece. */
+    /* A service is published to other regions in several keys, called pieces. This is the limit on
+     * the average number of instances in a piece. */
     CATALOG_PIECE_INSTANCES = 64,
     /* Limit on the average size of a piece. */
     CATALOG_PIECE_BYTES = 64 << 10,
@@ -104,8 +104,9 @@ enum catalog_fit {
 struct catalog_region_query {
     const struct catalog *here;
     const struct catalog_regions *regions;
-    /* The service is looked up in the default namespace. If its name is empty, only the state of
-     * the regions matters. */
+    /* `service` is looked up in the default namespace. If `service` is empty, no instances are
+     * checked, and regions are ranked only by their `avoided` and `degraded` flags. If `tag` is not
+     * empty, only instances with that tag count. */
     struct span service, tag;
 };
 struct catalog_region_choice {

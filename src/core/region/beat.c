@@ -210,8 +210,9 @@ bool sync_group_is_unused(const struct region_table *t, uint32_t group)
     return !t->target.prefix.len || t->target.group != group;
 }
 
-/* Remembers the peer's last record, from which its lost writes are counted if it is removed. The
- * records of an unused group cannot be lost: their prefixes were copied or are no longer shared. */
+/* Remembers the last record that the peer has written, so that its lost writes can be counted if it
+ * is removed. Records of a group that no prefix uses any more do not count, because their prefixes
+ * have been copied to another group or are no longer shared. */
 static void track_written(struct region_sync *y, struct sync_peer *p, uint32_t group)
 {
     const struct region_table *t = state_table(*y->state);

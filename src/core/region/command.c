@@ -113,7 +113,9 @@ static enum err apply_table_change(struct execution *x, const struct regions_cal
         return ERR_REGION_PENDING; /* the region table changed after the proposal */
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
-    if (c.kind == REGION_CHANGE_RENEW) /* `force` hands our unfinished prefix copies to a peer */
+    /* With `force`, another region takes over the prefixes whose existing keys we have not finished
+     * replicating, because our own copies may be outdated. */
+    if (c.kind == REGION_CHANGE_RENEW)
         c.force = region_has_copy_recovery(x->s);
     protect_previous_groups(x->s, &c);
     enum err err = check_keys_of_prefix(x->s, &c);

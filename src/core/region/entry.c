@@ -148,8 +148,9 @@ int region_entry_compare(const struct region_state *s, const struct region_entry
                            a->number };
     const uint64_t y[] = { region_entry_count_earlier_home_moves(s, b), b->hlc, b->origin,
                            b->number };
-    /* Of two revocation markers, the later one wins. An expelled region replicates its markers
-     * again when it is no longer the home region, so their home generation is too low. */
+    /* For revocation markers, ignore the number of home moves, so that the later marker wins. An
+     * expelled region replicates its markers again when it is no longer the home region. They then
+     * have too low a number of moves, and could lose to older markers. */
     for (size_t i = s->rejoin_rules && entry_is_marker(a) ? 1 : 0; i < 4; i++)
         if (x[i] != y[i])
             return x[i] < y[i] ? -1 : 1;
@@ -198,9 +199,10 @@ static void store_part(struct region_state *s, const struct region_entry *e)
     crdt_flush_merged_value_on_key_change(s, crdt_key_from_part_name(e->key));
 }
 
-/* True if storing `e` would lose a discarded revocation marker that must be replicated again. The
- * other regions have either no such marker, or an older one: a region that revokes the same grant
- * twice writes the same marker key twice. */
+/* True if storing `e` would replace a revocation marker whose record was discarded, and which this
+ * region must still replicate again. `e` is then either empty, because the other regions lack the
+ * marker, or an older marker. An older one can exist because a region that revokes the same grant
+ * twice uses the same marker key both times. */
 static bool would_lose_revocation(const struct region_state *s, const struct region_entry *e)
 {
     if (!entry_is_marker(e) || !revocation_marker_will_be_resent(s, e->key))

@@ -12,8 +12,9 @@
  *
  * A grant has a 64-bit id, which is replicated and so must never change.
  *
- * If a function's parameter `deletions` is set, a secret's version has a second grant unless it is
- * soft-deleted at the entry's time. Members below MACHINE_LEVEL_CASCADE do not know that grant. */
+ * With the parameter `track_soft_deletes`, each version of a secret has a second grant, which a
+ * soft deletion revokes. The version has that grant unless it is soft-deleted at the entry's time.
+ * Members below MACHINE_LEVEL_CASCADE do not know this grant. */
 #pragma once
 #include "core/region/state_int.h"
 
@@ -54,7 +55,8 @@ bool grants_remove_revoked_from_entry(struct region_entry *e, const struct map *
  * member whose clock has not reached their deletion time (see secret_deleted). */
 void secret_entry_advance_update_time(struct region_entry *e, struct arena *arena);
 
-/* True if the secret `kept` has the settings and versions of `loser`, each in the same state. */
+/* True if the secret `kept` has the same settings as `loser`, and has every version of `loser` in
+ * the same state. */
 bool secret_entry_is_superset_of_conflict_loser(const struct region_entry *kept,
                                                 const struct region_entry *loser,
                                                 struct arena *arena);

@@ -40,9 +40,11 @@ static struct entry_list entries_below(struct region_state *s, struct span prefi
     return list;
 }
 
-/* True if archiving the transit key versions in `value` does not keep them all usable, because a
- * deletion marker lists some of them. The marker of a deletion arrives before the key that was
- * created afterwards: its record is older, and anti-entropy copies keys in ascending order. */
+/* True if a deletion marker lists some of the transit key versions in `value`. Archiving those
+ * versions would not keep them usable.
+ *
+ * If a key is deleted and created again, the deletion marker arrives before the new key. The
+ * marker's record is older, and anti-entropy copies keys in ascending order. */
 static bool has_deleted_version(struct region_state *s, struct span ring_key, struct span value)
 {
     struct secret_keys keys;
@@ -133,7 +135,8 @@ bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct 
     return loss.only_keys;
 }
 
-/* Older releases drop a deleted archive entry, and all members must agree. */
+/* The result is false below cluster version 24. Older releases store no conflict for a deleted
+ * archive entry, and all members must compute the same state. */
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
                                                const struct region_entry *e)
 {
@@ -154,7 +157,9 @@ int64_t region_parse_transit_key_min_version(struct span value, struct arena *ar
     return version;
 }
 
-/* A trim also destroys archived versions, so it may leave all versions in the key ring itself. */
+/* True if changing a transit key from `before` to `after` destroys some of its versions. A trim can
+ * destroy only archived versions and leave the key ring as it was, so a higher
+ * min_available_version counts too. */
 static bool destroys_versions(struct region_state *s, struct span before, struct span after)
 {
     return keyring_update_drops_versions(before, after, &s->out) ||

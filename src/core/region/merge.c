@@ -199,8 +199,9 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
 /* Looks for the value that `local` overwrote, first among the entries saved by hidden.c and then in
  * the key's history in the store.
  *
- * The history is valid only if its newest version is `local`, so their times and authors are
- * compared. They can differ because deleting an already deleted key stores no version.
+ * The history can be used only if its newest version is `local`, which is checked by comparing
+ * their times and authors. The two can differ, because deleting a key that is already deleted
+ * stores no version.
  *
  * Older deletions in the history do not say which record wrote them, so they are assumed not to
  * have been discarded. */

@@ -31,7 +31,8 @@ void revocation_list_keys_of_mount_or_approle(const struct region_state *s,
                                               struct revocation_parent p, struct arena *arena,
                                               struct revocation_children *out);
 
-/* True if the write e, which has been applied, disabled a mount and left none of its keys. */
+/* True if the applied write `e` records that a Vault mount was disabled, and no key of that mount
+ * exists any more. In that case, *out identifies the mount. */
 bool revocation_entry_disabled_vault_mount(const struct region_state *s,
                                            const struct region_entry *e, struct arena *arena,
                                            struct revocation_parent *out);

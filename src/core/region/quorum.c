@@ -1,5 +1,8 @@
-/* Runs the rounds of a GLOBAL_QUORUM request. Both rounds compare chain hashes as well as record
- * numbers, because a rolled-back disk has different records under the same numbers. */
+/* Runs the catch-up round and the confirmation round of a GLOBAL_QUORUM request (see quorum.h). In
+ * each round, this member asks the other regions to vote and waits for a majority.
+ *
+ * Both rounds compare chain hashes as well as record numbers, because a region whose disk was
+ * rolled back can have different records under the same numbers. */
 #include "core/region/quorum.h"
 #include "core/region/sync_int.h"
 
@@ -13,7 +16,8 @@ enum {
 enum phase { BEGINS, CATCHES_UP, RUNS, CONFIRMS, FAILED };
 
 struct ballot {
-    uint64_t line; /* id of the connection on which this round's vote request was sent */
+    /* The id of the connection on which the current vote request was sent to the region. */
+    uint64_t line;
     struct span heads;
     bool answered, counts;
 };
@@ -29,11 +33,11 @@ struct global_quorum_state {
     bool has_request, has_run, early; /* early: the request runs before this member has caught up */
     uint64_t id, epoch, turns;
     int64_t deadline_ms;
-    /* The stream positions that a majority of regions must reach, and the time at which a majority
-     * reached them. */
+    /* `heads` lists the last record of each writer that a region must have applied before it
+     * confirms the request. `reached_ms` is when a majority of regions had confirmed, or 0. */
     struct span heads;
     int64_t reached_ms;
-    /* One per region, indexed like version `epoch` of the region table. */
+    /* The vote of each region, by the region's index in version `epoch` of the region table. */
     struct ballot ballots[REGIONS_MAX];
 };
 
@@ -78,8 +82,9 @@ static bool has_heads(const struct region_sync *y, uint32_t group, struct span h
     return !in.bad;
 }
 
-/* True if the stream positions in `heads` have reached those in `wanted`. Both must be sorted by
- * origin, and their histories must not have diverged. */
+/* True if, for every writer in `wanted`, `heads` has the same record number or a higher one. Both
+ * lists must be sorted by writer id. Chain hashes are not compared, so the caller must know that
+ * the two histories have not forked. */
 static bool heads_cover(struct span heads, struct span wanted)
 {
     struct decoder has = { .rest = heads }, wants = { .rest = wanted };
@@ -159,7 +164,8 @@ void region_global_quorum_on_vote(struct global_quorum_state *q, struct span vot
     q->ballots[place].heads = arena_copy(&q->arena, positions);
 }
 
-/* Returns the peer at a table index, or NULL if it is this region or outside the group. */
+/* Returns the region at index `place` of the region table. Returns NULL if that is this region, or
+ * a region outside the request's replication group. */
 static const struct sync_peer *voter_at(const struct global_quorum_state *q, size_t place)
 {
     const struct region_table *t = state_table(*q->y->state);
@@ -177,8 +183,8 @@ static bool depends_on_home(const struct global_quorum_state *q)
            region_get_key_placement((*q->y->state)->table, q->need.key).kind == REGION_HOME;
 }
 
-/* Returns the sum of the generations of the group's home regions, which increases whenever a home
- * moves. */
+/* Each prefix has a counter that increases when its home region moves. Returns the sum of these
+ * counters in the replication group, so that one comparison shows whether any home has moved. */
 static uint64_t sum_home_generations(const struct region_state *s, uint32_t group)
 {
     const struct region_table *t = state_table(s);
@@ -188,8 +194,8 @@ static uint64_t sum_home_generations(const struct region_state *s, uint32_t grou
     return sum;
 }
 
-/* Returns true if the named region's vote counts towards the majority. If the region has not
- * answered, sends it the vote request, once per connection. */
+/* Returns true if the named region's vote counts towards the majority. If the region has not voted
+ * yet, this also sends it the vote request, and sends it again after each reconnect. */
 static bool counts(struct global_quorum_state *q, struct ballot *b, struct span name)
 {
     uint64_t line = b->answered || b->counts ? 0 : q->voters.line(q->voters.context, name);
@@ -204,7 +210,8 @@ static bool counts(struct global_quorum_state *q, struct ballot *b, struct span 
     return b->counts;
 }
 
-/* Counts of regions, including this region. */
+/* The number of regions in the replication group (`all`), of those that were recently in contact
+ * (`heard`), and of those whose vote counts (`votes`). Each number includes this region. */
 struct tally {
     size_t all, heard, votes;
 };
@@ -270,7 +277,7 @@ bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group
                      !lacks_takeover(s, group, &p->groups[group].heads.applied) &&
                      region_has_applied_version_vector(s, group, &p->groups[group].heads.applied);
     }
-    /* Half of the regions is enough, because it overlaps every majority. */
+    /* Exactly half of the regions is enough, because every majority includes one of them. */
     return 2 * confirmed >= all;
 }
 
@@ -308,10 +315,12 @@ bool region_global_quorum_skipped_catch_up(const struct global_quorum_state *q)
 
 /* ---- after the request has run ---- */
 
-/* Shortcut for a read of a single key: a majority of regions need only have the record that last
- * wrote that key. Appends that record's position to `heads`, or returns false if the shortcut does
- * not apply. A key with neither value nor tombstone needs no position: it was never written, or all
- * regions have its deletion. */
+/* If the request reads a single key, a majority of regions need only the record that last wrote
+ * that key. This function appends that record's position to `heads`. It returns false if the
+ * request is of another kind, or if the record was discarded or its chain hash is unknown.
+ *
+ * Nothing is appended for a key that has neither a value nor a tombstone, because such a key was
+ * never written or all regions already have its deletion. */
 static bool write_single_key_head(struct global_quorum_state *q, struct buf *heads)
 {
     const struct region_state *s = *q->y->state;
@@ -341,19 +350,21 @@ static void begin_confirm_round(struct global_quorum_state *q, int64_t now_ms)
     begin_round(q, CONFIRMS, now_ms);
 }
 
-/* Starts the next round after the request has run. Normally that round waits for a majority of
- * regions to confirm.
+/* Normally, the request now waits until a majority of regions confirm that they have the records
+ * that it depends on.
  *
- * A request that skipped the catch-up round (`early`) must make up for it now, unless it wrote a
- * replication record. For such a write the confirmation round gives the same guarantee: a member
- * that has applied the record has also applied everything that its own region committed before. */
+ * If the request ran before this member had caught up with a majority (`early`), the member must
+ * catch up first. That is unnecessary if the request wrote a replication record, because the
+ * confirmation then gives the same guarantee: a member that has applied the record has also applied
+ * everything that its own region committed before. */
 void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool whole,
                                               int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     CHECK(q->phase == RUNS);
-    /* The next round uses our version vector to describe the data that the request saw. Fail if the
-     * two may not match, for example because a checkpoint is being loaded. */
+    /* Other regions will be asked to confirm that they have the records in our version vector, so
+     * the vector must describe the data that the request saw. Fail the request if that is
+     * uncertain, as while this member loads a checkpoint or this region is catching up. */
     if (!whole || !may_vote(s, q->group))
         q->phase = FAILED;
     else if (q->early && !region_find_revision_by_request_id(s, q->request))

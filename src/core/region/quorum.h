@@ -1,23 +1,24 @@
 /* quorum: the state machine of a GLOBAL_QUORUM request, which any member can run. Pure.
  *
- * A request uses the two rounds of the Attiya, Bar-Noy and Dolev (ABD) register: this member
- * catches up with a majority of regions, runs the request, and waits until a majority has every
- * record that the response depends on. Catching up moves the hybrid logical clock past the
+ * A request needs two rounds of votes from the other regions, as in the Attiya, Bar-Noy and Dolev
+ * (ABD) register. In the catch-up round, this member waits until it has the records of a majority
+ * of regions. Then it runs the request. In the confirmation round, it waits until a majority has
+ * every record that the response depends on. Catching up moves the hybrid logical clock past the
  * timestamps of all completed requests, so the order does not depend on any wall clock.
  *
- * A write in the home region of its keys skips the first round while a majority is reachable. No
- * other region writes those keys unless the home has moved, which the second round detects.
+ * A write in the home region of its keys skips the catch-up round while a majority is reachable. No
+ * other region writes those keys unless the home has moved, which the confirmation round detects.
  *
- * Before cluster version 12, unconditional puts also skipped the first round, if they had applied a
- * majority's state of at most REGION_FRESH_MS ago. While such a region may exist, a request
- * completes only when all regions have voted, or REGION_FRESH_MS after a majority has. Either way,
- * any later put has applied the request's records first. */
+ * Before cluster version 12, an unconditional put also skipped the catch-up round if its member
+ * lagged a majority of regions by at most REGION_FRESH_MS. While such an old region may exist, a
+ * request completes only when all regions have voted, or REGION_FRESH_MS after a majority has.
+ * Either way, a member applies the request's records before it runs a later put. */
 #pragma once
 #include "core/kv/kv.h"
 #include "core/region/sync.h"
 
 enum {
-    REGION_QUORUM_MS = 5000, /* timeout of each round */
+    REGION_QUORUM_MS = 5000, /* timeout for catching up, and again for the confirmation */
     /* A GLOBAL_QUORUM write may skip catching up only if this member lags a majority of regions by
      * at most this long. */
     REGION_FRESH_MS = 1500,
@@ -43,8 +44,8 @@ struct region_vote_request {
 
 struct region_voters {
     void *context;
-    /* Returns an id of the connection to the region that changes with each reconnect, or 0 if
-     * none. */
+    /* Returns an id for the current connection to the region, or 0 if there is none. The id changes
+     * with each reconnect. */
     uint64_t (*line)(void *context, struct span region);
     void (*poll)(void *context, struct span region, const struct region_vote_request *p);
     uint64_t *last_id; /* counter for vote request ids */
@@ -59,8 +60,8 @@ enum global_quorum_step {
     REGION_QUORUM_UNKNOWN,     /* failed after the request ran; do not return its response */
 };
 
-/* In region_global_quorum_open, `request_id` is the 16-byte id of a write, or NULL. The id and
- * need.key are copied. */
+/* The state of one GLOBAL_QUORUM request. In region_global_quorum_open, `request_id` is the 16-byte
+ * id of a write, or NULL. That function copies the id and requirement.key. */
 struct global_quorum_state;
 struct global_quorum_state *region_global_quorum_open(struct region_sync *sync,
                                                       const struct region_voters *voters,
@@ -78,9 +79,9 @@ bool region_global_quorum_skipped_catch_up(const struct global_quorum_state *q);
 void region_global_quorum_on_vote(struct global_quorum_state *q, struct span voting_region,
                                   uint64_t id, struct span positions);
 
-/* For a region that has taken over as the home of prefixes in the group: true once it has every
- * GLOBAL_QUORUM write that the previous home regions have acknowledged, and they can acknowledge no
- * more. */
+/* Call this in a region that has taken over as the home of prefixes in the group. Returns true once
+ * this region has every GLOBAL_QUORUM write that the previous home regions acknowledged, and those
+ * regions can no longer acknowledge new ones. */
 bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group);
 
 /* True if a write of this request may have been discarded and stored as a conflict. That happens if

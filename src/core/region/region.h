@@ -95,7 +95,7 @@ enum {
     REGION_OPS_BYTES_MAX = 29 << 20,
 };
 
-/* A prefix whose home is the writing region, and how often that home has moved. */
+/* A prefix whose home is the writing region, and the number of times that its home has moved. */
 struct region_held {
     struct span prefix;
     uint64_t turn;
@@ -138,8 +138,8 @@ struct region_record {
     /* Dependencies: the items of the writer's version vector that have changed since its previous
      * record. */
     struct region_vector deps;
-    /* True if the record was written during anti-entropy, when its region had copied only part of
-     * the missing writes. `deps` then lists every record that the writer may have seen, and
+    /* True if the writing region was in the middle of anti-entropy, and so had copied only some of
+     * the writes that it lacked. `deps` then lists every record that the writer may have seen, and
      * `applied` lists those that it certainly had. */
     bool ahead;
     struct region_vector applied;
@@ -233,7 +233,8 @@ enum region_outcome region_dry_run_record(const struct region_state *s, uint32_t
  * writer id is retired, the number is capped at its final record. */
 uint64_t region_last_record_required_by_dependency(const struct region_state *s, uint32_t group,
                                                    struct region_record_id dep);
-/* Returns how many of the records that the vector names are permanently lost. */
+/* Returns how many records in the version vector `v` will never be applied, because they come after
+ * the final record of a retired writer id. */
 uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
                                    const struct region_vector *v);
 
@@ -252,9 +253,9 @@ bool region_is_catching_up(const struct region_state *s, uint32_t group);
 /* True if the key's prefix is newly shared with this region, which has not yet received all of its
  * existing keys. */
 bool region_key_awaits_initial_sync(const struct region_state *s, struct span key);
-/* Returns ERR_OK if this region has a complete copy of the configs that it can pass on. Returns
- * ERR_REGION_ABSENT if the region was removed and deletes its copy, or ERR_REGION_JOINING if it is
- * new and still copying. */
+/* Returns ERR_OK if this region has a complete copy of the configs. Returns ERR_REGION_ABSENT if
+ * the region has been removed from the federation and so deletes its copy, or ERR_REGION_JOINING if
+ * it is new and has not received all configs yet. */
 enum err region_require_complete_config_replica(const struct region_state *s) MUST_CHECK;
 /* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. An unfinished
  * anti-entropy run holds compaction back: if its source region is lost, the copied keys must revert
@@ -280,10 +281,9 @@ int64_t region_find_revision_by_request_id(const struct region_state *s, const u
 
 /* ---- entries ---- */
 
-/*
- * The replication metadata of a key's current value or tombstone. Competing writes are ordered by
- * how often the home region had moved, then by timestamp (hlc), writer id and record number.
- */
+/* The replication metadata of a key's current value or tombstone. Of two competing writes, the one
+ * that was made after more moves of the home region wins. Ties are broken by timestamp (hlc), then
+ * by writer id, and then by record number. */
 struct region_key_metadata {
     uint64_t hlc;    /* the write's hybrid logical clock timestamp */
     uint64_t origin; /* the writer's id */
@@ -333,9 +333,9 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
                                              const struct region_conflict *c, int64_t revision,
                                              struct arena *arena);
 
-/* True if another region had already removed the secret when the conflict `c` was recorded, but
- * this region did not know yet. The answer depends on a tombstone that compaction drops, so the
- * caller should save it in c->after_removal. */
+/* True if the conflict `c` is about a secret that another region had already removed when `c` was
+ * recorded, although the removal had not arrived here yet. The result depends on a tombstone that
+ * compaction drops, so the caller should save it in c->after_removal. */
 bool region_conflict_is_for_deleted_secret(const struct region_state *s,
                                            const struct region_conflict *c, int64_t revision);
 
@@ -347,9 +347,10 @@ int64_t region_parse_transit_key_min_version(struct span value, struct arena *ar
 
 /* True for the key of a revoked token or mesh certificate (denylist.c). */
 bool region_is_denylist_key(struct span key);
-/* True if `value`, the losing value of a denylist key, revokes more than the key's `current` value.
- * For that, `value` must not have expired, and `current` must either be empty or only schedule a
- * revocation that `value` makes immediate. */
+/* Compares two values of a key that revokes a token or certificate (denylist.c). Returns true if
+ * the losing `value` has not expired and revokes more than the key's `current` value. It revokes
+ * more if `current` is empty, or if it takes effect at once while `current` only schedules a
+ * revocation. */
 bool region_denylist_value_is_stricter(struct span value, struct span current, int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation

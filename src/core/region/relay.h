@@ -3,8 +3,8 @@
  * A stream is the sequence of replication records of one writer. Hubs are regions that are
  * configured to pass streams on. A stream comes from the first listed hub that responds, or else
  * from the region that writes it. A hub receives only from hubs before it in the list, so hubs
- * never wait for each other. If some other region has had more of the stream's records than we do
- * for a second, that region becomes the source for a while. Pure. */
+ * never wait for each other. If for one second no records arrive although a third region has newer
+ * ones, that region becomes the source for a while. Pure. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -103,7 +103,8 @@ bool region_sync_gossip_would_undo_deletes(const struct region_sync *sync, struc
         const struct writer_state *row = &s->rows.items[i];
         const struct region_retired_writer *e =
             region_find_retired_writer_id(&t, row->group, row->origin);
-        /* No key can come back from a group that both sides have stopped using. */
+        /* Skip a group that no prefix uses in either table, because no deleted key can reappear in
+         * it. */
         if (e && sync_group_is_unused(&t, row->group) &&
             sync_group_is_unused(state_table(s), row->group))
             continue;

@@ -14,14 +14,15 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
 bool region_entry_is_shared_but_never_replicated(const struct region_state *s,
                                                  const struct region_entry *e);
 
-/* True from cluster version 22 on. That version can recover if a region fails while a prefix's keys
- * are being copied after a change of its sharing rule. */
+/* True from cluster version 22 on. After a prefix's sharing rule changes, one region replicates the
+ * prefix's keys again, and that version can recover if a region fails in the meantime. */
 static inline bool region_has_copy_recovery(const struct region_state *s)
 {
     return s->denylist_rules;
 }
-/* True if `loser` needs no conflict, because it only repeats an existing value after a change of
- * its prefix's rule, and the other regions already have that value or a newer one. */
+/* After a prefix's sharing rule changes, its existing values are replicated again. Returns true if
+ * `loser` is such a copy, and the other regions already have its value or a newer one. It then need
+ * not be stored as a conflict. */
 bool region_conflict_loser_is_duplicate(const struct region_state *s,
                                         const struct region_entry *loser,
                                         const struct region_entry *winner);
@@ -31,18 +32,19 @@ bool region_conflict_loser_is_duplicate(const struct region_state *s,
 bool region_resent_entry_is_older_than_local(const struct region_state *s,
                                              const struct region_entry *resent,
                                              const struct region_entry *local);
-/* True if the prefix's keys may have been replicated from outdated data after its rule changed.
- * That is the case if the region that was to replicate them failed, and the region now doing it has
- * also had a restore, disk rollback or removal. The table does not say whether the latter came
- * before or after the rule change, so both count. */
+/* After a prefix's sharing rule changes, one region replicates the prefix's keys again. Returns
+ * true if those keys may be outdated. That is the case if the first region with this task failed,
+ * and the region that replaced it has also had a restore, a disk rollback or a removal. The region
+ * table does not say whether that event came before or after the rule change, so either counts. */
 bool region_prefix_data_may_be_from_backup(const struct region_state *s,
                                            const struct region_prefix_rule *rule);
-/* Returns the timestamp of the last rule change that this region has confirmed, or UINT64_MAX if
- * the region is not in the table. */
+/* Returns the timestamp of the last change of a sharing rule that this region has confirmed, or
+ * UINT64_MAX if this region is not in the region table. */
 uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s);
-/* Pauses writes to shared keys if the region table has a rule change that this region has forgotten
- * through a disk rollback. Call when a new table takes effect. `last_acked_time` is what
- * region_last_acked_prefix_rule_change_time returned under the previous table. */
+/* Pauses writes to shared keys if the region table has a change of a sharing rule that this region
+ * does not remember confirming, which means that its disk was rolled back. Call this when a new
+ * table takes effect. `last_acked_time` is what region_last_acked_prefix_rule_change_time returned
+ * under the previous table. */
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms);
 

@@ -129,8 +129,8 @@ static void append_added(const struct change *c, json_t *list)
 }
 
 /* Applies the change `c` to `current`, another version of a list of who may log in. Items that the
- * change removed are removed from `current` too. Only if there were any are the items that it added
- * appended, as their replacement. */
+ * change removed are removed from `current` too. If that removes anything, the items that the
+ * change added are appended as their replacement. */
 static json_t *repeat_allowed(const struct change *c, json_t *current)
 {
     if (c->field->nothing && !json_array_size(current))

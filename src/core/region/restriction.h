@@ -26,8 +26,8 @@ struct span acl_restriction_extract_from_write(const struct region_state *s,
                                                const struct region_entry *before,
                                                const struct region_entry *after,
                                                struct arena *arena);
-/* True if `key_suffix` describes a restriction of `e`. `key_suffix` is the suffix of a revocation
- * marker's key, which can also hold a new password hash instead. */
+/* The key of a revocation marker can end in a restriction or in a new password hash. Returns true
+ * if `key_suffix`, the end of such a key for the entry `e`, is a restriction. */
 bool revocation_marker_is_acl_restriction(const struct region_state *s,
                                           const struct region_entry *e, struct span key_suffix);
 /* Applies the restriction to e's value, and returns true if that changed it. */

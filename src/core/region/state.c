@@ -341,8 +341,8 @@ int64_t region_find_revision_by_request_id(const struct region_state *s, const u
     return m ? m->revision : 0;
 }
 
-/* True if the stored conflict may come from the request m. Conflicts have no request id, so they
- * are matched by the time of the write. Requests in the same millisecond are distinguished by
+/* True if the stored conflict may hold a write of the request `m`. Conflicts have no request id, so
+ * they are matched by the time of the write. Requests in the same millisecond are distinguished by
  * revision, unless that revision was compacted. */
 static bool may_be_conflict_of(const struct region_state *s, const struct request_memo *m,
                                const struct kv_version *stored, struct arena *arena)

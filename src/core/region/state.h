@@ -15,82 +15,123 @@ void region_state_close(struct region_state *s); /* also closes its table; s may
 /* Releases the output of the previous command. */
 void region_free_last_command_result(struct region_state *s);
 
-/* Enables the behavior added in cluster version MACHINE_LEVEL_RECOVERY. Call before each
- * region_execute_command.
+/* Each region_enable_* function turns on rules that a cluster version added. The rules must stay
+ * off below that version, because members on older releases have to compute the same state.
  *
- * Entries that anti-entropy overwrites are saved. Conflicts are kept when the region leaves the
- * federation. A lost transfer of a bounded counter's share becomes a conflict. A repair also
- * compares types and versions. A restored region trusts its own records.
+ * This function enables the rules of cluster version 12 (MACHINE_LEVEL_RECOVERY), for recovery from
+ * data loss. Call it before each region_execute_command.
  *
- * REGION_DO_GOSSIP and REGION_DO_ENTRY use `number`. REGION_DO_ORIGIN uses `chain`, and lists the
- * records that may exist on both sides of a fork. */
+ * - An entry that anti-entropy overwrites is saved, so that it can be restored (hidden.c).
+ * - A region that leaves the federation keeps its conflicts, because it may have the only copy.
+ * - If a transfer of a bounded counter's share is discarded, it is stored as a conflict.
+ * - A repair also compares the types and version numbers of values.
+ * - A region that was restored from a backup is not suspected of a disk rollback, so it keeps its
+ *   own records (origin.c).
+ * - REGION_DO_GOSSIP and REGION_DO_ENTRY use their field `number`. REGION_DO_ORIGIN uses `chain`,
+ *   and lists the records that may exist on both sides of a fork. */
 void region_enable_data_loss_recovery_features(struct region_state *s, bool enabled);
-/* Enables the behavior added in cluster version MACHINE_LEVEL_REVOCATIONS. Call before each
+/* Enables the rules of cluster version 13 (MACHINE_LEVEL_REVOCATIONS). Call it before each
  * region_execute_command.
  *
- * A conflict with the reason "revoked" names the revoking region, not the home region that enforced
- * the revocation. A region that leaves the federation keeps its service accounts and logouts. */
+ * - A conflict with the reason "revoked" names the region that made the revocation, instead of the
+ *   home region that enforced it.
+ * - A region that leaves the federation keeps its service accounts and its records of logouts.
+ *   Otherwise a disabled account or a logged-out token would work again. */
 void region_enable_revocation_features(struct region_state *s, bool enabled);
-/* Enables the behavior added in cluster version MACHINE_LEVEL_CASCADE. Call before each command
- * that may write shared keys.
+/* Enables the rules of cluster version 15 (MACHINE_LEVEL_CASCADE). Call it before each command that
+ * may write shared keys.
  *
- * Deleting a Vault mount or AppRole also deletes the keys that another home region concurrently
- * wrote below it. Deleting a secret's version counts as a revocation. */
+ * - Deleting a Vault mount or AppRole also deletes the keys that a second home region wrote below
+ *   it at the same time (parent.h).
+ * - Deleting a version of a secret counts as a revocation, so it wins against concurrent writes. */
 void region_enable_cascading_revocation(struct region_state *s, bool enabled);
-/* Enables the behavior added in cluster version MACHINE_LEVEL_VAULT_MERGE. Call before each command
+/* Enables the rules of cluster version 16 (MACHINE_LEVEL_VAULT_MERGE). Call it before each command
  * that may write shared keys.
  *
- * Reducing a Vault role's access counts as a revocation (restriction.h). The last text of a revoked
- * Vault policy is kept. No conflicts are stored for the mount table's bookkeeping keys. */
+ * - Reducing the access that a Vault role gives counts as a revocation, so it wins against
+ *   concurrent writes (restriction.h).
+ * - The last text of a deleted Vault policy is kept, so that it still restricts the tokens that
+ *   have the policy.
+ * - No conflicts are stored for the internal keys of the mount table. */
 void region_enable_vault_conflict_handling(struct region_state *s, bool enabled);
-/* Enables the behavior added in cluster version MACHINE_LEVEL_REWINDS. Call before each command
- * that may write shared keys.
+/* Enables the rules of cluster version 17 (MACHINE_LEVEL_REWINDS), which limit the damage of a disk
+ * rollback or a split brain. Call it before each command that may write shared keys.
  *
- * A home region that wrote after a disk rollback gives those writes new version numbers. A home
- * region that may have lost writes starts a new range of version numbers (era.h). A discarded
- * deletion becomes a conflict if the deleted value may reappear. Tombstones are kept longer while a
- * region is removed (extra.c). This region keeps the chain hashes of its unconfirmed records, and
- * treats a missing hash as a fork (beat.c). */
+ * - A home region avoids reusing a key's version numbers (era.h). It renumbers the writes that it
+ *   made after a disk rollback, and starts a new range of numbers if it may have lost writes.
+ * - A discarded deletion is stored as a conflict if the deleted value may reappear.
+ * - Tombstones are kept longer while a region is removed, in case that region returns (extra.c).
+ * - To detect a rollback of its own disk, this region keeps the chain hashes of its records until
+ *   all regions have confirmed them. If a needed hash is missing, it assumes a fork (beat.c). */
 void region_enable_disk_rollback_handling(struct region_state *s, bool enabled);
-/* Enables the rules of cluster version 18, which docs/internals/invariants.md lists. Call before
- * each command that may write shared keys. */
+/* Enables the rules of cluster version 18. Call it before each command that may write shared keys.
+ * These are the main rules; docs/internals/invariants.md has the guarantees that depend on them.
+ *
+ * - Tightening a Vault policy, a mount's TTLs or a transit key's settings counts as a revocation,
+ *   so it wins against concurrent writes (restriction.h).
+ * - If versions of a transit key are destroyed during a possible split brain, the old key is saved
+ *   as a conflict (keyring.c).
+ * - A local key whose prefix became shared in this region's absence is deleted and saved as a
+ *   conflict (reshare.c). */
 void region_enable_failover_features(struct region_state *s, bool enabled);
-/* Enables the behavior added in cluster version 20. Version number ranges (era.h) survive every
- * change of a prefix's sharing rule, and a mount's lowered TTLs apply even if the mount has moved.
- * Call before each command that may write shared keys. */
+/* Enables the rules of cluster version 20. Call it before each command that may write shared keys.
+ *
+ * - A home region's range of version numbers (era.h) survives every change of the prefix's sharing
+ *   rule, so that no number is used twice.
+ * - A lowered TTL of a Vault mount applies even if a second home region has moved the mount to
+ *   another path (mount_marker.h). */
 void region_enable_durable_failover_epochs(struct region_state *s, bool enabled);
-/* Enables the behavior added in cluster version 21. A stored conflict omits a secret's destroyed
- * versions. No conflicts are stored for the keys that record resolved conflicts (KEYS_RESOLVED).
- * Call before each command that may write shared keys. */
+/* Enables the rules of cluster version 21. Call it before each command that may write shared keys.
+ *
+ * - When a secret is stored as a conflict, the data of its destroyed versions is erased.
+ * - No conflicts are stored for the keys that mark a conflict as resolved (KEYS_RESOLVED). */
 void region_enable_trimming_of_stored_conflicts(struct region_state *s, bool enabled);
 
-/* Enables the handling of wrong clocks that was added in cluster version 22. Call before each
- * region command.
+/* Enables the rules of cluster version 22 for wrong clocks. Call it before each region command.
  *
- * A write whose timestamp is corrected (restamp.c) does not overwrite a later write. A secret's
- * version that a revocation has deleted stays deleted regardless of the clock. */
+ * - A write that was made while this region's clock was ahead gets a corrected timestamp
+ *   (restamp.c), so that it does not overwrite a later write of another region.
+ * - If a revocation deletes a version of a secret, the version counts as deleted even on a member
+ *   whose clock is behind. */
 void region_enable_clock_correction(struct region_state *s, bool enabled);
 
 /* From cluster version 22 on, tokens and certificates stay revoked when the record that revoked
  * them is discarded (denylist.c). Call before each region_execute_command. */
 void region_enable_durable_denylists(struct region_state *s, bool enabled);
 
-/* Enables the rules of cluster version 23. The copy of a changed prefix survives several restores
- * (reshare.c), and a restamp survives a change of leader. Call before each region command. */
+/* Enables the rules of cluster version 23. Call it before each region command.
+ *
+ * - After a prefix's sharing rule changes, one region replicates the prefix's keys again
+ *   (reshare.c). If that region and its fallback are both restored from backups, a third region
+ *   that has the keys can take over.
+ * - The progress of a timestamp correction (restamp.c) is kept in the replicated state, so that a
+ *   new leader can continue it. */
 void region_enable_repeated_restore_handling(struct region_state *s, bool enabled);
 
-/* From cluster version 24 on, a restamp is cancelled if the region cannot catch up with the other
- * regions (restamp.c). Call before each region command. */
+/* From cluster version 24 on, a region cancels the correction of its wrong timestamps (restamp.c)
+ * if it cannot first catch up with the other regions. A corrected write could otherwise override a
+ * write that the region has not received. Call this before each region command. */
 void region_enable_clock_correction_cancel(struct region_state *s, bool enabled);
 
-/* From cluster version 24 on, a deleted transit key's archived versions are saved as conflicts
- * (keyring.c). Call before each region command. */
+/* From cluster version 24 on, the archived versions of a transit key are saved as conflicts if a
+ * deletion removes them during a possible split brain (keyring.c). The other home region may have
+ * encrypted data with them. Call this before each region command. */
 void region_enable_saving_deleted_transit_keys(struct region_state *s, bool enabled);
 
-/* Enables the rules of cluster version 25, for a region that returns after a forced move. A transit
- * key is also saved as a conflict if it was deleted meanwhile, or if only its archived versions
- * were trimmed. So are archived versions that a deletion marker hides (keyring.c). A repeated
- * revocation is not mistaken for the earlier one (entry.c). Call before each region command. */
+/* Enables the rules of cluster version 25. Call it before each region command. The rules matter
+ * when a home was moved by force and the old home region returns, because both regions may have
+ * acted as the home.
+ *
+ * Either region may have encrypted data with versions of a transit key that the other has
+ * destroyed. To keep that data recoverable, keyring.c stores such versions as a conflict in three
+ * more cases:
+ *
+ * - A write of the key loses a conflict, and a deletion marker lists some of its versions.
+ * - A trim raises the key's min_available_version, even if it destroys only archived versions.
+ * - A deletion marker lists versions that are in the key archive, which makes them unusable.
+ *
+ * Also, a region that revokes the same access twice writes the same revocation marker twice. The
+ * later marker now always wins, so that the second revocation is not lost (entry.c). */
 void region_enable_rejoin_after_forced_failover(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
@@ -119,9 +160,10 @@ enum err region_validate_prefix_rule_change(struct region_state *s, const struct
 void region_check_may_execute_kv_op(const struct region_state *s, const struct kv_op *op,
                                     struct region_verdict *out);
 
-/* Replaces operations on CRDT keys with puts of the merged values, in the transaction branches that
- * will run, and adds the size of the changes to v->ops and v->bytes. Returns an error if an
- * operation is invalid. */
+/* These two functions turn an operation on a CRDT key, such as {"add": 1}, into a put of the
+ * resulting merged value. In a transaction, only the branches that will run are changed. The number
+ * and size of the changes are added to v->ops and v->bytes. Both return an error if an operation is
+ * invalid. */
 enum err region_rewrite_crdt_put_as_merged_value(struct region_state *s, struct kv_put *put,
                                                  struct region_verdict *v,
                                                  struct arena *arena) MUST_CHECK;
@@ -149,10 +191,11 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
 /* Appends the replication state except tombstones, users and roles. Returns a pinned snapshot, from
  * which region_snapshot_save_non_kv_items_step writes the omitted items in steps. */
 struct region_snapshot *region_state_save(struct region_state *s, struct buf *out);
-/* Returns true if entries remain. */
+/* Appends the next items that region_state_save omitted, until about `budget_bytes` are written.
+ * Returns true if it must be called again. */
 bool region_snapshot_save_non_kv_items_step(struct region_snapshot *snapshot, size_t budget_bytes,
                                             struct buf *out);
-void region_snapshot_close(struct region_snapshot *snapshot); /* p may be NULL */
+void region_snapshot_close(struct region_snapshot *snapshot); /* `snapshot` may be NULL */
 /* `s` must be newly opened. */
 enum err region_state_load(struct region_state *s, struct span *in) MUST_CHECK;
 enum err region_load_entries(struct region_state *s, struct span *in) MUST_CHECK;

@@ -23,10 +23,9 @@ enum {
 /* Flag in an item's `space`: the item saves an entry that anti-entropy overwrote (hidden.c). */
 enum { SPACE_HIDDEN = 0x80 };
 
-/* What happens to the entries (keys, users, roles) of an abandoned branch, that is, of records that
- * were discarded after a region's history forked. Such entries are called void: clients can still
- * read them, but replication treats them as absent until they are replaced. Stored: append, never
- * renumber. */
+/* Says what happens to a key, user or role whose record was discarded after a region's history
+ * forked. Such an entry is called void. Clients can still read it, but replication treats it as
+ * absent until it is replaced. These values are stored: append, never renumber. */
 enum fate {
     FATE_VALID,
     FATE_DROP,    /* discarded here; the region that wrote the entry will replicate it again */
@@ -44,10 +43,12 @@ struct hash_run {
     uint64_t first;
 };
 
-/* The state of one replication stream: the records of one origin (writer id) in one group of
- * regions. A key's stamp refers to a row by index. When records are discarded after a fork, the row
- * is kept with `cut` and `fate` set, and the stream continues in a new row, so that old and new
- * records with equal numbers stay distinct. */
+/* The state of one replication stream, that is, of one writer's records in one group of regions.
+ * These structs are the rows of region_state.rows, and the replication metadata of each key (its
+ * stamp) refers to a row by index.
+ *
+ * When records are discarded after a fork, their row is kept with `cut` and `fate` set, and the
+ * stream continues in a new row. This keeps old and new records with equal numbers distinct. */
 struct writer_state {
     uint64_t origin, chain;
     /* The writer's version vector: the records that it had seen.
@@ -59,8 +60,8 @@ struct writer_state {
     struct history_position
         ahead;    /* the last record whose writes anti-entropy has copied here, applied or not */
     uint64_t cut; /* records after this number were discarded, if `fate` is nonzero */
-    /* Number of this writer's newest record whose tombstones we have dropped. Valid only if the row
-     * is not discarded (`fate` is 0). */
+    /* The number of this writer's newest record whose tombstones we have dropped. It is valid only
+     * if `fate` is 0, which means that no records of this row were discarded. */
     uint64_t forgotten;
     /* Cumulative hashes of this region's own records that some region has not confirmed yet.
      * Comparing them with peers' hashes reveals a disk rollback, even if the on-disk replication
@@ -188,8 +189,9 @@ bool region_has_applied_version_vector(const struct region_state *s, uint32_t gr
                                        const struct region_vector *v);
 /* True if this region is catching up or switching to a new origin (writer id). */
 bool region_is_replication_paused(const struct region_state *s, uint32_t group);
-/* True if other regions' records of the group may be applied now. They may not while replication is
- * paused, except while this region prepares to correct wrong timestamps (restamp.c). */
+/* True if this region is allowed to apply other regions' records of the group now. It is not
+ * allowed to while replication is paused, except when it is preparing to correct wrong timestamps
+ * (restamp.c). */
 bool region_can_apply_records(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied entries from records that the applied version vector does not
  * include yet. */
@@ -281,20 +283,18 @@ void non_kv_items_visit(const struct region_state *s, uint8_t space, struct span
                         non_kv_visit *visit, void *context);
 void non_kv_item_add(struct region_state *s, uint32_t group, const struct region_entry *e,
                      struct kv_stamp stamp);
-/*
- * Overwrites the stored tombstone, user, role or CRDT part x with e in place, which saves the three
- * tree searches of non_kv_item_add. Returns false if x cannot be reused.
- */
+/* Overwrites `item`, a stored tombstone, user, role or CRDT part, with `e` in place. This avoids
+ * the three tree searches of non_kv_item_add. Returns false if `item` cannot be reused. */
 bool non_kv_item_update(struct region_state *s, struct non_kv_item *item,
                         const struct region_entry *e, struct kv_stamp stamp);
-void non_kv_item_remove(struct region_state *s, struct non_kv_item *item); /* x may be NULL */
+void non_kv_item_remove(struct region_state *s, struct non_kv_item *item); /* `item` may be NULL */
 void non_kv_items_free_removed(struct region_state *s); /* does nothing while a snapshot is open */
 /* Drops a batch of the tombstones that every region of the group has, and of the overwritten
  * entries that hidden.c saved. The group must not be catching up. */
 void region_gc_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms);
-/* Call for each item loaded from a checkpoint, to recompute s->held. That counter includes `item`
- * if it is a tombstone that all current regions have, and so is kept only in case a removed region
- * returns. */
+/* Call this for each item that is loaded from a checkpoint. It adds the item to the counter s->held
+ * if the item is a tombstone that all current regions have. Such a tombstone is kept only in case a
+ * removed region returns. */
 void non_kv_item_count_if_retained_tombstone(struct region_state *s, struct non_kv_item *item);
 
 /* ---- hidden.c: entries that a comparison has overwritten ahead of the version vector ---- */
@@ -319,7 +319,8 @@ void clock_correction_save_losing_write(struct region_state *s, uint32_t group,
 /* True if `e` is a write of this region that some region has not confirmed. */
 bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
                                          const struct region_entry *e);
-/* Finds the saved entry that `local` overwrote or defeated. */
+/* Finds the entry that `local` overwrote or won against, if hidden.c has saved it. Returns false
+ * otherwise. */
 bool region_find_saved_overwritten_entry(const struct region_state *s,
                                          const struct region_entry *local,
                                          struct region_entry *out);
@@ -341,7 +342,8 @@ struct region_snapshot {
 /* Opens a snapshot of a replication group. For group 0, the snapshot has the tombstones, users,
  * roles and CRDT parts of all groups, and no keys. */
 struct region_snapshot *region_snapshot_open(struct region_state *s, uint32_t group);
-/* False once the region table has changed or records were discarded. */
+/* Returns false if the region table has changed, or records have been discarded, since the snapshot
+ * was opened. */
 bool region_snapshot_is_valid(const struct region_snapshot *snapshot);
 void region_snapshot_restart_scan(struct region_snapshot *snapshot);
 const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_snapshot *snapshot);
@@ -371,7 +373,7 @@ bool conflict_encode_entry(const struct region_state *s, uint32_t group,
  * revocation. */
 void conflict_add_revoked_write(struct region_state *s, const struct region_entry *loser,
                                 const struct region_entry *winner, uint64_t revoker);
-/* Deletes the conflict in which the write `loser` is the loser, if there is one. */
+/* Deletes the stored conflict that holds the losing write `loser`, if there is one. */
 void conflict_remove(struct region_state *s, const struct region_entry *loser);
 /* Stores a conflict that was received from another region. */
 void conflict_store_from_remote(struct region_state *s, const struct region_entry *e);
@@ -383,13 +385,15 @@ void conflict_store_from_remote(struct region_state *s, const struct region_entr
  * lost, so that no conflict needs to be stored. */
 bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct region_entry *loser,
                                            const struct region_entry *winner);
-/* Saves an archive entry of a transit key as a conflict if a deletion marker hides some of its
- * versions. `key` is that of an archive entry or marker that another region wrote; other keys are
- * ignored. Call this after applying the whole record, because an ordinary deletion writes the
- * marker and removes the archive entries together, and must leave no conflict. */
+/* A deletion marker makes the archived versions of a transit key that it lists unusable. This
+ * function saves each affected archive entry as a conflict. `key` is the store key of an archive
+ * entry or deletion marker that another region wrote; any other key is ignored.
+ *
+ * Call this only after the whole record is applied. An ordinary deletion writes the marker and
+ * removes the archive entries in one record, and must leave no conflict. */
 void keyring_add_conflict_if_archive_deleted(struct region_state *s, struct span key);
-/* Does the same for all entries that anti-entropy has copied. Call this when the comparison ends,
- * before the version vector advances. */
+/* Calls keyring_add_conflict_if_archive_deleted for each archive entry that anti-entropy has
+ * copied. Call this when the comparison ends, before the version vector advances. */
 void keyring_add_conflicts_after_anti_entropy(struct region_state *s);
 /* True if `e` holds archived versions of a transit key, which must be saved in a conflict if a
  * concurrent deletion removes them. */
@@ -439,12 +443,12 @@ bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group
 /* Returns the operation that records a forced move of the prefix to this region. */
 struct region_op region_build_forced_failover_op(const struct regions *r, struct span prefix,
                                                  struct arena *arena);
-/* Moves the prefix to a new range of version numbers (era.h) if writes to it may have been lost, so
- * that their numbers are not reused. The loss may be in this region or in the previous home region,
- * `earlier_home` (may be empty).
+/* If writes to the prefix may have been lost, moves the prefix to a new range of version numbers
+ * (era.h), so that the numbers of those writes are not reused. The writes may have been lost in
+ * this region or in `earlier_home`, the previous home region, whose name can be empty.
  *
- * Call in the command that lets this region write as the prefix's home. Does nothing in any other
- * region. */
+ * Call this in the command that lets this region write as the prefix's home. It does nothing in any
+ * other region. */
 void failover_epoch_bump_after_data_loss(struct region_state *s,
                                          const struct region_prefix_rule *rule,
                                          struct span earlier_home, int64_t now_ms);
@@ -481,9 +485,9 @@ void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms
  * empty span. */
 struct span revocation_marker_get_deleted_user_name(const struct region_state *s,
                                                     const struct region_entry *e);
-/* True if `e` is a marker that records that revoked access was deliberately given again. Regions
- * also derive such markers from the writes that they receive, so their copies can have different
- * timestamps without any fault. */
+/* True if `e` is a marker which says that revoked access was deliberately granted again. Each
+ * region can create this marker by itself from the writes that it receives, so it is normal for the
+ * regions' copies to have different timestamps. */
 bool revocation_marker_records_access_regranted(const struct region_entry *e);
 /* Prepares a revocation marker (revocation.c) for each grant that a local write has revoked. */
 void revocation_prepare_markers_for_local_write(struct region_state *s,
@@ -584,11 +588,12 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
 
 /* ---- origin.c ---- */
 
-/* What this region knew before a new version of the region table took effect. */
+/* What this region knew just before a new version of the region table took effect. */
 struct state_before_table_change {
     uint64_t origin; /* this region's writer id */
-    /* Bit mask of the groups in which our records from a retired writer id may differ from other
-     * regions' copies (region_sync_find_possibly_diverged_groups). */
+    /* A bit mask of replication groups. In these groups, the records that we have from a retired
+     * writer id may differ from other regions' copies
+     * (region_sync_find_possibly_diverged_groups). */
     uint64_t unverified;
     bool restored; /* this region was restored from a backup, and has written nothing since */
 };

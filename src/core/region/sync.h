@@ -110,9 +110,9 @@ void region_sync_on_records_unavailable(struct region_sync *sync, struct span re
  * of the groups in which the chain hashes cannot prove that they match. */
 uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
                                                    struct span gossip);
-/* After a split brain, adopting the region table in `gossip` discards our side's writes since the
- * split. Returns true if that would silently undo deletions or revocations, because we have already
- * dropped their tombstones. */
+/* After a split brain, adopting the region table in `gossip` discards the writes that our side has
+ * made since the split. Returns true if those writes include deletions or revocations whose
+ * tombstones we have already dropped. Adopting the table would undo them without any report. */
 bool region_sync_gossip_would_undo_deletes(const struct region_sync *sync, struct span gossip);
 
 /* ---- operator requests ---- */
@@ -135,8 +135,8 @@ struct region_sync_status {
      * which indicates a disk rollback. */
     uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
-    /* The region table version at which this region last replicated a prefix's existing keys
-     * although they may be outdated (region_prefix_data_may_be_from_backup). */
+    /* The version of the region table at which this region last replicated a prefix's keys from
+     * data that may be outdated (region_prefix_data_may_be_from_backup). */
     uint64_t doubtful_copy_epoch;
     uint64_t entries; /* entries received by anti-entropy comparisons and repairs */
 };
@@ -170,8 +170,9 @@ struct anti_entropy_server *anti_entropy_server_open(struct region_sync *sync, s
 void anti_entropy_server_close(struct anti_entropy_server *server);
 void anti_entropy_server_on_request(struct anti_entropy_server *server, struct span request,
                                     int64_t now_ms);
-/* Call after each request and once a second. Appends a complete reply when one is ready. Returns
- * true if it must be called again in the next loop iteration. */
+/* Continues the work on the current anti-entropy request, and appends the reply once it is
+ * complete. Call it after each request and once a second. Returns true if it must be called again
+ * in the next loop iteration. */
 bool anti_entropy_server_step(struct anti_entropy_server *server, int64_t now_ms,
                               struct buf *reply);
 

@@ -14,7 +14,7 @@ enum {
      * answer, and is lost if the region is not connected. */
     SYNC_OPEN_MS = 3000,
     SYNC_RETURN_S = 60, /* how long a pending rejoin may block other table changes */
-    /* How many times a peer with wrong entries is asked to repair itself and is then checked
+    /* The maximum number of times that we ask a peer to repair its wrong entries and then check it
      * again. */
     SYNC_RECHECKS = 4,
     BUCKET_KEYS = 16,
@@ -61,8 +61,8 @@ struct peer_group {
     uint64_t counted_epoch;
     /* for each writer id of the peer, the last record that it reported having written. */
     struct region_vector wrote;
-    /* The peer's writer id if, at its last reported write, it was still replicating the existing
-     * keys of a prefix. Otherwise 0. */
+    /* If the peer was still replicating a prefix's existing keys when it last reported a write,
+     * this is its writer id at that time. Otherwise it is 0. */
     uint64_t copying_origin;
     int64_t covered_ms; /* everything the peer had at this time is applied here; 0 if unknown */
 };
@@ -178,7 +178,7 @@ void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint6
 struct sync_peer *sync_peer_find(const struct region_sync *sync, struct span name);
 void sync_add_peers_from_table(struct region_sync *sync);
 void sync_peers_close(struct region_sync *sync);
-/* True if no prefix is shared in the replication group, or is about to be. */
+/* True if no shared prefix uses the replication group, and no pending rule is about to use it. */
 bool sync_group_is_unused(const struct region_table *t, uint32_t group);
 /* True if the peer is in the replication group, and its recent heartbeat had our version of the
  * region table. */
@@ -212,9 +212,10 @@ void sync_advance_stable_vector(struct region_sync *sync, uint32_t group);
 enum restamp_step { RESTAMP_WAIT, RESTAMP_SWITCH, RESTAMP_CANCEL };
 
 /* Decides whether a region that is correcting wrong timestamps (restamp.c) may switch to its new
- * writer id. Sets *valid_hlc to the highest timestamp that needs no correction, which it learns
- * from the other regions' heartbeats. If those do not arrive in time, the correction is cancelled.
- * Before cluster version 24, the switch then happens anyway and no timestamp is corrected. */
+ * writer id. Sets *valid_hlc to the highest timestamp that needs no correction, which is computed
+ * from the other regions' heartbeats. If the heartbeats do not arrive in time, the correction is
+ * cancelled. Before cluster version 24, the region instead switches to the new id without
+ * correcting any timestamp. */
 enum restamp_step clock_correction_decide_writer_id_switch(
     struct region_sync *sync, const struct writer_final_position *positions, uint64_t *valid_hlc);
 void clock_correction_queue_write(struct region_sync *sync, const struct region_entry *e);
@@ -246,7 +247,9 @@ struct fork_check {
     /* Our last record from each writer whose cumulative hash no other region could confirm. */
     struct region_vector unverified;
 };
-/* Call while the exchange is not waiting. Returns true once all streams have been checked. */
+/* Continues to check that the anti-entropy source has the same history of each writer as we do.
+ * Call it only while no request is waiting for a reply. Returns true once all writers have been
+ * checked. */
 bool fork_check_compare_chain_hashes_step(struct region_sync *sync, struct fork_check *check);
 /* Directs further requests to the anti-entropy source again, after a request went to the region
  * that wrote a stream. */

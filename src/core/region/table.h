@@ -89,9 +89,9 @@ struct region_prefix_rule {
     /* The timestamp at which this rule replaced the prefix's earlier rule, or 0 if there was none.
      * Entries with timestamps up to this one were written under the earlier rule. */
     uint64_t since;
-    /* The fallback for `founder`: another region that has the prefix's keys from the earlier rule.
-     * It replicates them if the founder is removed or loses data. From then on, `founder` and
-     * `heir` name the same region. */
+    /* The region that replaces `founder` if the founder is removed or loses data. It also has the
+     * prefix's keys from the earlier rule, so it can replicate them. Once it has taken over,
+     * `founder` and `heir` name the same region. */
     struct span heir;
     uint32_t previous_group; /* the group of the rule that this one replaced, or 0 */
 };
@@ -196,12 +196,13 @@ enum writer_retirement_reason regions_writer_id_change_reason(const struct regio
  * that must run in only one region. */
 bool regions_local_region_is_first_in_group(const struct regions *r, uint32_t group);
 bool regions_local_region_is_drained(const struct regions *r);
-/* True once every region has confirmed that all its members run cluster version 12. False without a
- * table. Only then may a region write something that an older release would misread. The result
- * never becomes false again, and older regions are refused from then on.
+/* True once every region has confirmed that all its members support cluster version 12. Only then
+ * may a region write something that an older release would misread. The result never becomes false
+ * again, and older regions are refused from then on. It is false if there is no table.
  *
- * Regions learn of the upgrade at different times, but always before they apply a record written
- * after it, because a record waits for the table version that its writer had. */
+ * Regions learn of the upgrade at different times. But each learns of it before it applies a record
+ * that was written after the upgrade, because a record waits for the table version that its writer
+ * had. */
 bool regions_are_all_upgraded(const struct regions *r);
 /* Returns the regions that have not confirmed this region's proposed table, as a bit mask of
  * indexes into that table. */
@@ -213,10 +214,9 @@ uint32_t regions_yet_to_ack_proposed_table_mask(const struct regions *r);
  */
 size_t regions_list_writers_for_tombstone_gc(const struct regions *r, uint32_t group,
                                              uint64_t *out);
-/*
- * True if the record may be accepted. False for a record after the final record of a retired writer
- * id, and while this region has confirmed a proposal to retire that id.
- */
+/* True if this region is allowed to accept the record. A record is refused if it comes after the
+ * final record of a retired writer id. All records of a writer id are refused while a proposal to
+ * retire that id, which this region has confirmed, is still pending. */
 bool regions_may_accept_replication_record(const struct regions *r, uint32_t group,
                                            uint64_t writer_id, uint64_t number);
 
@@ -280,8 +280,8 @@ enum err regions_prepare_home_move(const struct regions *r, const struct region_
  * Returns false if there is none. The caller must delay REGION_MOVE_OPEN until every key below the
  * prefix has been replicated. */
 bool regions_find_home_move_to_propose(const struct regions *r, struct region_home_move *out);
-/* Returns how often the key's home region had moved when the given record was written, as far as
- * the record's writer knew. */
+/* Returns the number of times that the key's home region had moved when the given record was
+ * written, as far as the record's writer knew. */
 uint64_t regions_count_home_moves_before_record(const struct regions *r, struct span key,
                                                 uint64_t writer_id, uint64_t record_number);
 

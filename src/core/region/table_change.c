@@ -208,10 +208,10 @@ static uint64_t last_failure(const struct region_table *t, struct span name)
     return 0;
 }
 
-/* Returns a table version by which the rule had certainly been changed, or UINT64_MAX if none is
- * known. The table does not store that version. But if the job of replicating the prefix has
- * already been handed over (`heir` equals `founder`), another region failed after the change, and
- * the version that recorded that failure is returned. */
+/* Returns a version of the region table in which `rule` was certainly already in force, or
+ * UINT64_MAX if none is known. The table does not record when a rule took effect. But if `heir`
+ * equals `founder`, the region that first had to replicate the prefix has failed since the rule
+ * took effect. The version that recorded such a failure is then returned. */
 static uint64_t epoch_after_change(const struct region_table *t,
                                    const struct region_prefix_rule *rule)
 {

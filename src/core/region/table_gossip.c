@@ -188,8 +188,8 @@ static bool has_confirmable_proposal(const struct regions *r, const struct gossi
            !(r && r->refused == w->proposer && r->refused_serial == w->serial);
 }
 
-/* True if our pending proposal for the region table removes the sender of the gossip message `w`
- * against its will, that is, another region proposed the removal. */
+/* True if the pending table proposal removes the region that sent the gossip message `w`, and that
+ * region did not propose the removal itself. */
 static bool expels_sender(const struct regions *r, const struct gossip *w)
 {
     return w->origin != r->proposer && was_removed(&r->next.table, w->origin);

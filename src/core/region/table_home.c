@@ -35,8 +35,9 @@ struct prefix_home *region_find_home_of_prefix(const struct regions *r, struct s
     return NULL;
 }
 
-/* Returns the latest home generation in which the writer `origin` was the prefix's home, as of the
- * given record. The generation is a counter that increases with each move of the home region. */
+/* A prefix's home generation is a counter that increases with each move of its home region. Returns
+ * the latest generation in which the writer `origin` had become the home by the time of its record
+ * `number`, or 0. */
 static uint64_t generation_at(const struct regions *r, const struct prefix_home *h, uint64_t origin,
                               uint64_t number)
 {

@@ -112,7 +112,8 @@ struct regions {
 /* Looks up an error by its text code, because error numbers can differ between releases. */
 enum err region_table_parse_error_code(struct span code);
 
-/* Reads a count of items that each occupy at least one byte. */
+/* Reads the number of items in a list. Returns false if it exceeds `max` or the number of bytes
+ * left in `s`, since each item needs at least one byte. */
 bool region_decode_item_count(struct span *s, size_t max, size_t *out);
 
 /* Returns the rule whose prefix matches the key, or NULL. */
@@ -144,18 +145,20 @@ bool region_new_writer_id_is_confirmed(const struct regions *r);
  * indexed by group id. */
 void region_activate_new_writer_id(struct regions *r, const struct writer_final_position *positions,
                                    struct arena *arena);
-/* Returns the removed region whose rejoin this region has confirmed, or an empty name. */
+/* Returns the name of the removed region whose proposal to rejoin is pending here, or an empty span
+ * if there is none. */
 struct span region_name_of_rejoining_region(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
 void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
 
-/* True if the table `next` would add a region without data to both the old and the new group of a
- * prefix whose keys are still being copied between them. A region in both groups is assumed to have
- * the keys: it answers reads during the copy, and may have to finish the copy. */
+/* After a sharing rule changes, the prefix's keys are copied from its old replication group to its
+ * new one. Returns true if, during such a copy, the table `next` would put a region that lacks the
+ * keys into both groups. That is unsafe because a region in both groups is assumed to have the
+ * keys: it answers reads during the copy, and may have to finish the copy. */
 bool region_table_adds_replica_without_data(const struct regions *r,
                                             const struct region_table *next);
-/* True if the change `c` only adds regions to a prefix, and that prefix's replication group is one
- * that some prefix used before its rule was replaced (`previous_group`). */
+/* True if the change `c` only adds regions to a prefix's replication group, and some prefix has
+ * moved out of that group (its rule names the group as `previous_group`). */
 bool region_change_only_adds_to_reused_group(const struct region_table *t,
                                              const struct region_change *c);
 

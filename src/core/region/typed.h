@@ -74,11 +74,10 @@ struct span crdt_format_concurrent_value_id(const struct crdt *crdt, const struc
 /* Merges the parts of a CRDT key, and stores the resulting value and type in `out`. Returns false
  * if the key does not exist. */
 bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, struct kv_put *out);
-/*
- * Defers recomputing a CRDT key's value until all its changed parts are stored. Call before storing
- * a part of the key `next_key`, or with an empty span at the end of a command. If the previous call
- * named a different key, that key's merged value is now written to the store.
- */
+/* Ensures that the merged value of a CRDT key is computed only once, after all its changed parts
+ * are stored. Call this before storing a part of the key `next_key`, and with an empty span at the
+ * end of a command. If the previous call named a different key, this call writes that key's merged
+ * value to the store. */
 void crdt_flush_merged_value_on_key_change(struct region_state *s, struct span next_key);
 /* Rewrites `loser`, an internal part of a CRDT value that lost a conflict, as a client operation
  * such as {"add": 5}. Users can then read and redo it from the conflict list. Returns false if

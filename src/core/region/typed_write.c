@@ -66,8 +66,9 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
     return add_to_part(crdt_part_upsert(o->t, gift), amount);
 }
 
-/* True if this region may reclaim the share of a region that has left the group. Only the group's
- * first region may, and only after all surviving writes of removed regions have arrived. */
+/* True if this region is allowed to reclaim the share of a bounded counter that belongs to `from`,
+ * a region that has left the group. Only the group's first region is allowed to, and only after all
+ * surviving writes of removed regions have arrived. */
 static bool may_reclaim(const struct region_state *s, uint32_t group, struct span from)
 {
     const struct region_table *t = state_table(s);

@@ -60,8 +60,8 @@ bool call_begin_retry(struct call *call, unsigned attempts);
  * the loop time has reached limit_ms. */
 bool call_extend_quorum_wait(struct node *n, struct loop_timer *timer, int64_t limit_ms);
 
-/* True if /health/ready reports the member as ready, or would do so but for an election that has
- * only just begun. Requests wait for such an election instead of failing. */
+/* True if /health/ready reports the member as ready, or if the member is unready only because an
+ * election has just begun. Requests wait for such an election instead of failing. */
 bool status_is_ready_or_electing(const struct node *n);
 
 /* ---- describing a request ---- */
@@ -246,9 +246,10 @@ bool call_admit_user(struct node *n, struct span user) MUST_CHECK;
  * total. Fails with ERR_ANSWER_TOO_LARGE or ERR_ANSWERS_FULL. */
 enum err call_reserve_response_memory(struct call *call, size_t bytes) MUST_CHECK;
 
-/* True if this event loop iteration has spent its share of time on requests (share.c). New calls
- * then wait for their turn by themselves. The handler of a stream must ask before it does costly
- * work for a message, and leave that work to a later iteration. */
+/* True if this event loop iteration has used up its time for requests (share.c). New calls are then
+ * postponed automatically, but the messages of an open stream are not. So a stream's handler must
+ * call this before it does costly work for a message, and on true leave the work to a later
+ * iteration. */
 bool call_share_is_spent(struct node *n);
 
 /* ---- authorizing single items (authorize.c) ---- */

@@ -37,7 +37,7 @@ struct audit {
     int nobody_lines;
     /* The records of proposals that have no outcome and no line yet, oldest first. */
     struct audit_note *pending, **pending_end;
-    struct loop_timer slow_timer; /* Logs those that have been pending for too long. */
+    struct loop_timer slow_timer; /* logs the proposals that have been pending for too long */
     bool busy, failed;
     /* True if the log file should be reopened. Only the event loop accesses this field. */
     bool reopen_wanted;

@@ -183,7 +183,9 @@ struct consul_api {
     /* True while a worker thread writes a list. It writes one at a time, which limits the memory
      * for copies of the catalog. */
     bool encoding;
-    bool encoding_is_outdated; /* A checkpoint has replaced the state that is being listed. */
+    /* True if a checkpoint has replaced the store since the worker thread began its list. The
+     * finished list is then not cached. */
+    bool encoding_is_outdated;
     struct consul_sessions sessions;
     struct consul_session_checks session_checks;
 };

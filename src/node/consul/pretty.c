@@ -37,7 +37,8 @@ void consul_respond_indented(struct call *call, const struct http_answer *a)
         struct http_answer refusal;
         consul_build_text_response(413, SPAN("The response is too large to indent: remove ?pretty"),
                                    &refusal);
-        /* A write has already been applied, so it must not get an error. */
+        /* If the request is a write, it has already been applied and must not get an error. Its
+         * response is sent without indentation instead. */
         bool writes = consul_of(call)->request.writes;
         call->node->metrics.requests_refused += !writes;
         call_answer_http(call, writes ? a : &refusal);

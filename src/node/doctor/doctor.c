@@ -456,7 +456,8 @@ static void on_tick(struct node *n)
 static bool open_subsystem(struct node *n)
 {
     n->state.doctor = mem_zero(&n->alloc, sizeof(*n->state.doctor));
-    /* Replies to the previous process must not match. */
+    /* Request IDs start at a random value, so that a late reply to a request from before this
+     * member's restart matches no new request. */
     n->state.doctor->last_id = loop_random() >> 1;
     return true;
 }

@@ -33,7 +33,9 @@ struct eureka_api {
     /* The list that a worker thread is writing, or NULL. There is at most one, which limits the
      * memory for copies of the catalog. */
     const struct list_encoder *encoding;
-    bool encoding_is_outdated; /* A checkpoint has replaced the state that `encoding` lists. */
+    /* True if a checkpoint has replaced the store since the worker thread began the list
+     * `encoding`. The finished list is then not cached. */
+    bool encoding_is_outdated;
     /* Periodic samples of the store's revision, newest first. They define which changes are recent:
      * Eureka's delta response lists only those after the oldest sample. */
     struct {

@@ -269,7 +269,9 @@ static void begin_register(struct eureka_query *q)
 
 /* ---- changing an existing instance ---- */
 
-/* Makes the client register again, unless it has just done so through another member. */
+/* Answers a heartbeat with "not found", which makes the client register again. It first waits for a
+ * read index and runs the request again, because the client may just have registered through
+ * another member. */
 static void refuse_renewal(struct eureka_query *q, const char *why)
 {
     if (call_read_barrier(&q->request, CALL_AVAILABLE))

@@ -179,8 +179,9 @@ bool credential_is_trusted(struct node *n, const struct bearer_origin *o)
 
 /* ---- references, for writes that are authorized again later ---- */
 
-/* Returns the time at which the Vault token stored at `key` expires, together with its ancestors or
- * with the credential that they were obtained with. Returns 0 if it never does. */
+/* Returns the time at which the Vault token stored at `key` stops working. That is the earliest
+ * expiry of the token, of its ancestors, and of the credential with which the first ancestor was
+ * obtained. Returns 0 if none of them expires. */
 static int64_t vault_token_end_ms(struct node *n, struct span key)
 {
     struct bearer_token t;

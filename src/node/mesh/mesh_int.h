@@ -79,7 +79,8 @@ size_t mesh_count_healthy_instances(struct node *n, struct mesh_name name, struc
 
 void mesh_schedule_xds_push(struct node *n);
 void mesh_streams_reauthorize(struct node *n); /* call after permissions have changed */
-void mesh_end_xds_streams(struct node *n);     /* ends them all as unavailable */
+/* ends all xDS streams with the error "unavailable" */
+void mesh_end_xds_streams(struct node *n);
 void mesh_visit_xds_client_status(struct node *n, xds_visit *visit, void *context);
 
 /* ---- seen.c: what the xDS clients of all members use and reject ---- */

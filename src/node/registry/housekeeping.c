@@ -76,7 +76,9 @@ void registry_purge_expired_instances_step(struct node *n)
     /* Keep tombstones while a member may have unmerged provisional writes. Without its tombstone, a
      * deregistration would be undone by an older provisional registration. */
     bool keeps_tombstones = registry_may_have_unmerged_writes(n);
-    /* Likewise, the merge must be able to tell that a token was logged out before it expired. */
+    /* Keep the revocation records of expired tokens as long as the tombstones. The merge of a
+     * provisional write needs those records to tell whether its token was logged out before it
+     * expired. */
     revocations_keep_expired(n, keeps_tombstones);
     d->lists_due = true;
     if (!replica_clock_is_trusted(n))

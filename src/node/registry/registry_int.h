@@ -40,8 +40,8 @@ struct service_feeds {
     /* The subscribers that wait for the full state of their service, oldest first. */
     struct push_feed *first_behind, *last_behind;
     size_t n_behind;
-    size_t unexamined;       /* how many of them the current pass has yet to examine */
-    struct loop_timer retry; /* starts the next pass */
+    size_t unexamined;       /* how many waiting subscribers the current pass has yet to examine */
+    struct loop_timer retry; /* starts the next pass over the waiting subscribers */
     /* The full state of the feed `encoded` at `revision`, shared by the subscribers of one pass. */
     struct feed *encoded;
     int64_t revision;

@@ -119,7 +119,9 @@ static void on_registered(struct call *call, enum err e)
 {
     const struct service_request *s = call->rest->service;
     struct http_answer a;
-    /* ERR_INSTANCE_NOT_FOUND means that another service has taken the ID since the first write. */
+    /* This is the result of the registration's second write (reset_ttl_check). There,
+     * ERR_INSTANCE_NOT_FOUND is no failure: the registration succeeded, and another service has
+     * since taken over the instance ID. */
     if (e != ERR_OK && e != ERR_INSTANCE_NOT_FOUND &&
         (e != ERR_CHECK_NOT_FOUND || s->check.ttl_ms)) {
         refuse_write(call, e);

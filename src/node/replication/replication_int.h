@@ -414,7 +414,8 @@ bool region_is_reachable_for_table_change(const struct replication *r,
 /* ---- home_lease.c: fencing a home that has lost the majority of regions ---- */
 
 void home_lease_tick(struct replication *r);
-/* On the leader, every second. */
+/* Stores in the replicated state whether any region uses automatic failover. The leader calls this
+ * every second. */
 void home_lease_persist_auto_failover_setting(struct replication *r);
 /* True if this region could not write as a home region, because it has no contact with a majority
  * of regions. */

@@ -4,7 +4,8 @@
 static bool open(struct node *n)
 {
     n->state.rollouts = mem_zero(&n->alloc, sizeof(*n->state.rollouts));
-    /* Replies to the previous process must not match. */
+    /* Census IDs start at a random value, so that a late reply to a census from before this
+     * member's restart matches no new census. */
     n->state.rollouts->census_id = loop_random() >> 1;
     n->state.rollouts->gate_workers =
         thread_pool_open(&n->alloc, n->loop, "gate", THREAD_NORMAL, GATE_WORKERS);

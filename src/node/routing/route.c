@@ -477,7 +477,8 @@ __attribute__((noinline)) static bool classify_and_route(struct call *call, stru
     return true;
 }
 
-/* Every gRPC request passes here, so the case without regions has no stack frame to set up. */
+/* Every gRPC request passes through this function. The routing itself is in a separate function, so
+ * that a cluster without regions pays only for the first check. */
 static bool route_message(struct call *call, struct request *r, struct span bytes)
 {
     return needs_routing(call, r) && classify_and_route(call, r, bytes);

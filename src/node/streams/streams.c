@@ -52,7 +52,9 @@ static bool open(struct node *n)
     struct streams *s = n->state.streams = mem_zero(&n->alloc, sizeof(*s));
     s->hub = watch_open(&n->alloc);
     s->prng.state = loop_random();
-    s->gathering_id = loop_random() >> 1; /* Replies to the previous process must not match. */
+    /* Request IDs start at a random value, so that a late reply to a request from before this
+     * member's restart matches no new request. */
+    s->gathering_id = loop_random() >> 1;
     s->progress = (struct loop_timer){ .callback = on_progress, .context = n };
     locks_open(n);
     watch_stream_init(n);

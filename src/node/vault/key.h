@@ -56,10 +56,11 @@ struct vault_archived_versions vault_key_load_archived_versions(struct vault_wor
  * settings forbid revealing that much are left out, with a warning. */
 void vault_key_add_archived_versions(struct vault_work *w, struct vault_key *k,
                                      enum vault_disclosure disclosure);
-/* Returns the lowest key version that may encrypt and sign. The result can exceed the key's latest
- * version here, if another home region rotated the key and then retired the older versions. */
+/* Returns the lowest key version that is allowed to encrypt and sign. It can be higher than
+ * k->latest, if a second home region rotated the key and then retired the older versions. */
 int64_t vault_key_min_encryption_version(const struct vault_key *k);
-/* Returns ERR_OK if the key has this version, and its root key is available. */
+/* Returns ERR_OK if the key has this version, and the root key that encrypts the version is
+ * available. */
 enum err vault_key_check_version(struct vault_work *w, const struct vault_key *k, int64_t version);
 /* Decrypts the key material of a version. Returns NULL on success, or an error message. */
 const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_key *k,
@@ -71,8 +72,12 @@ const char *vault_key_encode_public(struct vault_work *w, const struct vault_key
 bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t version,
                            int64_t created_ms, const struct vault_key_material *m);
 bool vault_key_save(struct vault_work *w, struct vault_key *k);
-/* Call before saving `k` without the first of its former versions, `old_versions`. Keeps the key's
- * id (key_archive_compute_transit_key_id) unchanged. */
+/* Stores the transit key's id in the settings of `k`. Call this before a trim or a restore removes
+ * the key's first version, and pass the versions from before that change as `old_versions`.
+ *
+ * The id is computed from the first version (key_archive_compute_transit_key_id), so it would
+ * otherwise change. Deletion markers name the key by this id. Nothing is stored if the cluster has
+ * no region table. */
 void vault_key_save_id_before_trimming_versions(struct vault_work *w, struct vault_key *k,
                                                 const struct secret_keys *old_versions);
 /* Validates the settings of a new key and assigns them to k. */
