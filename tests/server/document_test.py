@@ -354,7 +354,7 @@ class OwnServerTest(Case):
         cli(self.node, "--user", "root:pw", "role", "revoke-permission", "app", secret)
         self.assert_refused(document.result(), 403, "/password ")
         cli(self.node, "--user", "root:pw", "role", "revoke-permission", "app", own + "-host")
-        self.assertEqual(keys.result().status, 404)  # The list has lost its only entry.
+        self.assert_refused(keys.result(), 403, "/url ")
         self.assert_refused(self.kv(f"default/{self.app}/url", *app), 403, "/url ")
         waiting = self.poll(self.document("", "-u", "root:pw"), "", "-u", "root:pw")
         self.poll(self.document("", "-u", "root:pw"), "", "-u", "root:pw",

@@ -235,17 +235,16 @@ class HiddenItemsCountAgainstNoLimit(unittest.TestCase):
                 changes=[dict(key=f"many/{i}/{k}", value=1) for k in range(100)]))
         self.check_consul_folder("configs/default/", "confman/config/default/")
 
-    def test_a_config_that_refers_to_a_hidden_one_is_left_out_of_a_consul_folder(self):
+    def test_a_config_that_refers_to_a_hidden_one_fails_its_consul_folder(self):
+        """Spring Cloud Consul would start without the config if the list omitted it."""
         for key, value in (("hidden", "x"), ("own/a", "1"), ("own/b", "${hidden}"),
                            ("own/c", "${own/b}"), ("own/d", "${own/a}")):
             self.ask("rest", "PUT", "/v1/config/" + key, dict(value=value))
         _, part = self.enable_auth("confman/config/default/own/")
-        wanted = ["configs/default/own/a", "configs/default/own/d"]
-        for path in "/v1/kv/configs/default/", "/v1/kv/configs/default/own/":
-            self.assertEqual(self.ask("consul", "GET", path + "?keys", key=part).json, wanted)
-            entries = self.ask("consul", "GET", path + "?recurse", key=part).json
-            self.assertEqual([entry["Key"] for entry in entries], wanted)
-        for path in "default/own/b", "default:json/own":
+        self.assertEqual(self.ask("consul", "GET", "/v1/kv/configs/default/own/d?keys",
+                                  key=part).json, ["configs/default/own/d"])
+        for path in ("default/?keys", "default/?recurse", "default/own/?keys",
+                     "default/own/?recurse", "default/own/b", "default:json/own"):
             self.ask("consul", "GET", "/v1/kv/configs/" + path, key=part, status=403)
 
     def test_a_page_reserves_no_memory_for_items_that_it_omits(self):

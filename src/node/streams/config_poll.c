@@ -232,7 +232,6 @@ static void run(struct call_request *request)
                                         p->pending_since_ms ? now_ms - p->pending_since_ms : 0,
                                     .wants_values = true,
                                     .without_secrets = p->without_secrets,
-                                    .omits_denied = p->filterable && !p->exact,
                                     .is_listed = p->filtered ? may_read_config : NULL,
                                     .context = p,
                                     .user = request->user };

@@ -33,7 +33,7 @@ struct config_poll {
     bool exact;           /* `text` is a key, not a prefix */
     bool without_secrets; /* omit the configs that contain a secret, and read no secrets */
     /* If set, omit the configs that the caller may not read, instead of denying the whole request.
-     * A list then also omits the configs that refer to such a config. Requires without_secrets. */
+     * Requires without_secrets. */
     bool filterable;
     int64_t wait_ms;
     /* Called after each read. It returns false to wait for a change, but must not do so after an

@@ -130,8 +130,6 @@ static void record_config(void *context, const struct push_view_config *config)
         x->withheld = false;
         return;
     }
-    if (config->err == ERR_PERMISSION_DENIED && x->query->omits_denied)
-        return;
     struct read_config copy = { .name = arena_copy(&r->arena, config->name),
                                 .type = config->type,
                                 .hash = config->hash,

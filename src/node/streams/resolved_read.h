@@ -43,7 +43,6 @@ struct resolved_query {
     int64_t waited_ms;    /* how long the call has been waiting for external providers */
     bool wants_values;    /* return plain values instead of JSON list items */
     bool without_secrets; /* omit the configs that refer to a secret, and read no secrets */
-    bool omits_denied;    /* omit the configs that refer to one that the caller may not read */
     /* Optional filter. A config for which it returns false is left out of the result. If it is
      * set, only the keys that `user` may read are visited, so others count against no limit. */
     bool (*is_listed)(void *context, struct span name);
