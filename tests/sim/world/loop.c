@@ -4,6 +4,7 @@
 #include "io/loop/loop.h"
 #include "io/thread/thread.h"
 #include "base/vec.h"
+#include "node/call/pipeline.h"
 #include "node/host/host.h"
 #include "world.h"
 
@@ -35,9 +36,20 @@ struct loop {
 
 /* ---- time ---- */
 
+/* Simulated work takes no time, so node/call/share.c would never postpone a call. In every fourth
+ * seed, the coarse clock therefore jumps ahead at random, as if a request had been costly. */
+static bool has_costly_requests(void)
+{
+    return world_seed % 4 == 3;
+}
+
 int64_t loop_coarse_clock_us(void)
 {
-    return loop_clock_us();
+    enum { JUMP_PERCENT = 30, JUMP_US = 11000 };
+    CHECK(host_here);
+    if (has_costly_requests() && world_chance(JUMP_PERCENT))
+        host_here->coarse_ahead_us += JUMP_US;
+    return loop_clock_us() + host_here->coarse_ahead_us;
 }
 
 int64_t loop_clock_us(void)
@@ -258,6 +270,14 @@ static void call_woken(struct loop *loop)
     }
 }
 
+/* Most simulated iterations have only one request, and the first request is never postponed. This
+ * acts as an earlier request: the first call starts the share, and the second may find it spent. */
+static void simulate_earlier_request(struct node *n)
+{
+    for (int i = 0; i < 2 && n && n->state.serve; i++)
+        (void)call_share_is_spent(n);
+}
+
 /* In the world this is one turn, not all of them. */
 void loop_run(struct loop *loop, bool (*turn)(void *), void *context, int64_t spin_us)
 {
@@ -268,6 +288,8 @@ void loop_run(struct loop *loop, bool (*turn)(void *), void *context, int64_t sp
         loop->signaled = false;
         loop->on_signal(loop->signal_context, 15);
     }
+    if (has_costly_requests())
+        simulate_earlier_request(loop->host->node);
     if (woken_first)
         call_woken(loop);
     call_ready(loop);

@@ -18,7 +18,8 @@ bool world_tracing;
 const char *world_program = "sim_world";
 struct alloc world_heap;
 uint64_t counts[COUNTS];
-static uint64_t world_seed, order;
+uint64_t world_seed;
+static uint64_t order;
 static struct prng prng;
 static VEC(struct call) queue; /* a binary heap, soonest first */
 

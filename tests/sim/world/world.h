@@ -25,6 +25,7 @@ enum {
 /* ---- world.c: time and chance ---- */
 
 extern int64_t world_us; /* now, from 0 */
+extern uint64_t world_seed;
 extern struct alloc world_heap;
 
 uint64_t world_random(void);
@@ -76,6 +77,7 @@ struct host {
     int64_t rate_ppm;         /* of the monotonic one */
     int64_t base_us, then_us; /* it said base_us at then_us */
     int64_t wall_us;          /* of the wall clock, less world_us */
+    int64_t coarse_ahead_us;  /* how far the coarse clock is ahead of the monotonic one */
 
     /* the process */
     bool up;
