@@ -1,10 +1,14 @@
 """Many costly requests on one connection are spread over event loop iterations, and their output
 is not queued without a bound."""
 import collections
+import concurrent.futures
 import contextlib
+import http.client
+import itertools
 import json
 import socket
 import struct
+import threading
 import unittest
 
 import pytest
@@ -14,6 +18,7 @@ from lib.cluster import Cluster
 from lib.etcd_api import pb
 from lib.node import Node, confman_only, wait_until
 from lib.pipelined import encode, pipelined, read_answer
+from lib.protocols import add_listeners
 
 INSTANCES, REQUESTS = 1000, 256
 LOOKUP = "/v1/services/large"
@@ -187,6 +192,44 @@ class WithNetworkThreads(Fairness):
 class AtAFollower(Fairness):
     """Here the requests wait for a read index, which releases them all at once."""
     members = 3
+
+
+@confman_only
+@pytest.mark.check
+class UnderAFlood(unittest.TestCase):
+    """Several clients keep sending requests that each take longer than an iteration's share."""
+
+    def setUp(self):
+        node = Node(args=("--network-threads", "0"))
+        add_listeners(node)
+        self.node = self.enterContext(node)
+        for first in range(0, 8000, INSTANCES):
+            register(node, *range(first, first + INSTANCES))
+        stop, clients = threading.Event(), 6
+        started = threading.Barrier(clients + 1, timeout=120)
+        pool = self.enterContext(concurrent.futures.ThreadPoolExecutor(clients))
+        self.addCleanup(stop.set)
+        for _ in range(clients):
+            pool.submit(self.flood, started, stop)
+        started.wait()
+
+    def flood(self, started, stop):
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.node.port)) as link:
+            for number in itertools.takewhile(lambda _: not stop.is_set(), itertools.count()):
+                link.request("HEAD", LOOKUP)
+                link.getresponse().read()
+                if number == 0:
+                    started.wait()
+
+    def test_a_blocking_query_times_out(self):
+        link = self.enterContext(contextlib.closing(
+            http.client.HTTPConnection("127.0.0.1", self.node.ports["consul"], timeout=60)))
+        link.request("GET", "/v1/catalog/service/none")
+        response = link.getresponse()
+        response.read()
+        link.request("GET", "/v1/catalog/service/none?wait=100ms&index="
+                     + response.getheader("X-Consul-Index"))
+        self.assertEqual(link.getresponse().read().strip(), b"[]")
 
 
 @confman_only

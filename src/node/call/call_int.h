@@ -39,6 +39,7 @@ enum {
 struct share {
     int64_t ends_us; /* 0 before the iteration's first request */
     bool spent;
+    bool timers_began; /* a request's timer has fired in this iteration */
     unsigned etcd_calls;
     /* The connections with postponed calls, in the order of their turns. */
     struct conn *first, *last;
@@ -164,6 +165,9 @@ extern const struct net_events conn_events;
 void conn_accept(void *context, int listener, int events);
 void conn_compute_max_connections(struct node *n); /* computes connections_max */
 void conn_tick(struct node *n);
+/* Closes an HTTP/1.1 connection that its client has half-closed, if its call would only end on
+ * disconnect. */
+void conn_close_if_half_closed_and_waiting(struct conn *c);
 void conn_stop_all(struct node *n); /* stops accepting new requests */
 
 /* ---- share.c ---- */
@@ -172,7 +176,7 @@ void conn_stop_all(struct node *n); /* stops accepting new requests */
 bool call_must_be_postponed(struct call *call);
 /* Calls resume(call, e) at the call's turn, unless the call has ended by then. */
 void call_postpone(struct call *call, void (*resume)(struct call *call, enum err e), enum err e);
-/* If this iteration has spent its share, sets an expired timer again and returns true. */
+/* If the timers have spent their share, sets an expired timer again and returns true. */
 bool call_postpone_timer(struct node *n, struct loop_timer *timer);
 /* Calls call_route_http_request, now or at the call's turn. */
 void call_route_or_postpone(struct call *call, const struct http_request *r);

@@ -146,17 +146,26 @@ static void on_oversized(struct net_conn *net, const struct http_request *head,
     call_on_disconnect(call);
 }
 
+void conn_close_if_half_closed_and_waiting(struct conn *c)
+{
+    const struct call *call = c->call;
+    if (!call || !call->input_over ||
+        !(call->standing_place || call_runs_until_client_disconnects(call)))
+        return;
+    if (c->from.tls)
+        net_close_after_flush(&c->net);
+    else
+        net_abort_conn(&c->net);
+}
+
 /* The client has half-closed. It may still want its response, but a call that only ends on
  * disconnect must end now. */
 static void on_input_over(struct net_conn *net)
 {
     struct conn *c = conn_of(net);
-    if (!c->call || !(c->call->standing_place || call_runs_until_client_disconnects(c->call)))
-        return;
-    if (c->from.tls)
-        net_close_after_flush(net);
-    else
-        net_abort_conn(net);
+    if (c->call)
+        c->call->input_over = true;
+    conn_close_if_half_closed_and_waiting(c);
 }
 
 static void on_text(struct net_conn *net, struct span text)

@@ -23,6 +23,7 @@ struct postponed {
 void call_reset_share(struct node *n)
 {
     n->state.serve->share.ends_us = 0;
+    n->state.serve->share.timers_began = false;
     n->state.serve->share.spent = false;
 }
 
@@ -79,6 +80,14 @@ void call_postpone(struct call *call, void (*resume)(struct call *call, enum err
 
 bool call_postpone_timer(struct node *n, struct loop_timer *timer)
 {
+    struct share *s = &n->state.serve->share;
+    /* Timers fire after the input has been read. They get a share of their own, so that new
+     * requests cannot starve them. */
+    if (!s->timers_began) {
+        s->timers_began = true;
+        begin_share(n);
+        return false;
+    }
     if (!call_share_is_spent(n))
         return false;
     loop_timer_set(n->loop, timer, loop_now_ms(n->loop) + 1);
@@ -106,8 +115,10 @@ bool call_resume_postponed_step(struct node *n)
         s->first = c->next_turn;
         if (c->postponed)
             join_turns(s, c);
-        if (call_release_hold(p.call))
-            p.resume(p.call, p.e);
+        if (!call_release_hold(p.call))
+            continue;
+        p.resume(p.call, p.e);
+        conn_close_if_half_closed_and_waiting(c);
     } while (s->first && !call_share_is_spent(n));
     return true; /* The calls may have queued proposals or reads for the next iteration. */
 }
@@ -132,15 +143,20 @@ void conn_drop_postponed_calls(struct conn *c)
 static void route_http(struct call *call, enum err e)
 {
     CHECK(e == ERR_OK);
+    call_pop_work_item(call, call->work);
     call_route_http_request(call, &call->http);
 }
 
 void call_route_or_postpone(struct call *call, const struct http_request *r)
 {
+    /* Loading a checkpoint must not end the call, which may be a liveness probe. Routing refuses
+     * the requests that need the state. */
+    static const struct work_ops unrouted = { .stateless = true };
     if (!call_must_be_postponed(call)) {
         call_route_http_request(call, r);
         return;
     }
     call->http = *r;
+    call_push_work_item(call, ARENA_NEW(&call->arena, struct work), &unrouted);
     call_postpone(call, route_http, ERR_OK);
 }
