@@ -2,10 +2,10 @@
 #include "base/take.h"
 #include "base/check.h"
 
-uint8_t decoder_read_byte(struct decoder *f, uint8_t max)
+uint8_t decoder_read_byte(struct decoder *f, uint8_t max_value)
 {
     uint8_t v = 0;
-    if (f->bad || !span_u8(&f->rest, &v) || v > max)
+    if (f->bad || !span_u8(&f->rest, &v) || v > max_value)
         f->bad = true;
     return f->bad ? 0 : v;
 }
@@ -28,19 +28,19 @@ uint64_t decoder_read_varint(struct decoder *f)
     return f->bad ? 0 : v;
 }
 
-struct span decoder_read_bytes(struct decoder *f, size_t max)
+struct span decoder_read_length_prefixed(struct decoder *f, size_t max_len)
 {
     struct span s = SPAN_NONE;
     uint64_t len = decoder_read_varint(f);
-    if (f->bad || len > max || !span_take(&f->rest, (size_t)len, &s))
+    if (f->bad || len > max_len || !span_take(&f->rest, (size_t)len, &s))
         f->bad = true;
     return s;
 }
 
-size_t decoder_read_item_count(struct decoder *f, size_t max, size_t bytes_each)
+size_t decoder_read_item_count(struct decoder *f, size_t max, size_t min_bytes_per_item)
 {
     uint64_t n = decoder_read_varint(f);
-    if (n > max || n > f->rest.len / bytes_each)
+    if (n > max || n > f->rest.len / min_bytes_per_item)
         f->bad = true;
     return f->bad ? 0 : (size_t)n;
 }

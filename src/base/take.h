@@ -13,16 +13,16 @@ struct decoder {
     bool bad;
 };
 
-uint8_t decoder_read_byte(struct decoder *f, uint8_t max);
+uint8_t decoder_read_byte(struct decoder *f, uint8_t max_value);
 /* Reads a fixed-width 64-bit integer, as buf_u64 writes it. */
 uint64_t decoder_read_u64(struct decoder *f);
 /* Reads a varint, which must be in its shortest form. */
 uint64_t decoder_read_varint(struct decoder *f);
 /* Reads a length-prefixed byte string of at most max bytes. */
-struct span decoder_read_bytes(struct decoder *f, size_t max);
+struct span decoder_read_length_prefixed(struct decoder *f, size_t max_len);
 /* Reads an item count. Fails if it exceeds max, or if the remaining input cannot hold that many
- * items of at least bytes_each bytes. */
-size_t decoder_read_item_count(struct decoder *f, size_t max, size_t bytes_each);
+ * items of at least min_bytes_per_item bytes. */
+size_t decoder_read_item_count(struct decoder *f, size_t max, size_t min_bytes_per_item);
 bool decoder_consumed_all_input(
     const struct decoder *f); /* True if all input was consumed without error. */
 

@@ -29,13 +29,13 @@ static void print_summary(const json_t *answer)
     putchar('\n');
 }
 
-json_t *cli_send_batch_request(const struct options *o, const char *method, long long id,
-                               const char *verb, int *status)
+json_t *cli_send_batch_request(const struct options *o, const char *method, long long batch_id,
+                               const char *path_suffix, int *status)
 {
     struct buf path;
     json_t *a;
     buf_open(&path, &cli_heap);
-    buf_format(&path, "/v1/batches/%lld%s", id, verb);
+    buf_format(&path, "/v1/batches/%lld%s", batch_id, path_suffix);
     *status = door_read(o, method, &path, SPAN_NONE, &a);
     buf_close(&path);
     return a;
@@ -62,7 +62,7 @@ int cli_poll_batch_until_finished(const struct options *o, json_t **batch)
         return cli_error(status, "the batch continues on the server; see confman batch show %lld",
                          id);
     if (strcmp(jsonr_get_string(*batch, "state"), "stopped") != 0) {
-        cli_warn_of_flag_overrides_in_result(o, *batch);
+        cli_warn_if_flags_in_result_are_overridden(o, *batch);
         return EXIT_DONE;
     }
     return cli_error(EXIT_REFUSED,
@@ -83,7 +83,7 @@ int cli_send_bulk_write(const struct options *o, struct buf *path, struct span b
     if (status == EXIT_DONE && json_object_get(*out, "state"))
         return cli_poll_batch_until_finished(o, out);
     if (status == EXIT_DONE)
-        cli_warn_of_flag_overrides_in_result(o, *out);
+        cli_warn_if_flags_in_result_are_overridden(o, *out);
     return status;
 }
 

@@ -280,8 +280,8 @@ static bool is_flag_change(const json_t *change)
     return span_is(jsonr_get_text(change, "kind"), "flag");
 }
 
-void cli_warn_of_flag_overrides_in_changes(const struct options *o, const json_t *changes,
-                                           const char *environment, bool incomplete)
+void cli_warn_if_changed_flags_are_overridden(const struct options *o, const json_t *changes,
+                                              const char *environment, bool incomplete)
 {
     size_t i, flags = 0;
     json_t *change;
@@ -304,14 +304,14 @@ void cli_warn_of_flag_overrides_in_changes(const struct options *o, const json_t
                              "this command switched them on; see confman region status");
 }
 
-void cli_warn_of_flag_overrides_in_result(const struct options *o, const json_t *result)
+void cli_warn_if_flags_in_result_are_overridden(const struct options *o, const json_t *result)
 {
     const json_t *items = json_object_get(result, "items");
     if (jsonr_get_bool(result, "local_override"))
         cli_error(EXIT_DONE, "warning: %s",
                   terminal_escape_single_line(jsonr_get_string(result, "warning")));
     else if (!jsonr_get_bool(result, "dry_run"))
-        cli_warn_of_flag_overrides_in_changes(o, items, NULL,
-                                              jsonr_get_integer(result, "changed") >
-                                                  (long long)json_array_size(items));
+        cli_warn_if_changed_flags_are_overridden(o, items, NULL,
+                                                 jsonr_get_integer(result, "changed") >
+                                                     (long long)json_array_size(items));
 }

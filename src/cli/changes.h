@@ -17,10 +17,10 @@ int cli_run_bulk_write(const struct options *o, struct buf *path, struct span bo
  * its body is small, such as a rollback. */
 int cli_send_bulk_write(const struct options *o, struct buf *path, struct span body,
                         bool long_timeout, json_t **out);
-/* Sends a request to /v1/batches/ID, with `verb` appended to the path. The caller must json_decref
- * the result. */
-json_t *cli_send_batch_request(const struct options *o, const char *method, long long id,
-                               const char *verb, int *status);
+/* Sends a request to /v1/batches/ID, with `path_suffix` appended to the path. The caller must
+ * json_decref the result. */
+json_t *cli_send_batch_request(const struct options *o, const char *method, long long batch_id,
+                               const char *path_suffix, int *status);
 /* Polls a batch until it is done or stopped. *batch holds the batch's state, and is replaced at
  * each poll. */
 int cli_poll_batch_until_finished(const struct options *o, json_t **batch);
@@ -32,10 +32,10 @@ void cli_warn_if_flag_overridden_in_region(const struct options *o, const char *
                                            const char *name);
 /* Does the same for the flags in an array of changes. `environment` applies to changes that name
  * none. Set `incomplete` if more was written than the array lists. */
-void cli_warn_of_flag_overrides_in_changes(const struct options *o, const json_t *changes,
-                                           const char *environment, bool incomplete);
+void cli_warn_if_changed_flags_are_overridden(const struct options *o, const json_t *changes,
+                                              const char *environment, bool incomplete);
 /* Does the same for the response to a transaction, import, rollback or batch. */
-void cli_warn_of_flag_overrides_in_result(const struct options *o, const json_t *result);
+void cli_warn_if_flags_in_result_are_overridden(const struct options *o, const json_t *result);
 
 /* Catches a mistyped --environment before a write creates it. If the name is new but resembles an
  * existing one, asks for confirmation on a terminal, and otherwise prints a warning. Returns

@@ -309,7 +309,7 @@ int connection_resolve_options(struct options *o, struct arena *arena)
     return status;
 }
 
-int connection_resolve_second_cluster_options(struct options *o, struct arena *arena)
+int connection_resolve_source_cluster_options(struct options *o, struct arena *arena)
 {
     struct typed_credentials typed = list_typed(o);
     const struct context *target = o->context;

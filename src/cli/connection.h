@@ -15,7 +15,7 @@
 int connection_resolve_options(struct options *o, struct arena *arena);
 /* Like connection_resolve_options, for a second cluster that a command reads from. o->endpoint is a
  * list of addresses or a context's name. Environment variables are ignored. */
-int connection_resolve_second_cluster_options(struct options *o, struct arena *arena);
+int connection_resolve_source_cluster_options(struct options *o, struct arena *arena);
 
 /* Returns the addresses to try in turn: o->endpoint, then the other members stored in the context.
  * The other members are left out if the user or the command has chosen a specific server. */

@@ -298,8 +298,9 @@ int cli_prompt_confirmation(const struct options *o)
     return read_confirmation();
 }
 
-int cli_confirm_file_overwrite(const struct options *o, const char *path, const char *kind,
-                               bool (*is_kind)(struct span start))
+int cli_confirm_file_overwrite(const struct options *o, const char *path,
+                               const char *expected_content,
+                               bool (*has_expected_content)(struct span start))
 {
     uint8_t start[FILE_START_BYTES];
     struct stat s;
@@ -314,10 +315,10 @@ int cli_confirm_file_overwrite(const struct options *o, const char *path, const 
     size_t n = f ? fread(start, 1, sizeof(start), f) : 0;
     if (f)
         fclose(f);
-    if (is_kind(span_of(start, n)))
+    if (has_expected_content(span_of(start, n)))
         return EXIT_DONE;
     fprintf(stderr, "%s exists, and does not look like %s. Replace it? [y/N] ",
-            terminal_escape_single_line(path), kind);
+            terminal_escape_single_line(path), expected_content);
     return read_confirmation();
 }
 

@@ -50,12 +50,13 @@ int dry_run_print(const char *skipped_checks);
  * error. It then calls cli_prompt_confirmation, which returns EXIT_DONE if the user agrees. */
 bool cli_needs_confirmation(const struct options *o);
 int cli_prompt_confirmation(const struct options *o);
-/* Asks for confirmation on a terminal before an unrelated file at `path` is overwritten. `is_kind`
- * tells from a file's first bytes whether it has the expected content, and `kind` names that
- * content, such as "a backup". Returns EXIT_DONE if the file may be written. The subcommand must
- * set cli_verb.confirms. */
-int cli_confirm_file_overwrite(const struct options *o, const char *path, const char *kind,
-                               bool (*is_kind)(struct span start));
+/* Asks for confirmation on a terminal before an unrelated file at `path` is overwritten.
+ * `has_expected_content` tells from a file's first bytes whether it has the expected content, and
+ * `expected_content` names that content, such as "a backup". Returns EXIT_DONE if the file may be
+ * written. The subcommand must set cli_verb.confirms. */
+int cli_confirm_file_overwrite(const struct options *o, const char *path,
+                               const char *expected_content,
+                               bool (*has_expected_content)(struct span start));
 /* Adds a diff to the dry run's report, for a route that does not return one. Steals the reference
  * to `changes`. */
 void dry_run_add_diff(json_t *changes);

@@ -91,7 +91,7 @@ bool endpoints_have_url_credentials(const char *list)
     return false;
 }
 
-int endpoint_validate(const char *endpoint, const char *origin)
+int endpoint_validate(const char *endpoint, const char *source_label)
 {
     char with_port[TCP_ADDRESS_MAX + 8];
     struct tcp_address a;
@@ -103,13 +103,13 @@ int endpoint_validate(const char *endpoint, const char *origin)
     snprintf(with_port, sizeof(with_port), "%s:2379", endpoint);
     if (endpoint[0] && tcp_parse(with_port, &a, NULL) == ERR_OK && a.port[0] &&
         !strchr(a.host, '/'))
-        return cli_error(EXIT_USAGE, "%s: \"%s\" has no port; write HOST:PORT, such as %s", origin,
-                         endpoint, with_port);
+        return cli_error(EXIT_USAGE, "%s: \"%s\" has no port; write HOST:PORT, such as %s",
+                         source_label, endpoint, with_port);
     return cli_error(EXIT_USAGE, "%s: \"%s\" is not HOST:PORT, https://HOST:PORT or unix:PATH",
-                     origin, endpoint);
+                     source_label, endpoint);
 }
 
-int endpoints_validate(const char *list, const char *origin)
+int endpoints_validate(const char *list, const char *source_label)
 {
     char one[TCP_ADDRESS_MAX];
     struct tcp_address a;
@@ -117,7 +117,7 @@ int endpoints_validate(const char *list, const char *origin)
         if (tcp_parse(one, &a, NULL) == ERR_OK)
             return EXIT_DONE;
     endpoints_next(&list, one);
-    return endpoint_validate(one, origin);
+    return endpoint_validate(one, source_label);
 }
 
 bool endpoint_is_first_failure(const char *endpoint)

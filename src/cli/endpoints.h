@@ -29,9 +29,9 @@ const char *strip_endpoint_from_error_message(const char *why, const char *endpo
  * each failed endpoint only once. */
 bool endpoint_is_first_failure(const char *endpoint);
 
-/* Prints an error and returns EXIT_USAGE if the address is malformed. `origin` says where it was
- * given, such as "--endpoint". */
-int endpoint_validate(const char *endpoint, const char *origin);
+/* Prints an error and returns EXIT_USAGE if the address is malformed. `source_label` says where it
+ * was given, such as "--endpoint". */
+int endpoint_validate(const char *endpoint, const char *source_label);
 /* Prints an error and returns EXIT_USAGE if the list has no usable address. If only some are
  * malformed, the client reports and skips them later. */
-int endpoints_validate(const char *list, const char *origin);
+int endpoints_validate(const char *list, const char *source_label);

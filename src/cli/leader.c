@@ -45,7 +45,7 @@ void endpoint_fetch_readiness_page(const struct options *o, const char *endpoint
     read_within(o, endpoint, readiness_timeout_ms(o), page);
 }
 
-bool readiness_reports_no_leader(const char *page)
+bool readiness_page_reports_no_leader(const char *page)
 {
     return strstr(page, "\nleader: 0\n") != NULL;
 }
@@ -95,7 +95,7 @@ bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoi
 
 static bool names_leader(const char *page)
 {
-    return strstr(page, "\nleader: ") && !readiness_reports_no_leader(page);
+    return strstr(page, "\nleader: ") && !readiness_page_reports_no_leader(page);
 }
 
 static bool is_not_ready(const char *page)
@@ -121,7 +121,7 @@ static enum probe_result probe_member(const struct options *o, const char *endpo
     if (start < passed.until_ms && strcmp(passed.endpoint, endpoint) == 0)
         return PROBE_PASSED;
     endpoint_fetch_readiness_page(o, endpoint, page);
-    if (readiness_reports_no_leader(page))
+    if (readiness_page_reports_no_leader(page))
         return PROBE_NO_LEADER;
     if (is_not_ready(page))
         return PROBE_NOT_READY;

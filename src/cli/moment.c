@@ -37,7 +37,7 @@ static bool read_date(const char *text, time_t *out)
     return end && !*end && (*out = mktime(&day)) > 0 && day.tm_mday == given;
 }
 
-const char *cli_resolve_time_argument(const char *text, struct arena *arena)
+const char *cli_time_argument_to_unix_ms(const char *text, struct arena *arena)
 {
     struct timespec now;
     time_t at;

@@ -41,11 +41,11 @@ struct options {
     const char *unused_context;
     /* The endpoint that the user chose; the stored login is looked up by this address. Leave it
      * unchanged in a copy of the options that contacts another member of the same cluster. To
-     * contact another cluster, use connection_resolve_second_cluster_options. */
+     * contact another cluster, use connection_resolve_source_cluster_options. */
     const char *named_endpoint;
     /* The context's endpoints followed by its other members, or NULL. See connection_endpoints. */
     const char *failover;
-    /* The options are for a second cluster; see connection_resolve_second_cluster_options. */
+    /* The options are for a second cluster; see connection_resolve_source_cluster_options. */
     bool is_source;
 
     bool quiet;   /* if true, the server's error responses are not printed */
@@ -66,8 +66,9 @@ extern const struct cli_verb cli_globals;
 int options_parse(const struct cli_command *c, int argc, char **argv, struct options *out);
 /* The number of words at the start that are global options or their values. */
 int argv_count_leading_global_options(int argc, char **argv);
-/* Moves the command's name in front of the `leading` words of global options that precede it. */
-void argv_move_command_to_front(char **argv, int leading);
+/* Moves the command's name in front of the `n_global_option_words` words of global options that
+ * precede it. */
+void argv_move_command_to_front(char **argv, int n_global_option_words);
 /* The name of the option that a word such as --limit=3 or -e stands for, or NULL. The result is
  * valid until the next call. */
 const char *option_name_from_arg(const char *arg);

@@ -162,10 +162,10 @@ int argv_count_leading_global_options(int argc, char **argv)
     return argc;
 }
 
-void argv_move_command_to_front(char **argv, int leading)
+void argv_move_command_to_front(char **argv, int n_global_option_words)
 {
-    char *name = argv[leading];
-    memmove(argv + 1, argv, (size_t)leading * sizeof(*argv));
+    char *name = argv[n_global_option_words];
+    memmove(argv + 1, argv, (size_t)n_global_option_words * sizeof(*argv));
     argv[0] = name;
 }
 

@@ -114,7 +114,7 @@ void cli_describe_failed_command(const struct options *o, struct buf *out)
     for (int i = 0; i < o->n_args; i++) {
         /* Show a list of regions in full, because a part of it would be a different command. */
         if (strcmp(word, "[REGION...]") != 0)
-            word = verb_usage_after_first_words(o->verb, i);
+            word = verb_usage_skip_words(o->verb, i);
         if (is_identifier(word))
             buf_format(out, " %.*s%s", public_length(o, o->args[i]), o->args[i],
                        is_cut_name(o, o->args[i]) ? ":..." : "");
@@ -313,10 +313,10 @@ int cli_print_grpc_error(const struct options *o, int status, struct span text)
     return status;
 }
 
-void cli_explain_empty_result(const struct options *o, const char *text)
+void cli_explain_empty_result(const struct options *o, const char *explanation)
 {
     if (!o->json && isatty(STDERR_FILENO))
-        cli_print_server_error(o, EXIT_DONE, NULL, text);
+        cli_print_server_error(o, EXIT_DONE, NULL, explanation);
 }
 
 static bool same_field(const json_t *a, const json_t *b, const char *name)

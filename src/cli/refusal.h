@@ -15,6 +15,6 @@ void cli_print_server_error_hint(const struct options *o, const char *code, cons
 /* Prints a gRPC error and its hint, with cli_print_server_error and cli_print_server_error_hint. */
 int cli_print_grpc_error(const struct options *o, int status, struct span text);
 /* Explains an empty result. Prints only on a terminal, because scripts expect empty output. */
-void cli_explain_empty_result(const struct options *o, const char *text);
+void cli_explain_empty_result(const struct options *o, const char *explanation);
 /* Prints the list "errors" of a REST error response, except for items that repeat the headline. */
 void cli_print_error_list(const json_t *errors, const char *headline);

@@ -12,7 +12,7 @@ int cli_report_timeout(const struct options *o, const char *endpoint, bool loggi
     char page[READINESS_BYTES_MAX] = "";
     if (!o->quiet && strcmp(endpoint, CLIENT_PARENT) != 0)
         endpoint_fetch_readiness_page(o, endpoint, page);
-    if (!readiness_reports_no_leader(page)) {
+    if (!readiness_page_reports_no_leader(page)) {
         bool unready = strncmp(page, "not ready: ", 11) == 0;
         cli_error(EXIT_UNREACHABLE, "%s: no answer in time%s%.*s; see --timeout", endpoint,
                   unready ? ": the server is " : "", unready ? (int)strcspn(page, "\n") : 0, page);

@@ -15,9 +15,10 @@
 
 enum { LOCK_PAUSE_MS = 10 };
 
-void user_file_resolve_path(struct user_file *f, const char *name, const char *variable)
+void user_file_resolve_path(struct user_file *f, const char *name, const char *override_env_var)
 {
-    const char *named = getenv(variable), *base = getenv("XDG_CONFIG_HOME"), *home = getenv("HOME");
+    const char *named = getenv(override_env_var), *base = getenv("XDG_CONFIG_HOME"),
+               *home = getenv("HOME");
     char path[PATH_MAX] = "";
     int n = 0;
     if (named && named[0])

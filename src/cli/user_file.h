@@ -12,8 +12,9 @@ struct user_file {
     struct file *lock;
 };
 
-/* Sets the path of the named file. The environment variable `variable` overrides it, if set. */
-void user_file_resolve_path(struct user_file *f, const char *name, const char *variable);
+/* Sets the path of the named file. The environment variable `override_env_var` overrides it, if
+ * set. */
+void user_file_resolve_path(struct user_file *f, const char *name, const char *override_env_var);
 /* These three functions return an exit status, after printing any error. A missing file reads as
  * empty. */
 int user_file_read(const struct user_file *f, struct arena *arena, struct span *text);

@@ -247,7 +247,7 @@ static bool open_listener(struct agent *a, const char *name, const char *otherwi
 
 /* ---- running ---- */
 
-void agent_start_serving_and_report_ready(struct agent *a)
+void agent_on_node_registration_attempted(struct agent *a)
 {
     bool first = !a->serving;
     if (a->ready || (!first && !a->joined))

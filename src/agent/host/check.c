@@ -418,8 +418,8 @@ void agent_check_start(struct agent_registration *e)
         agent_set_timer(e->agent, &e->timer, e->is.check.ttl_ms, on_ttl_expired, e);
 }
 
-void agent_check_report_ttl(struct agent_registration *e, enum catalog_status status,
-                            struct span output)
+void agent_check_set_ttl_status(struct agent_registration *e, enum catalog_status status,
+                                struct span output)
 {
     set_status(e, status, output);
     agent_check_start(e);

@@ -160,22 +160,22 @@ static bool respond_from_cache(struct dns_query *q)
 
 /* ---- asking the members ---- */
 
-/* Sends future DNS queries to the host of the member `server`, whose heartbeat response has shown
- * that it has a quorum. DNS replies do not show that, so DNS follows the heartbeats.
+/* Sends future DNS queries to the host of the member `server_index`, whose heartbeat response has
+ * shown that it has a quorum. DNS replies do not show that, so DNS follows the heartbeats.
  *
- * Several entries of --dns-servers may be on that host. The search starts at index `server`, so
- * that the right entry is found if both lists of servers have the same order. */
-void agent_dns_prefer_server(struct agent *a, size_t server)
+ * Several entries of --dns-servers may be on that host. The search starts at index `server_index`,
+ * so that the right entry is found if both lists of servers have the same order. */
+void agent_dns_prefer_server(struct agent *a, size_t server_index)
 {
     struct agent_servers *dns = &a->dns_servers;
     int64_t now_ms = loop_now_ms(a->loop);
-    if (server == a->dns_followed && now_ms < a->dns_follow_ms)
+    if (server_index == a->dns_followed && now_ms < a->dns_follow_ms)
         return;
-    a->dns_followed = server;
+    a->dns_followed = server_index;
     a->dns_follow_ms = now_ms + DNS_FOLLOW_MS;
     for (size_t i = 0; i < dns->n; i++) {
-        size_t at = (server + i) % dns->n;
-        if (strcmp(dns->items[at].address.host, a->servers.items[server].address.host) == 0) {
+        size_t at = (server_index + i) % dns->n;
+        if (strcmp(dns->items[at].address.host, a->servers.items[server_index].address.host) == 0) {
             dns->current = at;
             return;
         }

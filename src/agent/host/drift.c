@@ -88,8 +88,9 @@ bool agent_check_differs_from_catalog(const struct agent_registration *e,
            !span_equal(jdoc_get_text(catalog_copy, "Type"), e->is.check.type);
 }
 
-bool agent_node_meta_differs_from_catalog(struct agent *a, struct span registration,
+bool agent_node_meta_differs_from_catalog(struct agent *a, struct span register_request_body,
                                           const struct jdoc *server_response)
 {
-    return differs(jdoc_get(parse(a, registration), "NodeMeta"), jdoc_get(server_response, "Meta"));
+    return differs(jdoc_get(parse(a, register_request_body), "NodeMeta"),
+                   jdoc_get(server_response, "Meta"));
 }

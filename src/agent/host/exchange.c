@@ -136,32 +136,32 @@ static void move_to_current(void *context)
     attempt(x);
 }
 
-/* Called when the member `server` reports that it has a quorum. Reads that are waiting at other
- * members are restarted at this one. The agent sends heartbeats only to this member, so it would
- * not notice if the others lost contact with the cluster.
+/* Called when the member `server_index` reports that it has a quorum. Reads that are waiting at
+ * other members are restarted at this one. The agent sends heartbeats only to this member, so it
+ * would not notice if the others lost contact with the cluster.
  *
  * The agent's own writes are not restarted, because they could then be applied out of order. */
-void agent_on_server_has_quorum(struct agent *a, size_t server)
+void agent_on_server_has_quorum(struct agent *a, size_t server_index)
 {
     char name[TCP_ADDRESS_MAX];
-    if (server != a->servers.current)
+    if (server_index != a->servers.current)
         return;
-    format_server(&a->servers.items[server], name);
+    format_server(&a->servers.items[server_index], name);
     if (a->no_quorum)
         AGENT_LOG("member %s has a quorum, and the agent uses it", name);
     a->no_quorum = false;
     for (struct member_connection *c = a->connections; c; c = c->next) {
         struct upstream_request *x = c->exchange;
-        if (x && c->server != server && x->repeatable && x != &a->sync.exchange)
+        if (x && c->server != server_index && x->repeatable && x != &a->sync.exchange)
             agent_set_timer(a, &x->timer, 0, move_to_current, x);
     }
-    agent_dns_prefer_server(a, server);
+    agent_dns_prefer_server(a, server_index);
 }
 
-void agent_on_server_lacks_quorum(struct agent *a, size_t server)
+void agent_on_server_lacks_quorum(struct agent *a, size_t server_index)
 {
     char name[TCP_ADDRESS_MAX];
-    format_server(&a->servers.items[server], name);
+    format_server(&a->servers.items[server_index], name);
     if (!a->no_quorum)
         AGENT_LOG("member %s has no quorum; the agent looks for a member that has one", name);
     a->no_quorum = true;

@@ -106,8 +106,8 @@ void agent_upstream_cancel_request(struct upstream_request *request);
 void agent_upstream_close_all(struct agent *a);
 /* Call one of these when a member's response to a heartbeat shows whether it has a quorum. If it
  * has, the clients' reads that wait at other members are moved to it. */
-void agent_on_server_has_quorum(struct agent *a, size_t server);
-void agent_on_server_lacks_quorum(struct agent *a, size_t server);
+void agent_on_server_has_quorum(struct agent *a, size_t server_index);
+void agent_on_server_lacks_quorum(struct agent *a, size_t server_index);
 /* Returns the connect timeout, after which the next member is tried. */
 int64_t agent_connect_timeout_ms(const struct agent *a);
 /* Returns the HTTP header lines with this node's name and the ACL token. `token` may be empty. */
@@ -165,7 +165,7 @@ void agent_evict_cache_if_token_invalid(struct agent *a, struct span credential,
                                         const struct http1_response *r);
 void agent_dns_on_udp_readable(void *agent, int fd, int events);
 /* Prefers the DNS server on the host of this member, which has a quorum. */
-void agent_dns_prefer_server(struct agent *a, size_t server);
+void agent_dns_prefer_server(struct agent *a, size_t server_index);
 void agent_dns_close(struct agent *a);
 
 /* ---- local.c: reads of this host's services and checks ---- */
@@ -184,8 +184,9 @@ void agent_respond_from_local_state(struct agent *a, const struct consul_call *c
                                     bool use_server_maintenance, struct arena *arena,
                                     struct http_answer *out);
 /* Returns the header line that asks a member which entries the token may read. */
-struct span agent_build_acl_read_check_header(const struct agent *a, const struct consul_call *c,
-                                              struct span token, struct arena *arena);
+struct span agent_build_header_to_query_read_permissions(const struct agent *a,
+                                                         const struct consul_call *c,
+                                                         struct span token, struct arena *arena);
 bool agent_all_registrations_use_token(const struct agent *a, struct span token);
 
 /* ---- entry.c: the node's services, checks and maintenance marks ---- */
@@ -277,16 +278,16 @@ struct agent_registration *maintenance_mode_find_for_service_or_node(const struc
                                                                      struct span service_id);
 /* True if the agent knows that the cluster has this node, or one of its services, in
  * maintenance. */
-bool maintenance_mode_is_set_in_catalog(const struct agent *a);
+bool maintenance_mode_any_is_set_in_catalog(const struct agent *a);
 /* Compares the agent's maintenance entries with a response to health/node. Call
- * maintenance_mode_reconcile_local_only afterwards. */
+ * maintenance_mode_reconcile_absent_in_catalog afterwards. */
 void maintenance_mode_reconcile_with_catalog(struct agent *a,
                                              const struct http1_response *node_health_response,
                                              const struct jdoc *checks);
 /* True if the response shows that the cluster was restored from a backup since the agent last
  * compared its entries with the catalog. */
-bool maintenance_mode_detect_backup_restore(const struct agent *a,
-                                            const struct http1_response *response);
+bool agent_detect_cluster_restored_from_backup(const struct agent *a,
+                                               const struct http1_response *response);
 /* Handles the services that are in maintenance at the agent but not in the cluster. If the cluster
  * still has the service, its maintenance has ended. If the cluster has lost the service, the agent
  * sends the maintenance again.
@@ -294,7 +295,8 @@ bool maintenance_mode_detect_backup_restore(const struct agent *a,
  * `catalog_services` is the cluster's list of this node's services; pass NULL if none is missing. A
  * service is skipped if the agent has yet to read it from the cluster with the service's own ACL
  * token. */
-void maintenance_mode_reconcile_local_only(struct agent *a, const struct jdoc *catalog_services);
+void maintenance_mode_reconcile_absent_in_catalog(struct agent *a,
+                                                  const struct jdoc *catalog_services);
 /* Compares a service's maintenance with a response to agent/checks that was requested with the
  * service's own token. */
 void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
@@ -323,9 +325,9 @@ struct consul_definition
 agent_build_service_definition_for_sync(const struct agent_registration *e);
 bool agent_check_differs_from_catalog(const struct agent_registration *e,
                                       const struct jdoc *catalog_copy);
-/* True if the node's metadata differs between `registration`, the agent's body for
+/* True if the node's metadata differs between `register_request_body`, the agent's body for
  * catalog/register, and `server_response`, a member's response to agent/self. */
-bool agent_node_meta_differs_from_catalog(struct agent *a, struct span registration,
+bool agent_node_meta_differs_from_catalog(struct agent *a, struct span register_request_body,
                                           const struct jdoc *server_response);
 
 /* ---- check.c ---- */
@@ -335,8 +337,8 @@ const char *agent_check_validate(const struct agent *a, const struct consul_defi
                                  bool from_file);
 void agent_check_start(struct agent_registration *e);
 void agent_check_stop(struct agent_registration *e);
-void agent_check_report_ttl(struct agent_registration *e, enum catalog_status status,
-                            struct span output);
+void agent_check_set_ttl_status(struct agent_registration *e, enum catalog_status status,
+                                struct span output);
 /* Deregisters the services that have been critical for longer than their
  * DeregisterCriticalServiceAfter. */
 void agent_reap_critical_services(struct agent *a);
@@ -525,6 +527,6 @@ struct agent {
 void agent_set_timer(struct agent *a, struct loop_timer *t, int64_t in_ms,
                      void (*callback)(void *context), void *context);
 /* Call after each attempt to register the node. The first call starts serving clients. */
-void agent_start_serving_and_report_ready(struct agent *a);
+void agent_on_node_registration_attempted(struct agent *a);
 bool agent_reload(struct agent *a, struct span *why, struct arena *arena);
 void agent_write_metrics(const struct agent *a, struct buf *out);

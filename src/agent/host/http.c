@@ -317,8 +317,8 @@ static void on_response(struct upstream_request *x, const struct http1_response 
 static void send_to_member(struct api_request *q)
 {
     const struct http_request *http = &q->http;
-    struct span readable = q->local ? agent_build_acl_read_check_header(q->client->agent, &q->call,
-                                                                        q->token, &q->arena)
+    struct span readable = q->local ? agent_build_header_to_query_read_permissions(
+                                          q->client->agent, &q->call, q->token, &q->arena)
                                     : SPAN_NONE;
     agent_upstream_send_request(
         q->client->agent, &q->exchange, http->method,

@@ -58,8 +58,9 @@ static int rank_of(const struct agent_registration *e, const struct consul_call 
     return e->unsent || e->complained ? 1 : e->seen ? 3 : 2;
 }
 
-struct span agent_build_acl_read_check_header(const struct agent *a, const struct consul_call *c,
-                                              struct span token, struct arena *arena)
+struct span agent_build_header_to_query_read_permissions(const struct agent *a,
+                                                         const struct consul_call *c,
+                                                         struct span token, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, &cli_heap);

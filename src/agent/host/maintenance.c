@@ -31,7 +31,7 @@ struct agent_registration *maintenance_mode_find_for_service_or_node(const struc
     return NULL;
 }
 
-bool maintenance_mode_is_set_in_catalog(const struct agent *a)
+bool maintenance_mode_any_is_set_in_catalog(const struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++)
         if (a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE && !a->entries.items[i]->unsent)
@@ -232,8 +232,8 @@ static struct agent_history parse_history(struct span text)
     return h;
 }
 
-bool maintenance_mode_detect_backup_restore(const struct agent *a,
-                                            const struct http1_response *response)
+bool agent_detect_cluster_restored_from_backup(const struct agent *a,
+                                               const struct http1_response *response)
 {
     struct agent_history was = a->sync.history;
     struct agent_history now =
@@ -269,7 +269,7 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
     if (!a->sync.history.cluster_id)
         load_history(a);
-    bool restored = maintenance_mode_detect_backup_restore(a, r);
+    bool restored = agent_detect_cluster_restored_from_backup(a, r);
     if (restored || now.revision || !a->sync.history.cluster_id)
         a->sync.history = now;
     return restored;
@@ -292,7 +292,7 @@ static bool has_pending_marks(const struct agent *a)
  * maintenance changes, so nothing is saved while any of them is pending. */
 static void save_history(struct agent *a)
 {
-    if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_mode_is_set_in_catalog(a)) ||
+    if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_mode_any_is_set_in_catalog(a)) ||
         has_pending_marks(a))
         return;
     struct buf text;
@@ -341,7 +341,8 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
     save_history(a);
 }
 
-void maintenance_mode_reconcile_local_only(struct agent *a, const struct jdoc *catalog_services)
+void maintenance_mode_reconcile_absent_in_catalog(struct agent *a,
+                                                  const struct jdoc *catalog_services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];

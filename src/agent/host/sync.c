@@ -191,7 +191,7 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
         agent_fail_over_from_server(&a->servers, x->server);
     }
     a->sync.node_unsent = a->sync.node_unsent || agent_is_not_found_response(r);
-    if (r->status != 200 || maintenance_mode_detect_backup_restore(a, r))
+    if (r->status != 200 || agent_detect_cluster_restored_from_backup(a, r))
         agent_schedule_anti_entropy(a, 0);
 }
 
@@ -389,7 +389,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        maintenance_mode_reconcile_local_only(a, list);
+        maintenance_mode_reconcile_absent_in_catalog(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -653,7 +653,7 @@ static struct span definition_body(struct agent_registration *e)
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     if (e->is.kind == CONSUL_IS_CHECK) {
-        consul_write_agent_check(&w, &e->is, e->status);
+        consul_write_check_registration(&w, &e->is, e->status);
         e->status_unsent = true;
         return arena_take(&a->sync.arena, &b);
     }
@@ -665,7 +665,7 @@ static struct span definition_body(struct agent_registration *e)
         struct agent_registration *check = a->entries.items[i];
         if (check->is.kind == CONSUL_IS_CHECK &&
             agent_registration_belongs_to_service(check, e->is.id))
-            consul_write_agent_check(&w, &check->is, check->status);
+            consul_write_check_registration(&w, &check->is, check->status);
     }
     jsonw_array_end(&w);
     jsonw_object_end(&w);
@@ -750,7 +750,7 @@ static void on_left(struct upstream_request *x, const struct http1_response *r)
     struct agent *a = x->context;
     if (!r || r->status != 200 || !a->sync.left)
         AGENT_LOG("cannot deregister the node, which will turn critical: %s", reason_of(a, x, r));
-    else if (maintenance_mode_is_set_in_catalog(a))
+    else if (maintenance_mode_any_is_set_in_catalog(a))
         AGENT_LOG("node \"%.*s\" stays in the catalog as critical, to keep its maintenance state",
                   SPAN_ARG(a->node));
     else if (a->sync.keeps_node)
@@ -792,7 +792,7 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
     maintenance_mode_reconcile_with_catalog(a, r, checks);
-    maintenance_mode_reconcile_local_only(a, NULL);
+    maintenance_mode_reconcile_absent_in_catalog(a, NULL);
     agent_sync_wake_up(a);
 }
 
@@ -824,7 +824,7 @@ static struct agent_registration *next_to_leave(const struct agent *a, bool node
 static void leave(struct agent *a)
 {
     bool stays =
-        maintenance_mode_is_set_in_catalog(a) || a->sync.lacks_quorum || a->sync.keeps_node;
+        maintenance_mode_any_is_set_in_catalog(a) || a->sync.lacks_quorum || a->sync.keeps_node;
     struct agent_registration *e = a->reachable ? next_to_leave(a, stays) : NULL;
     if (!a->joined) {
         a->sync.left = true;
@@ -881,7 +881,7 @@ static void proceed(void *context)
     else if (s->step != STEP_NONE)
         send_step(a);
     if (s->step == STEP_NONE && !delays_readiness)
-        agent_start_serving_and_report_ready(a);
+        agent_on_node_registration_attempted(a);
 }
 
 void agent_sync_start(struct agent *a)

@@ -122,7 +122,7 @@ static void apply_update(struct client_write *w, struct agent_registration *e, b
 {
     if (!e || e->is.check.target.len)
         return; /* A reload has removed the check or changed its type in the meantime. */
-    agent_check_report_ttl(e, w->status, w->call.output);
+    agent_check_set_ttl_status(e, w->status, w->call.output);
     if (!sent)
         return;
     e->status_unsent = false;
@@ -253,8 +253,8 @@ static struct span registration_body(struct client_write *w)
     for (size_t i = service; i < all->n; i++) {
         const struct agent_registration *old =
             agent_registration_get(w->agent, CONSUL_IS_CHECK, all->items[i].id);
-        consul_write_agent_check(&json, &all->items[i],
-                                 old ? old->status : all->items[i].check.initial);
+        consul_write_check_registration(&json, &all->items[i],
+                                        old ? old->status : all->items[i].check.initial);
     }
     if (service) {
         jsonw_array_end(&json);

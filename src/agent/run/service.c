@@ -149,10 +149,10 @@ bool service_registration_is_check_failing(const struct service_registration *s)
            loop_clock_us() / 1000 - s->begun_ms > START_MARGIN_MS + 2 * s->slowest_ms;
 }
 
-void service_registration_on_child_exit(struct service_registration *s, int id, int status)
+void service_registration_on_child_exit(struct service_registration *s, int pid, int status)
 {
     if (s)
-        health_check_on_child_exit(&s->look, id, status);
+        health_check_on_child_exit(&s->look, pid, status);
 }
 
 bool service_registration_deregister(struct service_registration *s)

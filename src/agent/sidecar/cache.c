@@ -68,9 +68,9 @@ static struct span merge_with_cache(struct xds_relay *r, const struct xds_respon
 }
 
 void xds_relay_merge_into_cache(struct xds_relay *r, const struct xds_response *news,
-                                const struct xds_list *names)
+                                const struct xds_list *subscribed_names)
 {
-    struct span all = merge_with_cache(r, news, names);
+    struct span all = merge_with_cache(r, news, subscribed_names);
     buf_reset(&r->cache[news->type]);
     buf_span(&r->cache[news->type], all);
     if (!r->save_ms)

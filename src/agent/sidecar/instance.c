@@ -32,13 +32,14 @@ static void read_chunked_body(const struct buf *answer, struct buf *body)
     }
 }
 
-int sidecar_send_http(const char *address, const char *method, const char *path, struct buf *body)
+int sidecar_send_http(const char *address, const char *method, const char *path,
+                      struct buf *response_body)
 {
     struct tcp_address a;
     struct buf b;
     char why[TCP_WHY_MAX];
     int fd, status = method ? 0 : 200;
-    size_t code_at = strlen("HTTP/1.1 "), enough = body ? ANSWER_MAX : code_at + 3;
+    size_t code_at = strlen("HTTP/1.1 "), enough = response_body ? ANSWER_MAX : code_at + 3;
     if (tcp_parse(address, &a, NULL) != ERR_OK || tcp_connect(&a, HTTP_MS, &fd, why) != ERR_OK)
         return 0;
     buf_open(&b, &cli_heap);
@@ -54,8 +55,8 @@ int sidecar_send_http(const char *address, const char *method, const char *path,
     *buf_room(&b, 1) = 0;
     if (b.len > code_at && span_starts(buf_all(&b), SPAN("HTTP/1.")))
         status = atoi((const char *)b.data + code_at);
-    if (body && status == 200)
-        read_chunked_body(&b, body);
+    if (response_body && status == 200)
+        read_chunked_body(&b, response_body);
     buf_close(&b);
     tcp_close(fd);
     return status;

@@ -213,7 +213,7 @@ static void supervise(struct supervisor *v)
         bool starting = !v->serving && loop_lasting_ms() - v->envoy_ms < START_MS;
         int status = starting && cert_renewer_has_valid_cert(k)
                          ? EXIT_DONE
-                         : cert_renewer_refresh_certs_if_due(k);
+                         : cert_renewer_refresh_roots_and_cert_if_due(k);
         if (cert_renewer_has_valid_cert(k) || v->started) {
             step(v);
         } else if (status != EXIT_DONE && status != EXIT_UNREACHABLE) {
@@ -321,7 +321,7 @@ int run_sidecar(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = open_channels(s);
     if (status == EXIT_DONE)
-        status = sidecar_prepare_envoy(s);
+        status = sidecar_write_envoy_bootstrap_and_set_env(s);
     /* Validates Envoy's bootstrap file before requesting a certificate, so that a failure does not
      * use up a join token. */
     if (status == EXIT_DONE)

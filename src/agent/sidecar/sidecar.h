@@ -68,7 +68,7 @@ struct cert_renewer {
     char why[400]; /* the last error message */
     struct alloc wiping;
     /* The memory arena holds the current credentials; scratch is reset by each
-     * cert_renewer_refresh_certs_if_due. */
+     * cert_renewer_refresh_roots_and_cert_if_due. */
     struct arena memory, scratch;
     struct tls_credentials held;
     /* The new private key and its signing request (CSR). They are kept until a certificate arrives,
@@ -83,7 +83,7 @@ void cert_renewer_close(struct cert_renewer *renewer);
 bool cert_renewer_has_valid_cert(const struct cert_renewer *renewer);
 /* Fetches new root certificates and revocation lists, and renews the certificate, each when it is
  * due. Returns the exit status of a failed renewal, else EXIT_DONE. */
-int cert_renewer_refresh_certs_if_due(struct cert_renewer *renewer);
+int cert_renewer_refresh_roots_and_cert_if_due(struct cert_renewer *renewer);
 int cert_renewer_renew_cert(struct cert_renewer *renewer);
 /* Sends an HTTP request to the cluster, trying one member after another. It is a POST of body,
  * which this function releases, or a GET if body is NULL. The caller must json_decref *answer. */
@@ -126,13 +126,14 @@ struct sidecar {
 
 /* Chooses the ports, writes Envoy's bootstrap file and sets the application's environment variables
  * (bootstrap.c). */
-int sidecar_prepare_envoy(struct sidecar *s);
+int sidecar_write_envoy_bootstrap_and_set_env(struct sidecar *s);
 int sidecar_write_grpc_bootstrap(const struct cert_renewer *renewer, struct arena *arena);
 
 /* ---- instance.c ---- */
 /* Makes a blocking HTTP request and returns the status code, or 0 on failure. If method is NULL,
  * only connects. If body is not NULL, the response body is appended to it. */
-int sidecar_send_http(const char *address, const char *method, const char *path, struct buf *body);
+int sidecar_send_http(const char *address, const char *method, const char *path,
+                      struct buf *response_body);
 /* Checks the application's health, registers the instance and sends a heartbeat, each when it is
  * due. */
 void sidecar_report_health(struct sidecar *s, bool envoy_running);
@@ -178,11 +179,11 @@ int xds_relay_open_listeners(struct sidecar *s, const char *dir);
 void xds_relay_ensure_running(struct sidecar *s, int *pid);
 void xds_relay_load_cache(struct xds_relay *r);
 void xds_relay_save_cache(struct xds_relay *r);
-/* Merges an xDS response that Envoy has acknowledged into the cache. `names` lists the resources
- * that Envoy subscribes to. */
+/* Merges an xDS response that Envoy has acknowledged into the cache. `subscribed_names` lists the
+ * resources that Envoy subscribes to. */
 void xds_relay_merge_into_cache(struct xds_relay *r, const struct xds_response *response,
-                                const struct xds_list *names);
+                                const struct xds_list *subscribed_names);
 struct span xds_relay_get_cached_response(struct xds_relay *r, const struct xds_request *request);
 void xds_relay_read_envoy_access_log(void *relay, int fd, int events);
 struct span xds_relay_encode_inbound_request_counts(struct xds_relay *r);
-void xds_relay_accept_ready_or_metrics_conn(void *relay, int fd, int events);
+void xds_relay_accept_readiness_or_metrics_conn(void *relay, int fd, int events);

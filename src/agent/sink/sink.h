@@ -129,7 +129,7 @@ const struct sink_entry *sink_first_unverified_entry(const struct sink_target *t
 struct sink_entry *sink_add_entry_read_back_from_target(struct sink_target *t,
                                                         struct feed_change *c, struct span message);
 uint64_t sink_hash_feed_change(struct sink_target *t, const struct feed_change *c);
-void sink_set_feed_position(char position[POSITION_MAX], struct span text);
+void sink_set_feed_position(char out[POSITION_MAX], struct span text);
 /* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a
  * checksum of the settings that select the data (prefix, environments, flags), because changing
  * them requires a snapshot. */
@@ -139,7 +139,7 @@ void sink_format_feed_position_prefix(const struct sink_target *t, struct buf *o
 bool sink_fail_with_feed_position_mismatch(struct sink_target *t);
 /* Returns false and records an error if another cluster wrote the given feed position and the
  * "overwrite" setting is off. */
-bool sink_target_check_same_cluster(struct sink_target *t, const char *position);
+bool sink_target_check_same_cluster(struct sink_target *t, const char *stored_feed_position);
 /* Connects to the Redis server at a URL. `confman import` uses this function too. */
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
                              int64_t timeout_s, struct alloc *alloc, struct sink_error *error);
@@ -204,4 +204,5 @@ int sink_read_deletions(struct sink_session *s, const struct feed_cursor *cursor
                         struct arena *arena, struct feed_page *out);
 
 int sink_run(const struct options *o, const struct sink_settings *settings, struct arena *arena);
-int sink_verify(const struct options *o, const struct sink_settings *settings, struct arena *arena);
+int sink_verify_target_matches_cluster(const struct options *o,
+                                       const struct sink_settings *settings, struct arena *arena);

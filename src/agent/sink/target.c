@@ -39,9 +39,9 @@ bool sink_target_read_password(struct sink_target *t)
            sink_set_error(&t->fault, true, "%s", why);
 }
 
-void sink_set_feed_position(char position[POSITION_MAX], struct span text)
+void sink_set_feed_position(char out[POSITION_MAX], struct span text)
 {
-    snprintf(position, POSITION_MAX, "%.*s", SPAN_ARG(text));
+    snprintf(out, POSITION_MAX, "%.*s", SPAN_ARG(text));
 }
 
 void sink_format_feed_position_prefix(const struct sink_target *t, struct buf *out)
@@ -61,9 +61,10 @@ bool sink_fail_with_feed_position_mismatch(struct sink_target *t)
         "the target's position has changed: it lost writes, or another runner wrote");
 }
 
-bool sink_target_check_same_cluster(struct sink_target *t, const char *position)
+bool sink_target_check_same_cluster(struct sink_target *t, const char *stored_feed_position)
 {
-    return !position[0] || span_starts(span_text(position), span_text(t->cluster)) ||
+    return !stored_feed_position[0] ||
+           span_starts(span_text(stored_feed_position), span_text(t->cluster)) ||
            t->settings->overwrite ||
            sink_set_error(&t->fault, true,
                           "the target is filled by another cluster; overwrite takes it over");

@@ -225,7 +225,8 @@ static int verify(struct verifier *v)
     return status == EXIT_DONE ? print_summary(v) : status;
 }
 
-int sink_verify(const struct options *o, const struct sink_settings *settings, struct arena *arena)
+int sink_verify_target_matches_cluster(const struct options *o,
+                                       const struct sink_settings *settings, struct arena *arena)
 {
     if (!sink_target_get_ops(settings)->list)
         return cli_error(EXIT_USAGE,

@@ -99,25 +99,26 @@ static bool read_section(struct consul_acl *a, const char *name, json_t *value,
     return false;
 }
 
-const char *consul_acl_add_policy(struct consul_acl *a, struct span text, bool legacy,
-                                  const char *origin)
+const char *consul_acl_add_policy(struct consul_acl *a, struct span text, bool is_legacy_token,
+                                  const char *source_label)
 {
     char why[HCL_WHY_MAX];
     const char *name, *fault = NULL;
     /* A NUL character would truncate a name. */
     if (text.len && memmem(text.data, text.len, "\\u0000", 6))
-        return arena_format(a->arena, "%s has a NUL character", origin);
+        return arena_format(a->arena, "%s has a NUL character", source_label);
     json_t *value, *root = hcl_parse_to_json(text, why);
     if (!root)
-        return arena_format(a->arena, "%s cannot be read: %s", origin, why);
+        return arena_format(a->arena, "%s cannot be read: %s", source_label, why);
     json_object_foreach(root, name, value)
     {
         if (!fault &&
-            !read_section(a, name, value, (struct acl_rule){ .prefix = legacy, .origin = origin }))
+            !read_section(a, name, value,
+                          (struct acl_rule){ .prefix = is_legacy_token, .origin = source_label }))
             fault = arena_format(a->arena,
                                  "%s has %s rules that are not understood, or the token has more "
                                  "than %d rules",
-                                 origin, name, ACL_RULES_MAX);
+                                 source_label, name, ACL_RULES_MAX);
     }
     json_decref(root);
     return fault;

@@ -46,12 +46,12 @@ struct consul_acl {
     VEC(struct auth_permission) permissions; /* disjoint, and sorted by key */
 };
 
-/* Adds the rules of an ACL policy, written in HCL or JSON. If `legacy` is set, every name in the
- * rules is a prefix, as in Consul's legacy tokens. Returns NULL, or a parse error. After an error
- * the caller must give the token no permissions at all, because the text may contain a deny
+/* Adds the rules of an ACL policy, written in HCL or JSON. If `is_legacy_token` is set, every name
+ * in the rules is a prefix, as in Consul's legacy tokens. Returns NULL, or a parse error. After an
+ * error the caller must give the token no permissions at all, because the text may contain a deny
  * rule. */
-const char *consul_acl_add_policy(struct consul_acl *a, struct span text, bool legacy,
-                                  const char *origin);
+const char *consul_acl_add_policy(struct consul_acl *a, struct span text, bool is_legacy_token,
+                                  const char *source_label);
 void consul_acl_add_service_identity(struct consul_acl *a, struct span service);
 void consul_acl_add_node_identity(struct consul_acl *a, struct span node);
 /* Translates the added rules into a->permissions. Rules that cannot be translated are added to

@@ -339,7 +339,7 @@ enum {
     FIELDS_ALL = 127,
 };
 
-unsigned consul_fields_of_filter(const struct filter *filter)
+unsigned consul_instance_fields_used_by_filter(const struct filter *filter)
 {
     static const struct {
         const char *name;
@@ -513,7 +513,7 @@ static void answer_services(struct consul_response_writer *t)
 {
     struct catalog_iterator walk;
     const struct catalog_service *s;
-    unsigned fields = consul_fields_of_filter(t->call->filter);
+    unsigned fields = consul_instance_fields_used_by_filter(t->call->filter);
     jsonw_object(&t->w);
     catalog_iterate_services(t->view->catalog, t->call->name_space, &walk);
     while (consul_response_is_within_limits(t) && (s = catalog_next_service(&walk)) != NULL)
@@ -611,8 +611,8 @@ static void answer_catalog_node(struct consul_response_writer *t)
     jsonw_object_end(&t->w);
 }
 
-void consul_write_all_checks_of_node(struct consul_response_writer *t,
-                                     const struct catalog_agent *a)
+void consul_write_checks_of_node_and_its_services(struct consul_response_writer *t,
+                                                  const struct catalog_agent *a)
 {
     struct consul_parsed_instance s;
     consul_write_node_checks(t, a, true);
@@ -631,7 +631,7 @@ static void answer_health_node(struct consul_response_writer *t)
     t->filters = true;
     jsonw_array(&t->w);
     if (a)
-        consul_write_all_checks_of_node(t, a);
+        consul_write_checks_of_node_and_its_services(t, a);
     jsonw_array_end(&t->w);
 }
 
@@ -644,7 +644,7 @@ static void answer_health_state(struct consul_response_writer *t)
     jsonw_array(&t->w);
     catalog_iterate_agents(t->view->catalog, t->call->name_space, &walk);
     while ((a = next_node(t, &walk)) != NULL)
-        consul_write_all_checks_of_node(t, a);
+        consul_write_checks_of_node_and_its_services(t, a);
     jsonw_array_end(&t->w);
 }
 
@@ -831,16 +831,16 @@ uint64_t consul_compute_response_index(const struct consul_call *c, const struct
  * recover the real index as the value modulo INDEX_STEP, so no state is kept per client. */
 #define INDEX_STEP UINT64_C(1000000000000)
 
-uint64_t consul_keep_index_monotonic(uint64_t index, uint64_t client_index)
+uint64_t consul_keep_index_monotonic(uint64_t member_index, uint64_t client_index)
 {
-    if (client_index <= index || client_index > INT64_MAX - INDEX_STEP)
-        return index;
-    return index + (client_index - index + INDEX_STEP - 1) / INDEX_STEP * INDEX_STEP;
+    if (client_index <= member_index || client_index > INT64_MAX - INDEX_STEP)
+        return member_index;
+    return member_index + (client_index - member_index + INDEX_STEP - 1) / INDEX_STEP * INDEX_STEP;
 }
 
-bool consul_client_has_seen_newer_index(uint64_t index, uint64_t client_index)
+bool consul_client_has_seen_newer_index(uint64_t response_index, uint64_t client_index)
 {
-    return index < client_index || index % INDEX_STEP < client_index % INDEX_STEP;
+    return response_index < client_index || response_index % INDEX_STEP < client_index % INDEX_STEP;
 }
 
 void consul_write_response_with_callback(struct consul_response_writer *t,
@@ -875,7 +875,7 @@ void consul_write_response_with_callback(struct consul_response_writer *t,
     arena_close(&t->parse);
 }
 
-void consul_write_service_lookup(struct consul_response_writer *t)
+void consul_write_service_lookup_response(struct consul_response_writer *t)
 {
     CHECK(t->service);
     answers[t->call->op](t);

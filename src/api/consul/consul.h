@@ -189,14 +189,14 @@ struct consul_view {
 
 /* Returns the X-Consul-Index of a response. It changes whenever the response may have changed. */
 uint64_t consul_compute_response_index(const struct consul_call *c, const struct catalog *catalog);
-/* Returns the X-Consul-Index to send, so that a client never sees the index go backward. `index` is
- * this member's index, and `client_index` is the request's ?index. The result is `index` plus the
- * smallest multiple of 10^12 that makes it at least `client_index`. If the data is unchanged, the
- * result equals `client_index`. */
-uint64_t consul_keep_index_monotonic(uint64_t index, uint64_t client_index);
+/* Returns the X-Consul-Index to send, so that a client never sees the index go backward.
+ * `member_index` is this member's index, and `client_index` is the request's ?index. The result is
+ * `member_index` plus the smallest multiple of 10^12 that makes it at least `client_index`. If the
+ * data is unchanged, the result equals `client_index`. */
+uint64_t consul_keep_index_monotonic(uint64_t member_index, uint64_t client_index);
 /* True if the client has already seen newer data than this member has. `client_index` is the
- * request's ?index, and `index` must come from consul_keep_index_monotonic. */
-bool consul_client_has_seen_newer_index(uint64_t index, uint64_t client_index);
+ * request's ?index, and `response_index` must come from consul_keep_index_monotonic. */
+bool consul_client_has_seen_newer_index(uint64_t response_index, uint64_t client_index);
 /* Writes the response to a read into body. *out points into body. */
 void consul_build_read_response(const struct consul_call *c, const struct consul_view *view,
                                 struct buf *body, struct arena *arena, struct http_answer *out);

@@ -543,8 +543,8 @@ static void put_duration(struct jsonw *w, const char *name, int64_t ms)
     jsonw_put_string(w, name, text);
 }
 
-void consul_write_agent_check(struct jsonw *w, const struct consul_definition *d,
-                              enum catalog_status status)
+void consul_write_check_registration(struct jsonw *w, const struct consul_definition *d,
+                                     enum catalog_status status)
 {
     const struct catalog_check *c = &d->check;
     jsonw_object(w);

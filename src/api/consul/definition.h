@@ -71,8 +71,8 @@ enum { CONSUL_AGENT_CHECK_TTL_S = 24 * 3600 };
 void consul_write_service_fields(struct jsonw *w, const struct consul_definition *d,
                                  struct span node_address);
 /* Writes an object for agent/check/register, or for the "Checks" of a service. */
-void consul_write_agent_check(struct jsonw *w, const struct consul_definition *d,
-                              enum catalog_status status);
+void consul_write_check_registration(struct jsonw *w, const struct consul_definition *d,
+                                     enum catalog_status status);
 
 /* ---- an agent's responses about its own host (host.c) ---- */
 

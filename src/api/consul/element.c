@@ -61,9 +61,9 @@ static const struct catalog_record *node_record(struct consul_response_writer *t
     return &t->node_record;
 }
 
-/* Writes a node's ID as the JSON field `name`. If the node was registered without an ID, a UUID is
- * derived from the first 16 bytes of the SHA-256 of `address`. */
-void consul_write_node_id(struct consul_response_writer *t, const char *name,
+/* Writes a node's ID as the JSON field `field_name`. If the node was registered without an ID, a
+ * UUID is derived from the first 16 bytes of the SHA-256 of `address`. */
+void consul_write_node_id(struct consul_response_writer *t, const char *field_name,
                           const struct catalog_agent *a, struct span address)
 {
     uint8_t hash[EVP_MAX_MD_SIZE];
@@ -71,13 +71,13 @@ void consul_write_node_id(struct consul_response_writer *t, const char *name,
     const struct catalog_record *r = a ? node_record(t, a) : NULL;
     for (size_t i = 0; r && i < r->n_more; i++) {
         if (span_is(r->more[i].name, CONSUL_NODE_ID) && r->more[i].value.len) {
-            jsonw_put_text(&t->w, name, r->more[i].value);
+            jsonw_put_text(&t->w, field_name, r->more[i].value);
             return;
         }
     }
     CHECK(EVP_Digest(address.data, address.len, hash, NULL, EVP_sha256(), NULL) == 1);
     hex_encode_uuid(hash, id);
-    jsonw_put_text(&t->w, name, span_of(id, UUID_TEXT));
+    jsonw_put_text(&t->w, field_name, span_of(id, UUID_TEXT));
 }
 
 static void write_node_name(struct consul_response_writer *t, const struct catalog_agent *a)
@@ -117,9 +117,9 @@ static void write_node_addresses(struct consul_response_writer *t, const struct 
     jsonw_object_end(&t->w);
 }
 
-void consul_write_empty_object(struct consul_response_writer *t, const char *name)
+void consul_write_empty_object(struct consul_response_writer *t, const char *field_name)
 {
-    jsonw_put_object(&t->w, name);
+    jsonw_put_object(&t->w, field_name);
     jsonw_object_end(&t->w);
 }
 
@@ -235,10 +235,10 @@ void consul_parse_instance_record(struct consul_response_writer *t,
     catalog_read_instance_record(i, &t->record, &out->record);
 }
 
-void consul_write_meta(struct consul_response_writer *t, const char *name,
+void consul_write_meta(struct consul_response_writer *t, const char *field_name,
                        const struct catalog_record *r)
 {
-    jsonw_put_object(&t->w, name);
+    jsonw_put_object(&t->w, field_name);
     for (size_t i = 0; i < r->n_meta; i++) {
         jsonw_key(&t->w, r->meta[i].name);
         jsonw_text(&t->w, r->meta[i].value);
@@ -258,7 +258,7 @@ static void write_tagged_address(struct consul_response_writer *t, struct span n
 
 /* Consul adds "lan_ipv4" and "wan_ipv4" (or their IPv6 forms) to an instance that was registered
  * with an IP address. It omits the field if it is empty. */
-void consul_write_tagged_addresses(struct consul_response_writer *t, const char *name,
+void consul_write_tagged_addresses(struct consul_response_writer *t, const char *field_name,
                                    const struct catalog_record *r)
 {
     static const char *const added[][2] = { { "lan_ipv4", "wan_ipv4" },
@@ -267,7 +267,7 @@ void consul_write_tagged_addresses(struct consul_response_writer *t, const char 
     bool known = catalog_parse_address(r->address, &a);
     if (!known && !r->n_tagged)
         return;
-    jsonw_put_object(&t->w, name);
+    jsonw_put_object(&t->w, field_name);
     for (size_t i = 0; i < r->n_tagged; i++)
         write_tagged_address(t, r->tagged[i].name, r->tagged[i].address, r->tagged[i].port);
     for (int i = 0; known && i < 2; i++) {
@@ -278,10 +278,10 @@ void consul_write_tagged_addresses(struct consul_response_writer *t, const char 
     jsonw_object_end(&t->w);
 }
 
-void consul_write_weights(struct consul_response_writer *t, const char *name,
+void consul_write_weights(struct consul_response_writer *t, const char *field_name,
                           const struct catalog_record *r)
 {
-    jsonw_put_object(&t->w, name);
+    jsonw_put_object(&t->w, field_name);
     jsonw_put_number(&t->w, "Passing", r->passing);
     jsonw_put_number(&t->w, "Warning", r->warning);
     jsonw_object_end(&t->w);

@@ -54,9 +54,9 @@ void consul_write_raft_indexes(struct consul_response_writer *t, int64_t create,
 /* True if the caller is allowed to read the service. `service` is the name as escaped in keys; ""
  * stands for node checks. */
 bool consul_may_read_service(const struct consul_response_writer *t, struct span service);
-void consul_write_node_id(struct consul_response_writer *t, const char *name,
+void consul_write_node_id(struct consul_response_writer *t, const char *field_name,
                           const struct catalog_agent *a, struct span address);
-void consul_write_empty_object(struct consul_response_writer *t, const char *name);
+void consul_write_empty_object(struct consul_response_writer *t, const char *field_name);
 /* True if the node has all the metadata pairs in the query. */
 bool consul_node_meta_matches(struct consul_response_writer *t, const struct catalog_agent *a);
 void consul_write_node_fields(struct consul_response_writer *t, const struct catalog_agent *a,
@@ -76,13 +76,13 @@ bool consul_end_list_item_and_apply_filter(struct consul_response_writer *t,
 void consul_parse_instance_record(struct consul_response_writer *t,
                                   const struct catalog_instance *i,
                                   struct consul_parsed_instance *out);
-void consul_write_meta(struct consul_response_writer *t, const char *name,
+void consul_write_meta(struct consul_response_writer *t, const char *field_name,
                        const struct catalog_record *r);
-void consul_write_tagged_addresses(struct consul_response_writer *t, const char *name,
+void consul_write_tagged_addresses(struct consul_response_writer *t, const char *field_name,
                                    const struct catalog_record *r);
 void consul_write_empty_proxy_and_connect(struct consul_response_writer *t, const char *proxy_field,
                                           const char *connect_field);
-void consul_write_weights(struct consul_response_writer *t, const char *name,
+void consul_write_weights(struct consul_response_writer *t, const char *field_name,
                           const struct catalog_record *r);
 void consul_write_instance_fields(struct consul_response_writer *t,
                                   const struct consul_parsed_instance *s, bool as_registered);
@@ -134,15 +134,15 @@ void consul_respond_health_not_found(struct consul_response_writer *t);
 /* ---- parts of the large lists (answer.c) ---- */
 
 /* Writes the response to health/service, health/checks or catalog/service for t->service. */
-void consul_write_service_lookup(struct consul_response_writer *t);
+void consul_write_service_lookup_response(struct consul_response_writer *t);
 /* True if the node has a visible instance or a record, and the caller may read the node. */
 bool consul_node_is_visible(const struct consul_response_writer *t, const struct catalog_agent *a);
 /* Writes the checks of the node, and of those of its instances that the caller may read. */
-void consul_write_all_checks_of_node(struct consul_response_writer *t,
-                                     const struct catalog_agent *a);
+void consul_write_checks_of_node_and_its_services(struct consul_response_writer *t,
+                                                  const struct catalog_agent *a);
 /* Returns the groups of an instance's fields that the filter reads. */
-unsigned consul_fields_of_filter(const struct filter *filter);
+unsigned consul_instance_fields_used_by_filter(const struct filter *filter);
 /* Writes the service's name and the union of the selected instances' tags, or nothing if none is
- * selected. `fields` comes from consul_fields_of_filter. */
+ * selected. `fields` comes from consul_instance_fields_used_by_filter. */
 void consul_write_service_tags(struct consul_response_writer *t, const struct catalog_service *s,
                                unsigned fields);

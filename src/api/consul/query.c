@@ -222,7 +222,7 @@ static bool read_definition(struct consul_request_parser *r)
     if (c->definition.len > PREPARED_BYTES_MAX)
         return consul_reject(r, 413, "Invalid prepared query: it has more than %d bytes",
                              PREPARED_BYTES_MAX);
-    return !g.is.is_template || prepared_query_template_is_valid(c->definition) ||
+    return !g.is.is_template || prepared_query_has_only_known_variables(c->definition) ||
            consul_reject(
                r, 400,
                "Invalid prepared query: a template can use only ${name.full}, ${name.prefix} "

@@ -71,7 +71,7 @@ static bool has_many_nodes(const struct catalog *catalog, struct span ns)
     return n > CONSUL_LARGE_LIST_ITEMS;
 }
 
-bool consul_list_is_large(const struct consul_call *c, const struct catalog *catalog)
+bool consul_request_is_for_large_list(const struct consul_call *c, const struct catalog *catalog)
 {
     if (is_lookup(c->op))
         return estimate_service_bytes(catalog_find_service(catalog, c->name_space, c->name)) >
@@ -181,9 +181,9 @@ static struct consul_call copy_request(const struct consul_call *c, struct arena
                                  .filter_text = arena_copy(arena, c->filter_text) };
 }
 
-const struct consul_snapshot *consul_snapshot_create(const struct consul_call *c,
-                                                     const struct consul_view *view,
-                                                     struct arena *arena)
+const struct consul_snapshot *
+consul_snapshot_copy_catalog_for_response(const struct consul_call *c,
+                                          const struct consul_view *view, struct arena *arena)
 {
     struct consul_snapshot *s = ARENA_NEW(arena, struct consul_snapshot);
     struct snapshot_builder b = { .reader = { .call = c, .view = view }, .end = &s->first };
@@ -220,7 +220,7 @@ static enum err check_size(void *context, size_t bytes)
 static void write_services(struct consul_response_writer *t)
 {
     const struct element *e = ((struct snapshot_writer *)t)->first;
-    unsigned fields = consul_fields_of_filter(t->call->filter);
+    unsigned fields = consul_instance_fields_used_by_filter(t->call->filter);
     jsonw_object(&t->w);
     for (; consul_response_is_within_limits(t) && e; e = e->next)
         consul_write_service_tags(t, e->service, fields);
@@ -249,7 +249,7 @@ static void write_checks(struct consul_response_writer *t)
     jsonw_array(&t->w);
     for (; consul_response_is_within_limits(t) && e; e = e->next)
         if (consul_node_meta_matches(t, e->node))
-            consul_write_all_checks_of_node(t, e->node);
+            consul_write_checks_of_node_and_its_services(t, e->node);
     jsonw_array_end(&t->w);
 }
 
@@ -262,8 +262,9 @@ static const struct filter_field *filter_fields(enum consul_op op)
     return op == CONSUL_CATALOG_NODES ? consul_node_fields : consul_check_fields;
 }
 
-void consul_snapshot_write(const struct consul_snapshot *s, size_t bytes_max, struct buf *body,
-                           struct arena *arena, struct http_answer *out)
+void consul_snapshot_write_list_response(const struct consul_snapshot *s, size_t bytes_max,
+                                         struct buf *body, struct arena *arena,
+                                         struct http_answer *out)
 {
     struct consul_call call = s->call;
     bool services = call.op == CONSUL_CATALOG_SERVICES, nodes = call.op == CONSUL_CATALOG_NODES;
@@ -278,7 +279,7 @@ void consul_snapshot_write(const struct consul_snapshot *s, size_t bytes_max, st
         .call = &call, .view = &view, .service = s->service, .arena = arena, .out = out
     };
     consul_write_response_with_callback(&w.t,
-                                        s->service ? consul_write_service_lookup
+                                        s->service ? consul_write_service_lookup_response
                                         : services ? write_services
                                         : nodes    ? write_nodes
                                                    : write_checks,

@@ -72,9 +72,10 @@ bool dns_zone_put_address_record(const struct dns_lookup *l, struct dns_ref owne
 /* For a dual-stack instance, finds its IPv6 address if `primary` is IPv4, and vice versa. The
  * address comes from the tagged address lan_ipv6 or lan_ipv4. Returns false if there is none, if
  * the query does not ask for that record type, or if `i` is NULL. */
-bool dns_zone_find_tagged_address(const struct dns_lookup *l, const struct catalog_instance *i,
-                                  const struct catalog_address *primary,
-                                  struct catalog_address *out);
+bool dns_zone_find_address_of_other_ip_family(const struct dns_lookup *l,
+                                              const struct catalog_instance *i,
+                                              const struct catalog_address *primary,
+                                              struct catalog_address *out);
 bool dns_zone_same_address(const struct catalog_address *a, const struct catalog_address *b);
 /* Returns the instance's registered host name in DNS wire format, or an empty span if the name is
  * invalid. */

@@ -22,9 +22,10 @@ bool dns_zone_same_address(const struct catalog_address *a, const struct catalog
            memcmp(a->bytes, b->bytes, a->host == CATALOG_IPV4 ? 4 : 16) == 0;
 }
 
-bool dns_zone_find_tagged_address(const struct dns_lookup *l, const struct catalog_instance *i,
-                                  const struct catalog_address *primary,
-                                  struct catalog_address *out)
+bool dns_zone_find_address_of_other_ip_family(const struct dns_lookup *l,
+                                              const struct catalog_instance *i,
+                                              const struct catalog_address *primary,
+                                              struct catalog_address *out)
 {
     bool six = primary->host == CATALOG_IPV4, found = false;
     struct span name = six ? SPAN("lan_ipv6") : SPAN("lan_ipv4");
@@ -121,7 +122,7 @@ void dns_zone_put_node_records(struct dns_lookup *l, const struct catalog_agent 
         put_node_metadata(l, a);
     } else if (a->address.host != CATALOG_HOST_NAME) {
         dns_zone_put_address_record(l, l->owner, &a->address);
-        if (dns_zone_find_tagged_address(l, a->itself, &a->address, &tagged))
+        if (dns_zone_find_address_of_other_ip_family(l, a->itself, &a->address, &tagged))
             dns_zone_put_address_record(l, l->owner, &tagged);
         if (l->type == DNS_ANY && l->answer->section == DNS_ANSWERS)
             put_node_metadata(l, a);
@@ -247,8 +248,8 @@ void dns_zone_put_ns_records(const struct dns_lookup *l, enum dns_section sectio
         names[i] = memchr(name.data, '.', name.len)
                        ? dns_zone_build_host_name_for_ip(l, &a->address, bytes[i])
                        : build_node_name(l, a, bytes[i]);
-        places[i] =
-            dns_put_name_record(l->answer, domain_of(l), DNS_NS, uncompressed_name(names[i]));
+        places[i] = dns_put_ns_cname_or_ptr_record(l->answer, domain_of(l), DNS_NS,
+                                                   uncompressed_name(names[i]));
     }
     dns_begin_section(l->answer, DNS_ADDITIONALS);
     for (uint32_t i = 0; i < n; i++) {
@@ -317,6 +318,6 @@ enum dns_code dns_zone_lookup_reverse(struct dns_lookup *l)
         return DNS_REFUSED;
     struct span name = agent ? build_node_name(l, agent, bytes)
                              : build_service_name(l, i->service->key, &a, bytes);
-    dns_put_name_record(l->answer, l->owner, DNS_PTR, uncompressed_name(name));
+    dns_put_ns_cname_or_ptr_record(l->answer, l->owner, DNS_PTR, uncompressed_name(name));
     return DNS_OK;
 }

@@ -162,9 +162,9 @@ static bool put_new_address(struct dns_lookup *l, uint32_t slots, const struct c
 static bool find_tagged_address(const struct dns_lookup *l, const struct catalog_instance *i,
                                 const struct catalog_address *primary, struct catalog_address *out)
 {
-    return dns_zone_find_tagged_address(l, i, primary, out) ||
+    return dns_zone_find_address_of_other_ip_family(l, i, primary, out) ||
            (i->agent->itself && dns_zone_same_address(primary, &i->agent->address) &&
-            dns_zone_find_tagged_address(l, i->agent->itself, primary, out));
+            dns_zone_find_address_of_other_ip_family(l, i->agent->itself, primary, out));
 }
 
 /* Writes A and AAAA records. If no instance has an IP address, sets *other to an instance with a

@@ -118,7 +118,8 @@ void eureka_info_from_instance(const struct catalog_instance *i, struct arena *a
 /* Returns the ID by which Eureka clients know the instance. */
 struct span eureka_instance_id(const struct eureka_info *info);
 /* Returns the status that the instance's client reported, ignoring overrides and checks. */
-enum eureka_status eureka_reported_status(const struct catalog_instance *i, struct arena *arena);
+enum eureka_status eureka_status_reported_by_instance(const struct catalog_instance *i,
+                                                      struct arena *arena);
 /* Computes the instance's effective status. Returns false if Eureka clients should no longer see
  * it, as after an eviction. */
 bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,
@@ -130,8 +131,10 @@ bool eureka_registration_is_up_to_date(const struct catalog_record *r, int64_t l
                                        struct arena *arena, struct span *check_id);
 /* Sets *out to the instance's record with the request's metadata merged in. Returns an error
  * message, or NULL. */
-const char *eureka_merge_metadata(const struct catalog_instance *i, const struct eureka_call *c,
-                                  struct arena *arena, struct catalog_record *out);
+const char *eureka_merge_request_metadata_into_record(const struct catalog_instance *i,
+                                                      const struct eureka_call *c,
+                                                      struct arena *arena,
+                                                      struct catalog_record *out);
 /* Finds an instance, even a hidden one, by its Eureka ID and sets *record. The instances of the
  * requesting host, whose address is `agent`, are searched first. Returns NULL if there is no such
  * instance. */

@@ -412,7 +412,8 @@ void eureka_info_from_instance(const struct catalog_instance *i, struct arena *a
 
 /* ---- operations on a registered instance ---- */
 
-enum eureka_status eureka_reported_status(const struct catalog_instance *i, struct arena *arena)
+enum eureka_status eureka_status_reported_by_instance(const struct catalog_instance *i,
+                                                      struct arena *arena)
 {
     enum eureka_status s = EUREKA_UP;
     struct catalog_record r;
@@ -432,8 +433,10 @@ bool eureka_registration_is_up_to_date(const struct catalog_record *r, int64_t l
            last_dirty_ms <= number_of(find_pair(r->more, r->n_more, "lastDirtyTimestamp"), 0);
 }
 
-const char *eureka_merge_metadata(const struct catalog_instance *i, const struct eureka_call *c,
-                                  struct arena *arena, struct catalog_record *out)
+const char *eureka_merge_request_metadata_into_record(const struct catalog_instance *i,
+                                                      const struct eureka_call *c,
+                                                      struct arena *arena,
+                                                      struct catalog_record *out)
 {
     read_record_copy(i, arena, out);
     struct catalog_pair *all = ARENA_ARRAY(arena, struct catalog_pair, out->n_meta + c->n_pairs);

@@ -4,7 +4,7 @@
 #include "api/rest/service/mesh.h"
 #include "api/rest/admin/region.h"
 
-bool rest_needs_home_region(const struct rest_call *c)
+bool rest_route_accesses_home_region_data(const struct rest_call *c)
 {
     static const enum rest_route routes[] = {
         ROUTE_CONFIG_LIST, ROUTE_CONFIG,   ROUTE_ENVIRONMENTS, ROUTE_ENVIRONMENT, ROUTE_HISTORY,
@@ -35,7 +35,7 @@ bool rest_is_raw_kv_request(const struct rest_call *c)
     return c->route == ROUTE_KEY || c->route == ROUTE_KEYS;
 }
 
-bool rest_degraded_region_rejects_request(struct rest_call *c)
+bool rest_should_shed_request_in_degraded_region(struct rest_call *c)
 {
     if (c->route == ROUTE_CONFIG_LIST && c->limit > REST_PAGE_DEFAULT)
         c->limit = REST_PAGE_DEFAULT;

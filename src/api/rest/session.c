@@ -91,7 +91,7 @@ static bool token_read(struct span text, struct arena *arena, struct session_tok
     struct span bytes = arena_take(arena, &b);
     struct decoder f = { .rest = bytes };
     good = good && decoder_read_byte(&f, TOKEN_VERSION) == TOKEN_VERSION;
-    out->region = decoder_read_bytes(&f, REGION_NAME_MAX);
+    out->region = decoder_read_length_prefixed(&f, REGION_NAME_MAX);
     out->revision = decoder_read_varint(&f);
     uint64_t group = decoder_read_varint(&f);
     out->group = (uint32_t)group;

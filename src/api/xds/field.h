@@ -6,16 +6,16 @@
 #pragma once
 #include "api/xds/message.h"
 
-/* Concatenates `parts` and wraps the result as the length-delimited protobuf field `number`. If
- * `number` is 0, returns the plain concatenation. The array ends after `n` spans, or at a
+/* Concatenates `parts` and wraps the result as the length-delimited protobuf field `field_number`.
+ * If `field_number` is 0, returns the plain concatenation. The array ends after `n` spans, or at a
  * terminator span whose length is SIZE_MAX. */
-struct span xds_encode_nested_field(struct arena *a, uint32_t number, const struct span *parts,
-                                    size_t n);
-struct span xds_encode_varint(struct arena *a, uint32_t number, uint64_t value);
-struct span xds_encode_double(struct arena *a, uint32_t number, double value);
-struct span xds_encode_duration(struct arena *a, uint32_t number, uint64_t ms);
+struct span xds_encode_nested_field(struct arena *a, uint32_t field_number,
+                                    const struct span *parts, size_t n);
+struct span xds_encode_varint(struct arena *a, uint32_t field_number, uint64_t value);
+struct span xds_encode_double(struct arena *a, uint32_t field_number, double value);
+struct span xds_encode_duration(struct arena *a, uint32_t field_number, uint64_t ms);
 /* Returns the last length-delimited field with this number, or an empty span. */
-struct span xds_find_field(struct span message, uint32_t number);
+struct span xds_find_field(struct span message, uint32_t field_number);
 const char *xds_type_url(enum xds_type type);
 
 #define MSG(name, number, ...)                                                                     \

@@ -5,36 +5,37 @@
 
 enum { HEAD_MAX = 16 }; /* space for a protobuf field's tag and one varint */
 
-struct span xds_encode_nested_field(struct arena *a, uint32_t number, const struct span *parts,
-                                    size_t n)
+struct span xds_encode_nested_field(struct arena *a, uint32_t field_number,
+                                    const struct span *parts, size_t n)
 {
     size_t len = 0, count = 0;
     while (count < n && parts[count].len != SIZE_MAX)
         len += parts[count++].len;
     uint8_t *out = arena_alloc(a, HEAD_MAX + len), *p = out;
-    if (number)
-        p = pb_put_varint(pb_put_varint(p, number << 3 | PB_BYTES), len);
+    if (field_number)
+        p = pb_put_varint(pb_put_varint(p, field_number << 3 | PB_BYTES), len);
     for (size_t i = 0; i < count; i++)
         if (parts[i].len)
             p = mempcpy(p, parts[i].data, parts[i].len);
     return span_of(out, (size_t)(p - out));
 }
 
-struct span xds_encode_varint(struct arena *a, uint32_t number, uint64_t value)
+struct span xds_encode_varint(struct arena *a, uint32_t field_number, uint64_t value)
 {
     uint8_t *out = arena_alloc(a, HEAD_MAX);
-    return span_of(out, (size_t)(pb_put_varint(pb_put_varint(out, number << 3), value) - out));
+    return span_of(out,
+                   (size_t)(pb_put_varint(pb_put_varint(out, field_number << 3), value) - out));
 }
 
-struct span xds_encode_double(struct arena *a, uint32_t number, double value)
+struct span xds_encode_double(struct arena *a, uint32_t field_number, double value)
 {
     uint8_t *out = arena_alloc(a, HEAD_MAX);
-    return span_of(out, (size_t)(pb_put_double(out, number << 3 | PB_FIXED64, value) - out));
+    return span_of(out, (size_t)(pb_put_double(out, field_number << 3 | PB_FIXED64, value) - out));
 }
 
-struct span xds_encode_duration(struct arena *a, uint32_t number, uint64_t ms)
+struct span xds_encode_duration(struct arena *a, uint32_t field_number, uint64_t ms)
 {
-    return MSG(, number, INT(seconds, 1, ms / 1000), INT(nanos, 2, ms % 1000 * 1000000));
+    return MSG(, field_number, INT(seconds, 1, ms / 1000), INT(nanos, 2, ms % 1000 * 1000000));
 }
 
 void xds_list_append(struct arena *a, struct xds_list *list, struct span item)
@@ -49,11 +50,11 @@ void xds_list_append(struct arena *a, struct xds_list *list, struct span item)
     list->items[list->n++] = item;
 }
 
-struct span xds_find_field(struct span message, uint32_t number)
+struct span xds_find_field(struct span message, uint32_t field_number)
 {
     struct span found = SPAN_NONE;
     for (struct pb_field f; message.len && pb_next(&message, &f);)
-        if (f.tag == (number << 3 | PB_BYTES))
+        if (f.tag == (field_number << 3 | PB_BYTES))
             found = f.bytes;
     return found;
 }
@@ -142,9 +143,9 @@ struct span xds_encode_response(const struct xds_response *r, struct arena *a)
                TEXT(type_url, 4, xds_type_url(r->type)), BYTES(nonce, 5, r->nonce));
 }
 
-struct span xds_resource_name(struct span any)
+struct span xds_resource_name(struct span encoded_resource)
 {
-    return xds_find_field(xds_find_field(any, 2), 1);
+    return xds_find_field(xds_find_field(encoded_resource, 2), 1);
 }
 
 static struct span secret(struct arena *a, const char *name, struct span body)

@@ -60,7 +60,7 @@ struct xds_response {
 /* Decodes a state-of-the-world DiscoveryResponse. Delta responses are not supported. */
 bool xds_decode_response(struct span message, struct arena *arena, struct xds_response *out);
 struct span xds_encode_response(const struct xds_response *r, struct arena *a);
-struct span xds_resource_name(struct span any);
+struct span xds_resource_name(struct span encoded_resource);
 /* True if a response of this type lists all resources, so that omitting a resource deletes it. */
 bool xds_type_requires_full_state(enum xds_type type);
 

@@ -123,7 +123,8 @@ struct xds_fact {
     struct span text;
 };
 typedef void xds_visit(void *context, const struct xds_client *client, const struct xds_fact *fact);
-void xds_session_for_each_status_item(const struct xds_session *s, xds_visit *visit, void *context);
+void xds_session_visit_used_services_and_nacks(const struct xds_session *s, xds_visit *visit,
+                                               void *context);
 /* Returns a counter that changes whenever any session's reported status (the services that it uses,
  * its callers, its rejected configs) may have changed. */
-uint64_t xds_session_status_generation(const struct xds *x);
+uint64_t xds_session_status_change_counter(const struct xds *x);

@@ -66,7 +66,7 @@ struct xds {
     struct tree services;
     struct arena scratch;
     /* Change counters. `touches` rises with every invalidation, and `epoch` only when permissions
-     * change. `facts` is the counter that xds_session_status_generation returns. */
+     * change. `facts` is the counter that xds_session_status_change_counter returns. */
     uint64_t touches, epoch, facts;
 };
 
@@ -150,8 +150,8 @@ struct xds_builder {
 
 /* Looks up a service and records that the session uses it. A service that the client is not allowed
  * to read appears to have no instances and no config. */
-struct xds_service *xds_lookup_service(struct xds_builder *m, struct mesh_name name,
-                                       bool is_upstream);
+struct xds_service *xds_lookup_service_and_record_use(struct xds_builder *m, struct mesh_name name,
+                                                      bool is_upstream);
 
 /* A parsed cluster name: "NS/SERVICE", then an optional "#SUBSET", then "@tls" if a gRPC client
  * must use mutual TLS. */

@@ -14,8 +14,8 @@ static void path_of(const struct options *o, struct buf *path, struct arena *are
     buf_text(path, "/v1/audit");
     path_query(path, "prefix", o->n_args ? o->args[0] : NULL);
     path_query(path, "user", option_text(o, "by"));
-    path_query(path, "since", cli_resolve_time_argument(option_text(o, "since"), arena));
-    path_query(path, "until", cli_resolve_time_argument(option_text(o, "until"), arena));
+    path_query(path, "since", cli_time_argument_to_unix_ms(option_text(o, "since"), arena));
+    path_query(path, "until", cli_time_argument_to_unix_ms(option_text(o, "until"), arena));
     path_number(path, "limit", option_number(o, "limit"));
 }
 

@@ -65,7 +65,8 @@ static int put_file(struct jsonw *w, const char *name, const char *path)
     return status;
 }
 
-int cli_build_ca_request_body(const struct options *o, struct arena *arena, struct span *body)
+int cli_build_json_body_with_ca_cert_and_key(const struct options *o, struct arena *arena,
+                                             struct span *body)
 {
     struct buf b;
     struct jsonw w;
@@ -174,7 +175,7 @@ static int ca_export(const struct options *o, struct arena *arena)
 static int ca_rotate(const struct options *o, struct arena *arena)
 {
     struct span body;
-    int status = cli_build_ca_request_body(o, arena, &body);
+    int status = cli_build_json_body_with_ca_cert_and_key(o, arena, &body);
     return status == EXIT_DONE ? ask(o, "POST", "/v1/cluster/ca/rotate", body, show_cas) : status;
 }
 

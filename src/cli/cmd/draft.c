@@ -210,8 +210,8 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
     if (status == EXIT_DONE && a) {
         print_answer(a);
         if (strcmp(v->name, "publish") == 0)
-            cli_warn_of_flag_overrides_in_changes(o, json_object_get(a, "changes"),
-                                                  jsonr_get_string(a, "environment"), false);
+            cli_warn_if_changed_flags_are_overridden(o, json_object_get(a, "changes"),
+                                                     jsonr_get_string(a, "environment"), false);
         json_decref(a);
     }
     return status;

@@ -540,9 +540,9 @@ static int run_init(const struct options *o, struct arena *arena)
     if (option_given(o, "share-file") && !x.backup)
         return cli_error(EXIT_USAGE, "init: --share-file needs --restore FILE");
     x.cluster_token = random_hex(arena);
-    int status = setup_choose_password(o, arena, &x.password);
+    int status = setup_read_or_generate_root_password(o, arena, &x.password);
     if (status == EXIT_DONE)
-        status = cli_build_ca_request_body(o, arena, &x.ca_request);
+        status = cli_build_json_body_with_ca_cert_and_key(o, arena, &x.ca_request);
     if (status == EXIT_DONE)
         status = cli_build_join_token_request_body(o, arena, &x.token_request);
     if (status == EXIT_DONE)

@@ -81,7 +81,7 @@ static int run_reset_root(const struct options *o, struct arena *arena)
     int64_t wait_s = option_number_or(o, "wait", WAIT_S);
     if (wait_s < 1)
         return cli_error(EXIT_USAGE, "reset-root: --wait must be at least 1 second");
-    int status = setup_choose_password(o, arena, &password);
+    int status = setup_read_or_generate_root_password(o, arena, &password);
     (void)unlink(refusal); /* remove the refusal file of an earlier request */
     process_catch_stop();  /* an interrupt ends the wait, which withdraws the request */
     if (status == EXIT_DONE)

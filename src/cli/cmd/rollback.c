@@ -16,7 +16,7 @@ static bool rollback_target(struct jsonw *w, const char *word, struct arena *are
 {
     int64_t number;
     bool version = word[0] == 'v';
-    const char *moment = cli_resolve_time_argument(word, arena);
+    const char *moment = cli_time_argument_to_unix_ms(word, arena);
     if (moment != word || (isdigit((unsigned char)word[0]) && strchr(word, '-'))) {
         jsonw_put_string_if_set(w, "time", moment);
         return true;

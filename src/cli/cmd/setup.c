@@ -79,7 +79,8 @@ const char *setup_absolute_path(const char *path, struct arena *arena)
     return arena_format(arena, "%s/%s", here, path + (strncmp(path, "./", 2) == 0 ? 2 : 0));
 }
 
-int setup_choose_password(const struct options *o, struct arena *arena, struct span *out)
+int setup_read_or_generate_root_password(const struct options *o, struct arena *arena,
+                                         struct span *out)
 {
     const char *file = option_text(o, "root-password-file");
     uint8_t random[PASSWORD_RANDOM_BYTES];

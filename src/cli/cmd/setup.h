@@ -67,7 +67,8 @@ void setup_write_summary(const struct setup *s, struct jsonw *w);
 bool setup_is_loopback(const char *host);
 const char *setup_absolute_path(const char *path, struct arena *arena);
 /* Reads the password in --root-password-file, or generates one. */
-int setup_choose_password(const struct options *o, struct arena *arena, struct span *out);
+int setup_read_or_generate_root_password(const struct options *o, struct arena *arena,
+                                         struct span *out);
 extern const struct cli_option opt_root_password_file;
 
 /* ---- init.c ---- */
@@ -79,6 +80,7 @@ int setup_init_data_dir_for_new_region(const struct setup *s, struct span seal_c
 
 /* ---- ca.c: request bodies that init also sends ---- */
 
-int cli_build_ca_request_body(const struct options *o, struct arena *arena, struct span *body);
+int cli_build_json_body_with_ca_cert_and_key(const struct options *o, struct arena *arena,
+                                             struct span *body);
 int cli_build_join_token_request_body(const struct options *o, struct arena *arena,
                                       struct span *body);

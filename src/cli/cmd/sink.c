@@ -79,7 +79,7 @@ static int verify(const struct options *o, struct arena *arena)
 {
     struct sink_settings s;
     int status = read_settings(o, &s, arena);
-    return status == EXIT_DONE ? sink_verify(o, &s, arena) : status;
+    return status == EXIT_DONE ? sink_verify_target_matches_cluster(o, &s, arena) : status;
 }
 
 static const struct column sink_columns[] = {

@@ -181,10 +181,10 @@ static int run_timeline(const struct options *o, struct arena *arena)
     path_query(&path, "environment", option_text(o, "environment"));
     path_query(&path, "by", option_text(o, "by"));
     path_query(&path, "kind", option_text(o, "kind"));
-    path_query(&path, "around", cli_resolve_time_argument(option_text(o, "around"), arena));
+    path_query(&path, "around", cli_time_argument_to_unix_ms(option_text(o, "around"), arena));
     path_number(&path, "minutes", option_number(o, "minutes"));
-    path_query(&path, "since", cli_resolve_time_argument(option_text(o, "since"), arena));
-    path_query(&path, "until", cli_resolve_time_argument(option_text(o, "until"), arena));
+    path_query(&path, "since", cli_time_argument_to_unix_ms(option_text(o, "since"), arena));
+    path_query(&path, "until", cli_time_argument_to_unix_ms(option_text(o, "until"), arena));
     path_number(&path, "limit", option_number(o, "limit"));
     int status = door_read(o, "GET", &path, SPAN_NONE, &a);
     buf_close(&path);

@@ -143,7 +143,7 @@ static void warn_of_local_overrides(const struct directory_command *r, const str
         }
         json_array_append_new(changes, change);
     }
-    cli_warn_of_flag_overrides_in_changes(&r->options, changes, NULL, false);
+    cli_warn_if_changed_flags_are_overridden(&r->options, changes, NULL, false);
     json_decref(changes);
 }
 
@@ -154,7 +154,7 @@ static enum outcome_of_write write_transaction(struct directory_command *r, stru
     /* An undo sends confirm=true without asking the user, because it deletes only what this apply
      * has created. */
     const char *path = undo ? "/v1/txn?confirm=true" : "/v1/txn";
-    if (undo && step.n == 1 && directory_change_creates_parent_env(r, step.changes[0]))
+    if (undo && step.n == 1 && directory_change_declares_env_with_children(r, step.changes[0]))
         path = "/v1/txn?confirm=true&force=true";
     path = directory_add_cli_options_to_url_query(r, path);
     int status =

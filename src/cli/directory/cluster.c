@@ -203,8 +203,8 @@ static int call_range(struct directory_command *r, const struct pb_range_request
     return status;
 }
 
-int directory_fetch_stored_objects(struct directory_command *r, struct object_selector s,
-                                   struct directory_objects *out)
+int directory_fetch_objects_from_raw_keys(struct directory_command *r, struct object_selector s,
+                                          struct directory_objects *out)
 {
     struct span root = span_text(s.kind->stored);
     struct pb_range_request m = { .key = ARENA_JOIN(r->arena, root, s.name),

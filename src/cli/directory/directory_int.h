@@ -78,7 +78,7 @@ struct object_kind {
     const char *dry_run_prefix; /* the path prefix for a dry run; NULL if the route has none */
     /* If set, the JSON field of the request body that holds the value in base64. */
     const char *body_field;
-    /* The store key prefix of this kind of object, for directory_fetch_stored_objects. */
+    /* The store key prefix of this kind of object, for directory_fetch_objects_from_raw_keys. */
     const char *stored;
     const char *permanent; /* the name of an object that cannot be deleted */
     bool versioned;        /* a write can be made conditional on the object's version */
@@ -223,7 +223,7 @@ int directory_object_compare(const struct managed_object *a, const struct manage
 struct managed_object *directory_objects_find(const struct directory_objects *list,
                                               const struct object_kind *kind, struct span name);
 void directory_add_managed_name_or_prefix(struct directory_command *r, struct object_selector s);
-void directory_dedup_managed_scopes(struct directory_command *r);
+void directory_dedup_managed_names_and_prefixes(struct directory_command *r);
 bool directory_manages_object(const struct directory_command *r, const struct object_kind *kind,
                               struct span name);
 /* Splits ENVIRONMENT/KEY, and returns KEY. For a kind without environments, returns the whole name
@@ -287,8 +287,8 @@ int directory_send_request(struct directory_command *r, const char *method, cons
 int directory_print_server_error(struct directory_command *r, int status);
 void directory_disconnect(struct directory_command *r);
 void directory_sleep_before_retry(void); /* waits before a request is retried */
-int directory_fetch_stored_objects(struct directory_command *r, struct object_selector s,
-                                   struct directory_objects *out);
+int directory_fetch_objects_from_raw_keys(struct directory_command *r, struct object_selector s,
+                                          struct directory_objects *out);
 /* Deletes the object's store key through etcd's API. This avoids the side effects of the normal
  * delete route for that kind of object. */
 int directory_delete_raw_key(struct directory_command *r, const struct object_kind *kind,
@@ -339,7 +339,7 @@ struct directory_error directory_find_schema_violation(struct managed_object *sc
                                                        struct arena *arena);
 /* True if the first len bytes of a config's key can name one of its schemas: the whole key, a
  * prefix that ends in a slash, or the empty name. */
-bool directory_is_schema_prefix_of_key(struct span key, size_t prefix_len);
+bool directory_key_prefix_can_name_schema(struct span key, size_t prefix_len);
 void directory_fetch_schemas(struct directory_command *r); /* fills r->schemas */
 /* Returns a bit mask with one bit for each schema that the config violates. `after_apply` selects
  * the schemas as they will be after the apply, instead of the current ones. */
@@ -347,7 +347,7 @@ uint32_t directory_get_violated_schemas_bitmask(struct directory_command *r, str
                                                 const struct kv_put *config, bool after_apply,
                                                 struct arena *arena);
 /* Warns if undoing a failed apply would have to restore an old value that a schema rejects. */
-void directory_warn_if_rollback_violates_schema(struct directory_command *r);
+void directory_warn_if_undo_violates_schema(struct directory_command *r);
 /* Warns about stored configs that violate a new schema and that the apply does not change.
  * `dry_run_result` is the field "values" of the response to the schema's dry run. */
 void directory_warn_if_configs_violate_schema(struct directory_command *r,
@@ -362,14 +362,14 @@ void directory_check_count_and_nesting_limits(struct directory_command *r);
 /* ---- permissions.c ---- */
 
 /* Warns if the caller lacks a permission that an undo of the steps needs. */
-void directory_warn_if_rollback_lacks_permission(struct directory_command *r);
+void directory_warn_if_undo_lacks_permission(struct directory_command *r);
 
 /* ---- quotas.c ---- */
 
 int directory_check_quotas(struct directory_command *r);
 /* Warns if undoing a failed apply would have to restore an old value that exceeds a guard's size
  * limit. */
-void directory_warn_if_rollback_exceeds_size_limit(struct directory_command *r);
+void directory_warn_if_undo_exceeds_size_limit(struct directory_command *r);
 
 /* ---- flags.c ---- */
 
@@ -398,8 +398,8 @@ void directory_split_plan_step_in_two(struct directory_command *r, size_t step_i
 int directory_refuse_deleting_parent_env(struct directory_command *r);
 /* True if the change declares an environment that others already use as their parent. Undoing it
  * then requires a forced deletion. */
-bool directory_change_creates_parent_env(struct directory_command *r,
-                                         const struct planned_change *c);
+bool directory_change_declares_env_with_children(struct directory_command *r,
+                                                 const struct planned_change *c);
 /* The configs whose references are affected by changing an environment's parent, as reported by the
  * server. */
 struct dependent_configs {
@@ -408,7 +408,8 @@ struct dependent_configs {
 };
 /* Adds the dependent configs that the response to a step's dry run lists. */
 void directory_collect_dependent_configs(struct directory_command *r, struct plan_step step,
-                                         const struct jdoc *answer, struct dependent_configs *out);
+                                         const struct jdoc *dry_run_response,
+                                         struct dependent_configs *out);
 /* Checks that the dependent configs in d, and the directory's own configs, still resolve. */
 int directory_check_references_still_resolve(struct directory_command *r,
                                              const struct dependent_configs *d);

@@ -49,7 +49,7 @@ static int select_objects(struct directory_command *r)
             return cli_error(EXIT_USAGE, "unknown kind \"%s\"; known are " KIND_SECTIONS, word);
         own_kind(r, kind, environment, prefix);
     }
-    directory_dedup_managed_scopes(r);
+    directory_dedup_managed_names_and_prefixes(r);
     return EXIT_DONE;
 }
 

@@ -331,7 +331,7 @@ int directory_load(struct directory_command *r, const char *path)
                          ".yaml; confman export --dir writes one",
                          path);
     read_folder(&l, path, 0);
-    directory_dedup_managed_scopes(r);
+    directory_dedup_managed_names_and_prefixes(r);
     directory_objects_sort(&r->desired);
     for (size_t i = 1; i < r->desired.n; i++) {
         const struct managed_object *x = &r->desired.items[i];

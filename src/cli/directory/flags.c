@@ -219,7 +219,7 @@ static void check_other_flags(struct view *v)
     struct directory_command *r = v->run;
     struct directory_objects all = { 0 };
     bool hushed = cli_mute_errors(true);
-    int status = directory_fetch_stored_objects(
+    int status = directory_fetch_objects_from_raw_keys(
         r, (struct object_selector){ KIND(FLAG), SPAN_NONE, true }, &all);
     cli_mute_errors(hushed);
     if (status != EXIT_DONE)

@@ -105,7 +105,7 @@ static bool has_prefix_of(const struct directory_objects *prefixes, const struct
 
 /* Removes the owned names and prefixes that a wider prefix covers, so that no object is read
  * twice. */
-void directory_dedup_managed_scopes(struct directory_command *r)
+void directory_dedup_managed_names_and_prefixes(struct directory_command *r)
 {
     struct directory_objects *prefixes = &r->owned_prefixes, *names = &r->owned_names;
     size_t n_prefixes = prefixes->n, n_names = names->n;

@@ -39,8 +39,8 @@ int directory_refuse_deleting_parent_env(struct directory_command *r)
     return refused ? EXIT_REFUSED : EXIT_DONE;
 }
 
-bool directory_change_creates_parent_env(struct directory_command *r,
-                                         const struct planned_change *c)
+bool directory_change_declares_env_with_children(struct directory_command *r,
+                                                 const struct planned_change *c)
 {
     if (c->kind != KIND(ENVIRONMENT) || c->before)
         return false;
@@ -63,13 +63,14 @@ static bool leaves_parent(struct directory_command *r, struct plan_step step)
 }
 
 void directory_collect_dependent_configs(struct directory_command *r, struct plan_step step,
-                                         const struct jdoc *answer, struct dependent_configs *out)
+                                         const struct jdoc *dry_run_response,
+                                         struct dependent_configs *out)
 {
-    const struct jdoc *all = jdoc_get_typed(answer, "reaches", JDOC_ARRAY);
+    const struct jdoc *all = jdoc_get_typed(dry_run_response, "reaches", JDOC_ARRAY);
     if (!leaves_parent(r, step))
         return;
     out->needed = true;
-    out->incomplete |= jdoc_get_bool(answer, "reaches_truncated");
+    out->incomplete |= jdoc_get_bool(dry_run_response, "reaches_truncated");
     for (uint32_t i = 0; all && i < all->n; i++) {
         const struct jdoc *list = jdoc_get_typed(&all->items[i], "dependents", JDOC_ARRAY);
         struct span environment = jdoc_get_text(&all->items[i], "environment");

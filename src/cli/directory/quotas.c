@@ -105,14 +105,14 @@ static const struct planned_change *find_oversized(struct directory_command *r,
         struct span environment, key = directory_split_env_and_name(c->kind, c->name, &environment);
         arena_reset(&r->scratch);
         if (c->kind == KIND(CONFIG) && span_equal(environment, x->environment) &&
-            span_starts(key, x->guard) && directory_is_schema_prefix_of_key(key, x->guard.len) &&
+            span_starts(key, x->guard) && directory_key_prefix_can_name_schema(key, x->guard.len) &&
             stored_bytes(c->before, SPAN_NONE, &r->scratch) > max)
             return c;
     }
     return NULL;
 }
 
-void directory_warn_if_rollback_exceeds_size_limit(struct directory_command *r)
+void directory_warn_if_undo_exceeds_size_limit(struct directory_command *r)
 {
     for (size_t i = 0; r->steps.n > 1 && i < r->reaches.n; i++) {
         const struct reach *x = &r->reaches.items[i];

@@ -26,7 +26,7 @@ struct directory_error directory_find_schema_violation(struct managed_object *sc
                                      first.pointer };
 }
 
-bool directory_is_schema_prefix_of_key(struct span key, size_t prefix_len)
+bool directory_key_prefix_can_name_schema(struct span key, size_t prefix_len)
 {
     return !prefix_len || prefix_len == key.len || key.data[prefix_len - 1] == '/';
 }
@@ -35,7 +35,7 @@ void directory_fetch_schemas(struct directory_command *r)
 {
     /* Print no errors, because the caller may lack permission to read schemas. */
     bool hushed = cli_mute_errors(true);
-    (void)directory_fetch_stored_objects(
+    (void)directory_fetch_objects_from_raw_keys(
         r, (struct object_selector){ KIND(SCHEMA), SPAN_NONE, true }, &r->schemas);
     cli_mute_errors(hushed);
     directory_objects_sort(&r->schemas);
@@ -47,7 +47,7 @@ uint32_t directory_get_violated_schemas_bitmask(struct directory_command *r, str
 {
     uint32_t all = 0, bit = 1;
     for (size_t len = 0; len <= key.len; len++) {
-        if (!directory_is_schema_prefix_of_key(key, len))
+        if (!directory_key_prefix_can_name_schema(key, len))
             continue;
         struct span name = span_of(key.data, len);
         struct managed_object *schema =
@@ -75,7 +75,7 @@ static bool can_restore(struct directory_command *r, const struct managed_object
            !directory_get_violated_schemas_bitmask(r, key, &config, false, &r->scratch);
 }
 
-void directory_warn_if_rollback_violates_schema(struct directory_command *r)
+void directory_warn_if_undo_violates_schema(struct directory_command *r)
 {
     const struct planned_change *example = NULL;
     size_t n = 0;

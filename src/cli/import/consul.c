@@ -152,7 +152,7 @@ bool migration_node_name_to_address(struct migration *m, struct span node,
                                     struct catalog_address *ip)
 {
     return catalog_parse_address(
-        catalog_agent_key_from_node_name(m->members, SPAN(CATALOG_NS), node, m->arena), ip);
+        catalog_agent_key_part_from_node_name(m->members, SPAN(CATALOG_NS), node, m->arena), ip);
 }
 
 static void read_members(struct migration *m)
@@ -179,7 +179,7 @@ static bool has_datacenter(const struct migration *m, struct span name)
 
 static void warn_about_source(struct migration *m)
 {
-    const char *warning = import_warning_if_consul_acls_filter_data(m->source);
+    const char *warning = import_get_warning_if_consul_acls_hide_data(m->source);
     const struct jdoc *self = import_try_get_from_consul(m->source, "/v1/agent/self");
     struct span name = jdoc_get_text(jdoc_get(self, "Config"), "Datacenter");
     if (warning)

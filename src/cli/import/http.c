@@ -159,7 +159,7 @@ static bool reads_everything(const struct jdoc *holder)
 
 /* Checks the token's policies, because Consul silently omits what a token may not read. If ACLs are
  * off, Consul answers this request with 401. */
-const char *import_warning_if_consul_acls_filter_data(struct import_session *h)
+const char *import_get_warning_if_consul_acls_hide_data(struct import_session *h)
 {
     struct http_source s = consul_source(h);
     const struct jdoc *token = try_request(&s, "/v1/acl/token/self");
@@ -194,10 +194,10 @@ const char *import_validate_consul_key(struct span key)
     return "its name has U+FFFD, which Consul lists in place of bytes that are not UTF-8";
 }
 
-void import_read_consul(struct import_session *h)
+void import_read_consul_kv(struct import_session *h)
 {
     struct http_source s = consul_source(h);
-    const char *warning = h->quiet ? NULL : import_warning_if_consul_acls_filter_data(h);
+    const char *warning = h->quiet ? NULL : import_get_warning_if_consul_acls_hide_data(h);
     if (warning)
         cli_error(EXIT_DONE, "warning: %s", warning);
     const struct jdoc *all =

@@ -55,7 +55,7 @@ void import_encode_values_as_json(json_t *values, struct buf *out);
  * reason in h->fault. */
 void import_read_postgres(struct import_session *h);
 void import_read_redis(struct import_session *h);
-void import_read_consul(struct import_session *h);
+void import_read_consul_kv(struct import_session *h);
 void import_read_apollo(struct import_session *h);
 void import_read_nacos(struct import_session *h);
 void import_read_spring(struct import_session *h);
@@ -71,6 +71,6 @@ const struct jdoc *import_try_get_from_consul(struct import_session *h, const ch
  * place of invalid UTF-8, so the key's real name is unknown. */
 const char *import_validate_consul_key(struct span key);
 /* Returns a warning if Consul may hide data from the token, or else NULL. */
-const char *import_warning_if_consul_acls_filter_data(struct import_session *h);
+const char *import_get_warning_if_consul_acls_hide_data(struct import_session *h);
 /* Runs `confman import consul URL --to ADDRESS`. */
 int import_migrate_from_consul(struct import_session *source);

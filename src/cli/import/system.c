@@ -35,7 +35,7 @@ static const struct kind {
 } kinds[] = {
     { "postgres", "postgres", "postgres://USER@HOST/DATABASE", import_read_postgres },
     { "redis", "redis", "redis://HOST:PORT", import_read_redis },
-    { "consul", "http", "http://HOST:8500", import_read_consul },
+    { "consul", "http", "http://HOST:8500", import_read_consul_kv },
     { "apollo", "http", "http://PORTAL:8070", import_read_apollo },
     { "nacos", "http", "http://HOST:8848/nacos", import_read_nacos },
     { "spring", NULL, NULL, import_read_spring },
@@ -432,7 +432,7 @@ static int prepare(struct import_state *m, struct arena *arena)
     return status == EXIT_DONE ? read_credentials(&m->h, arena) : status;
 }
 
-void import_warn_if_partial_option_is_set(const struct options *o)
+void import_warn_partial_option_has_no_effect(const struct options *o)
 {
     if (option_flag(o, "partial"))
         cli_error(EXIT_DONE, "warning: --partial has no effect; an import is always complete");
@@ -441,7 +441,7 @@ void import_warn_if_partial_option_is_set(const struct options *o)
 int import_from_external_system(const struct options *o, struct arena *arena)
 {
     struct import_state m = { .o = o, .h = { .o = o, .address = o->args[1] } };
-    import_warn_if_partial_option_is_set(o);
+    import_warn_partial_option_has_no_effect(o);
     int status = prepare(&m, arena);
     if (status != EXIT_DONE)
         return status;

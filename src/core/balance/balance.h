@@ -95,8 +95,8 @@ struct balance_pick_args {
 struct balance_target *balance_pick_target(const struct balance_table *t,
                                            const struct balance_pick_args *args);
 
-/* Records a response that took `us` microseconds. now_ms is any monotonic clock. If only_if_slower
- * is set, the sample counts only if it exceeds the mean, so that a target that fails quickly does
- * not look fast. */
-void balance_record_latency(struct balance_target *t, int64_t us, uint32_t now_ms,
+/* Records a response that took `latency_us` microseconds. now_ms is any monotonic clock. If
+ * only_if_slower is set, the sample counts only if it exceeds the mean, so that a target that fails
+ * quickly does not look fast. */
+void balance_record_latency(struct balance_target *t, int64_t latency_us, uint32_t now_ms,
                             bool only_if_slower);

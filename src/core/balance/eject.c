@@ -83,10 +83,11 @@ static void store_mean(struct balance_target *t, uint32_t mean_us, uint32_t now_
     atomic_store_explicit(&t->heard_ms, now_ms, memory_order_relaxed);
 }
 
-void balance_record_latency(struct balance_target *t, int64_t us, uint32_t now_ms, bool slow)
+void balance_record_latency(struct balance_target *t, int64_t latency_us, uint32_t now_ms,
+                            bool slow)
 {
     uint32_t mean = mean_of(t), since = now_ms - last_response_ms(t);
-    uint32_t took = us < 1 ? 1 : us > INT32_MAX ? INT32_MAX : (uint32_t)us;
+    uint32_t took = latency_us < 1 ? 1 : latency_us > INT32_MAX ? INT32_MAX : (uint32_t)latency_us;
     if (slow && took <= mean)
         return;
     if (took >= mean || since >= BALANCE_DECAY_MS)

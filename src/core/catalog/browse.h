@@ -6,5 +6,5 @@
  * is skipped. Names are escaped as in keys. The service may have no visible instance. Sets
  * *found_ns to its namespace. */
 const struct catalog_service *catalog_seek_service(const struct catalog *c, struct span ns,
-                                                   struct span key, bool exclusive,
+                                                   struct span escaped_name, bool exclusive,
                                                    struct span *found_ns);

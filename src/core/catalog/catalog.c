@@ -67,16 +67,16 @@ struct catalog_ns *catalog_find_or_add_namespace(struct catalog *c, struct span 
 }
 
 struct catalog_service *catalog_find_or_add_service(struct catalog *c, struct catalog_ns *ns,
-                                                    struct span key)
+                                                    struct span escaped_name)
 {
-    struct catalog_service *s = (struct catalog_service *)tree_find(&ns->services, &key);
+    struct catalog_service *s = (struct catalog_service *)tree_find(&ns->services, &escaped_name);
     struct span copy;
     if (s)
         return s;
-    s = new_named(c, sizeof(*s), key, &copy);
+    s = new_named(c, sizeof(*s), escaped_name, &copy);
     s->key = copy;
     s->ns = ns;
-    tree_insert(&ns->services, &key, &s->node);
+    tree_insert(&ns->services, &escaped_name, &s->node);
     return s;
 }
 
@@ -90,19 +90,19 @@ void catalog_free_service_if_unused(struct catalog *c, struct catalog_service *s
 }
 
 struct catalog_agent *catalog_find_or_add_agent(struct catalog *c, struct catalog_ns *ns,
-                                                struct span text)
+                                                struct span address_or_name)
 {
-    struct catalog_agent *a = (struct catalog_agent *)tree_find(&ns->agents, &text);
+    struct catalog_agent *a = (struct catalog_agent *)tree_find(&ns->agents, &address_or_name);
     struct span copy;
     if (a)
         return a;
-    a = new_named(c, sizeof(*a), text, &copy);
+    a = new_named(c, sizeof(*a), address_or_name, &copy);
     a->text = copy;
     a->ns = ns;
-    a->named = !catalog_parse_address(text, &a->address);
-    tree_insert(&ns->agents, &text, &a->node);
+    a->named = !catalog_parse_address(address_or_name, &a->address);
+    tree_insert(&ns->agents, &address_or_name, &a->node);
     if (a->named)
-        tree_insert(&ns->spellings, &text, &a->spelling);
+        tree_insert(&ns->spellings, &address_or_name, &a->spelling);
     return a;
 }
 
@@ -223,7 +223,7 @@ static bool has_only_service_name(const struct catalog_service *s, const struct 
     if (catalog_compare_ignoring_case(r->name, s->key) != 0)
         return false;
     for (size_t k = 0; k < s->key.len; k++)
-        if (!catalog_is_unescaped_byte(s->key.data[k]))
+        if (!catalog_name_byte_needs_no_escaping(s->key.data[k]))
             return false;
     for (size_t k = 0; k < r->n_more; k++) {
         const struct catalog_pair *p = &r->more[k];

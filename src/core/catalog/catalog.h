@@ -87,7 +87,7 @@ enum catalog_status_delay_reason {
     CATALOG_DAMPED,
     CATALOG_HELDS
 };
-const char *catalog_status_delay_reason_text(
+const char *catalog_check_status_delay_reason_text(
     enum catalog_status_delay_reason reason); /* for example "unconfirmed" */
 
 struct catalog_check {
@@ -353,8 +353,8 @@ const struct catalog_agent *catalog_find_node_ignoring_case(const struct catalog
                                                             struct span name);
 /* Returns the part of a store key that identifies the agent with this node name, whether or not the
  * node exists. The name must not contain a slash. */
-struct span catalog_agent_key_from_node_name(const struct catalog *c, struct span ns,
-                                             struct span name, struct arena *arena);
+struct span catalog_agent_key_part_from_node_name(const struct catalog *c, struct span ns,
+                                                  struct span name, struct arena *arena);
 /* Reads the host's own record: address, metadata, tagged addresses and checks. */
 void catalog_read_agent_record(const struct catalog_agent *a, struct arena *arena,
                                struct catalog_record *out);
@@ -425,7 +425,7 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
                           int64_t ms_ago, uint8_t via);
 /* Sets the time of the last heartbeat to assume for checks that have never received one. A new
  * leader calls this when it begins to expire checks. */
-void catalog_set_assumed_last_heartbeat_time(struct catalog *c, int64_t at_ms);
+void catalog_set_default_last_heartbeat_time(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
 int64_t catalog_next_ttl_expiry(const struct catalog *c);
 /* Returns the timer of a check whose TTL has expired. The caller must pass it to
@@ -493,8 +493,8 @@ void catalog_schedule_probe(struct catalog *c, struct catalog_check_timer *t);
 /* Schedules a probe within 2 seconds, unless the check's stored result changes first. */
 void catalog_retry_probe(struct catalog *c, struct catalog_check_timer *t);
 /* True if a probe result must be stored, because it changes the check's status or counters. */
-bool catalog_probe_result_changes_state(const struct catalog_instance *i, size_t check_index,
-                                        enum catalog_status status);
+bool catalog_probe_result_changes_check_state(const struct catalog_instance *i, size_t check_index,
+                                              enum catalog_status status);
 
 /* True if a check result should be stored only to update the check's output, although its status is
  * unchanged. The output must differ from the stored one, and the rate limits of the check and the
@@ -540,7 +540,7 @@ void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64
 /* True if the instance is allowed to become critical after one member's probe timed out, without
  * confirmation by a second member. Only a limited number of a service's instances are allowed to
  * fail that way (guard.c). If the result is true, this instance counts against that limit. */
-bool catalog_mass_failure_guard_admit_failure(struct catalog_mass_failure_guard *g,
+bool catalog_mass_failure_guard_admit_timeout(struct catalog_mass_failure_guard *g,
                                               const struct catalog_instance *i, int64_t now_ms,
                                               int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's

@@ -65,7 +65,8 @@ bool catalog_decode_maintenance(struct span value, struct arena *arena, struct s
 
 /* ---- the index ---- */
 
-bool catalog_is_unescaped_byte(uint8_t c); /* true if keys store this byte without a %XX escape */
+/* True if keys store this byte without a %XX escape. */
+bool catalog_name_byte_needs_no_escaping(uint8_t c);
 int catalog_compare_ignoring_case(struct span a, struct span b);
 
 static inline const struct catalog_agent *catalog_agent_of_spelling(const struct tree_node *node)
@@ -165,12 +166,12 @@ struct catalog {
 void catalog_reindex_instance(struct catalog *c, const struct kv *kv,
                               const struct catalog_key_parts *p);
 struct catalog_agent *catalog_find_or_add_agent(struct catalog *c, struct catalog_ns *ns,
-                                                struct span text);
+                                                struct span address_or_name);
 /* Frees the agent if it has no instance, record or member. */
 void catalog_free_agent_if_unused(struct catalog *c, struct catalog_agent *a);
 struct catalog_ns *catalog_find_or_add_namespace(struct catalog *c, struct span name);
 struct catalog_service *catalog_find_or_add_service(struct catalog *c, struct catalog_ns *ns,
-                                                    struct span key);
+                                                    struct span escaped_name);
 void catalog_free_service_if_unused(struct catalog *c,
                                     /* frees the service if it is unused */
                                     struct catalog_service *s);
@@ -187,7 +188,8 @@ void catalog_overlay_close(struct catalog *c);
  * namespace's services and nodes never report a revision below this key's revision. */
 #define CATALOG_FLOOR_SUFFIX "/floor"
 /* Like catalog_service_revision, for an escaped name. */
-int64_t catalog_service_revision_by_key(const struct catalog_ns *ns, struct span key);
+int64_t catalog_service_revision_by_escaped_name(const struct catalog_ns *ns,
+                                                 struct span escaped_name);
 void catalog_add_service_list_hash_to_txn(const struct catalog_ns *ns, uint64_t hash,
                                           struct txn *out);
 const struct kv_version *catalog_get_key_from_overlay_or_store(const struct catalog *c,
@@ -238,8 +240,9 @@ bool catalog_address_from_node_name(struct span name,
 /* Returns NULL if the namespace is unknown. */
 const struct catalog_ns *catalog_find_namespace(const struct catalog *c, struct span name);
 /* Finds an agent by its address, or returns NULL. ns must already be escaped as in keys. */
-const struct catalog_agent *catalog_find_agent_in_ns(const struct catalog *c, struct span ns,
-                                                     struct span address);
+const struct catalog_agent *catalog_find_agent_in_escaped_ns(const struct catalog *c,
+                                                             struct span escaped_ns,
+                                                             struct span address);
 /* Sets *out to the agent's instances with this ID and returns their count. Concurrent writes can
  * leave the same ID under several services. */
 size_t catalog_find_instances_by_id(const struct catalog_agent *a, struct span id,

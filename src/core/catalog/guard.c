@@ -104,7 +104,7 @@ static struct burst *burst_of(struct catalog_mass_failure_guard *g, const struct
     return b;
 }
 
-bool catalog_mass_failure_guard_admit_failure(struct catalog_mass_failure_guard *g,
+bool catalog_mass_failure_guard_admit_timeout(struct catalog_mass_failure_guard *g,
                                               const struct catalog_instance *i, int64_t now_ms,
                                               int64_t wall_ms)
 {

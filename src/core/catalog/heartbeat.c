@@ -324,7 +324,7 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
         schedule(c, t, at_ms + t->ttl_ms);
 }
 
-void catalog_set_assumed_last_heartbeat_time(struct catalog *c, int64_t at_ms)
+void catalog_set_default_last_heartbeat_time(struct catalog *c, int64_t at_ms)
 {
     c->floor_ms = at_ms;
     c->expiring_ms = c->now_ms;
@@ -405,14 +405,14 @@ static struct tree_node *upper_bound(const struct tree *t, struct span name)
 }
 
 const struct catalog_service *catalog_seek_service(const struct catalog *c, struct span ns,
-                                                   struct span key, bool exclusive,
+                                                   struct span escaped_name, bool exclusive,
                                                    struct span *found_ns)
 {
     const struct catalog_ns *in = (struct catalog_ns *)lower_bound(&c->namespaces, ns);
     for (; in; in = (struct catalog_ns *)upper_bound(&c->namespaces, in->name)) {
         const struct tree_node *found = !span_equal(in->name, ns) ? tree_first(&in->services)
-                                        : exclusive               ? upper_bound(&in->services, key)
-                                                                  : lower_bound(&in->services, key);
+                                        : exclusive ? upper_bound(&in->services, escaped_name)
+                                                    : lower_bound(&in->services, escaped_name);
         *found_ns = in->name;
         if (found)
             return (const struct catalog_service *)found;

@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/text.h"
 
-bool catalog_is_unescaped_byte(uint8_t c)
+bool catalog_name_byte_needs_no_escaping(uint8_t c)
 {
     return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '.' || c == '_' || c == '-';
 }
@@ -16,7 +16,7 @@ size_t catalog_escape_name_into(struct span name, uint8_t *out)
     size_t n = 0;
     for (size_t i = 0; i < name.len; i++) {
         uint8_t c = ascii_lower(name.data[i]);
-        if (catalog_is_unescaped_byte(c)) {
+        if (catalog_name_byte_needs_no_escaping(c)) {
             out[n++] = c;
             continue;
         }

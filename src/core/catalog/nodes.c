@@ -2,8 +2,8 @@
  * a name instead of an IP address. */
 #include "core/catalog/catalog_int.h"
 
-struct span catalog_agent_key_from_node_name(const struct catalog *c, struct span ns,
-                                             struct span name, struct arena *arena)
+struct span catalog_agent_key_part_from_node_name(const struct catalog *c, struct span ns,
+                                                  struct span name, struct arena *arena)
 {
     char text[CATALOG_ADDRESS_TEXT];
     struct catalog_address a;
@@ -50,7 +50,7 @@ enum err catalog_build_register_external_txn(const struct catalog_write_context 
                                              struct txn *out)
 {
     const struct catalog_agent *a =
-        catalog_find_agent_in_ns(context->catalog, context->ns, context->agent);
+        catalog_find_agent_in_escaped_ns(context->catalog, context->ns, context->agent);
     const struct catalog_instance *i = !a       ? NULL
                                        : id.len ? catalog_find_instance(a, id)
                                                 : a->itself;

@@ -237,7 +237,7 @@ static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
 {
     if (span_equal(service, ALL_SERVICES))
         return in->newest;
-    return service.len ? catalog_service_revision_by_key(in, service) : in->floor;
+    return service.len ? catalog_service_revision_by_escaped_name(in, service) : in->floor;
 }
 
 void catalog_build_txn_to_align_blocking_index(struct catalog *c, struct txn *out)

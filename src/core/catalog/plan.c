@@ -182,7 +182,7 @@ static const struct catalog_instance *other_check_owner(const struct catalog_wri
                                                         struct span check, struct span id)
 {
     size_t at;
-    const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
+    const struct catalog_agent *a = catalog_find_agent_in_escaped_ns(x->catalog, x->ns, x->agent);
     const struct catalog_instance *i =
         a ? catalog_find_instance_by_check_id(x->catalog, a, check, &at, x->arena) : NULL;
     return i && !span_equal(catalog_instance_id(i), id) ? i : NULL;
@@ -236,7 +236,7 @@ static enum err deregister_duplicates(const struct catalog_write_context *x, str
                                       struct span id, struct txn *p)
 {
     struct draft d;
-    const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
+    const struct catalog_agent *a = catalog_find_agent_in_escaped_ns(x->catalog, x->ns, x->agent);
     const struct catalog_instance *const *all;
     size_t n = a ? catalog_find_instances_by_id(a, id, &all) : 0;
     for (size_t i = 0; i < n; i++) {
@@ -292,7 +292,7 @@ static bool is_valid_name_and_id(struct span service, struct span id)
 /* Loads the instance that has this ID, whatever its service. Returns whether there is one. */
 static bool open_by_id(const struct catalog_write_context *x, struct span id, struct draft *d)
 {
-    const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
+    const struct catalog_agent *a = catalog_find_agent_in_escaped_ns(x->catalog, x->ns, x->agent);
     const struct catalog_instance *i = a ? catalog_find_instance(a, id) : NULL;
     if (!i)
         return false;
@@ -388,7 +388,7 @@ enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context
 static const struct catalog_instance *find_instance(const struct catalog_write_context *x,
                                                     struct span id)
 {
-    const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
+    const struct catalog_agent *a = catalog_find_agent_in_escaped_ns(x->catalog, x->ns, x->agent);
     const struct catalog_instance *i = !a       ? NULL
                                        : id.len ? catalog_find_instance(a, id)
                                                 : a->itself;
@@ -531,7 +531,7 @@ static bool open_check(const struct catalog_write_context *x, struct span check,
                        const struct catalog_instance **of, struct catalog_check **out)
 {
     size_t at;
-    const struct catalog_agent *a = catalog_find_agent_in_ns(x->catalog, x->ns, x->agent);
+    const struct catalog_agent *a = catalog_find_agent_in_escaped_ns(x->catalog, x->ns, x->agent);
     *of = a ? catalog_find_instance_by_check_id(x->catalog, a, check, &at, x->arena) : NULL;
     if (!*of)
         return false;

@@ -435,7 +435,7 @@ TEST(catalog_deregisters_an_instance_whose_check_asks_for_it)
     EXPECT(!commit(&w, ERR_OK) && update_check(&w, "a", CATALOG_CRITICAL));
     w.x.now_ms += 90000;
     /* a new leader waits before it expires instances */
-    catalog_set_assumed_last_heartbeat_time(w.c, 0);
+    catalog_set_default_last_heartbeat_time(w.c, 0);
     EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &late) == ERR_OK && !late.n_ops);
     catalog_set_clock(w.c, INT64_C(2) * CATALOG_HIDE_MS_MIN);
     EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) &&
@@ -562,9 +562,11 @@ TEST(catalog_nodes_by_name)
         .name = SPAN("web"), .address = SPAN("10.7.0.1"), .passing = 1, .warning = 1
     };
     EXPECT(catalog_parse_address(host.address, &at));
-    EXPECT(span_is(catalog_agent_key_from_node_name(w.c, w.x.ns, SPAN("ip-10-0-0-5"), &w.arena),
-                   "10.0.0.5"));
-    EXPECT(span_is(catalog_agent_key_from_node_name(w.c, w.x.ns, SPAN("far"), &w.arena), "far"));
+    EXPECT(
+        span_is(catalog_agent_key_part_from_node_name(w.c, w.x.ns, SPAN("ip-10-0-0-5"), &w.arena),
+                "10.0.0.5"));
+    EXPECT(
+        span_is(catalog_agent_key_part_from_node_name(w.c, w.x.ns, SPAN("far"), &w.arena), "far"));
     w.x.agent = SPAN("far");
     EXPECT(catalog_build_register_external_txn(&w.x, SPAN("w1"), NULL, &up, 1, &w.plan) ==
            ERR_INSTANCE_NOT_FOUND);

@@ -297,7 +297,7 @@ void provisional_on_heartbeat(struct provisional *p, const struct catalog_instan
     /* A heartbeat overrides the result of probing the instance's port. */
     for (size_t k = g->entries.n; k-- > 0;)
         if (g->entries.items[k]->verdict &&
-            provisional_get_write_of_entry(p, g->entries.items[k]).write.on)
+            provisional_decode_write_from_entry(p, g->entries.items[k]).write.on)
             provisional_remove_entry(p, g, k);
 }
 

@@ -119,7 +119,7 @@ void provisional_record_health_check_edit_time(struct provisional *p, const stru
 /* Limits the next merge to the entries that exist now. Call it before requesting the read index for
  * that merge. When the merge authorizes an entry, this member has then applied every revocation
  * that was acknowledged before the entry was accepted. */
-void provisional_limit_next_merge(struct provisional *p);
+void provisional_limit_merge_to_existing_writes(struct provisional *p);
 /* Selects the next batch of pending writes to merge, and appends a request for the other members to
  * `peer_request`. The request names the committed writes that may conflict with the batch, and asks
  * how long ago each was accepted. */
@@ -127,10 +127,10 @@ void provisional_begin_merge(struct provisional *p, struct buf *peer_request);
 void provisional_answer_peer_write_time_query(const struct provisional *p, struct span request,
                                               struct buf *out);
 /* Processes another member's response to the request from provisional_begin_merge, which says how
- * long ago each conflicting write was accepted. `since_ms` is the time that has passed since that
- * member computed the response. */
+ * long ago each conflicting write was accepted. `response_age_ms` is the time that has passed since
+ * that member computed the response. */
 void provisional_apply_peer_write_times(struct provisional *p, struct span response,
-                                        int64_t since_ms);
+                                        int64_t response_age_ms);
 
 /* ---- merging ---- */
 

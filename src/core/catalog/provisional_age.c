@@ -125,7 +125,7 @@ bool provisional_health_check_edit_is_obsolete(const struct provisional *p,
 static void forget_events(struct provisional *p, const struct kv_version *replaced,
                           const struct catalog_key_parts *at)
 {
-    const struct catalog_agent *a = catalog_find_agent_in_ns(p->catalog, at->ns, at->agent);
+    const struct catalog_agent *a = catalog_find_agent_in_escaped_ns(p->catalog, at->ns, at->agent);
     struct catalog_record r;
     size_t index;
     if (!a || !catalog_find_instance(a, at->id)) {
@@ -197,7 +197,8 @@ void provisional_begin_merge(struct provisional *p, struct buf *peer_request)
             continue;
         buf_sized(&p->round, span_of(g->name, g->size));
         for (size_t i = 0; i < g->entries.n; i++) {
-            struct provisional_write b = provisional_get_write_of_entry(p, g->entries.items[i]);
+            struct provisional_write b =
+                provisional_decode_write_from_entry(p, g->entries.items[i]);
             request_age(p, CATALOG_REGISTER, &b.place, peer_request);
             request_age(p, CATALOG_MAINTAIN, &b.place, peer_request);
             for (int s = 0; b.write.op == CATALOG_CHECK_UPDATE && s <= CATALOG_CRITICAL; s++)
@@ -223,7 +224,8 @@ void provisional_answer_peer_write_time_query(const struct provisional *p, struc
         write_age(p, id, out);
 }
 
-void provisional_apply_peer_write_times(struct provisional *p, struct span answer, int64_t since_ms)
+void provisional_apply_peer_write_times(struct provisional *p, struct span answer,
+                                        int64_t response_age_ms)
 {
     struct decoder t = { .rest = answer };
     while (t.rest.len) {
@@ -231,7 +233,7 @@ void provisional_apply_peer_write_times(struct provisional *p, struct span answe
         bool exact = decoder_read_byte(&t, 1);
         if (t.bad || age > CATALOG_AGE_MS_MAX)
             return;
-        int64_t at_ms = p->now.clock_ms - since_ms - (int64_t)age;
+        int64_t at_ms = p->now.clock_ms - response_age_ms - (int64_t)age;
         note_arrival(p, id, (struct provisional_write_time){ at_ms, exact });
     }
 }
@@ -269,7 +271,7 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
     size_t done = SIZE_MAX;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
-        struct provisional_write b = provisional_get_write_of_entry(p, e);
+        struct provisional_write b = provisional_decode_write_from_entry(p, e);
         if (!provisional_op_is_last_writer_wins(e->op) ||
             !span_equal(provisional_build_store_key_for_op(e->op, &b.place, &p->scratch),
                         kv_key(v)))

@@ -49,9 +49,9 @@ static bool read_record(struct decoder *t, struct provisional_write *b)
 {
     struct catalog_record *r = ARENA_NEW(t->arena, struct catalog_record);
     struct catalog_health h = { .hidden = false };
-    if (!catalog_decode_record(decoder_read_bytes(t, CATALOG_RECORD_MAX), t->arena, r))
+    if (!catalog_decode_record(decoder_read_length_prefixed(t, CATALOG_RECORD_MAX), t->arena, r))
         return false;
-    struct span health = decoder_read_bytes(t, TEXT_MAX);
+    struct span health = decoder_read_length_prefixed(t, TEXT_MAX);
     if (health.len)
         catalog_decode_health(health, t->arena, r, &h);
     b->write.record = r;
@@ -82,8 +82,8 @@ bool provisional_decode_write(struct span in, struct arena *arena, struct provis
     struct span *texts[] = { &out->place.ns, &out->place.service, &out->place.agent, &out->place.id,
                              &out->author,   &w->check_id,        &w->text };
     for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++)
-        *texts[i] = decoder_read_bytes(&t, TEXT_MAX);
-    out->credential = flags & CREDENTIAL ? decoder_read_bytes(&t, TEXT_MAX) : SPAN_NONE;
+        *texts[i] = decoder_read_length_prefixed(&t, TEXT_MAX);
+    out->credential = flags & CREDENTIAL ? decoder_read_length_prefixed(&t, TEXT_MAX) : SPAN_NONE;
     out->names_service = flags & NAMES_SERVICE;
     w->agent = out->place.agent;
     w->id = out->place.id;
@@ -93,8 +93,8 @@ bool provisional_decode_write(struct span in, struct arena *arena, struct provis
            is_valid_key(&out->place, arena);
 }
 
-struct provisional_write provisional_get_write_of_entry(struct provisional *p,
-                                                        const struct provisional_entry *e)
+struct provisional_write provisional_decode_write_from_entry(struct provisional *p,
+                                                             const struct provisional_entry *e)
 {
     struct provisional_write b;
     CHECK(provisional_decode_write(span_of(e->body, e->size), &p->scratch, &b));
@@ -130,7 +130,7 @@ enum err provisional_load_entries(struct provisional *p, struct span in, int64_t
         head.estimated = decoder_read_byte(&t, 1) || estimated;
         head.seen = (int64_t)decoder_read_u64(&t);
         head.stamp = (int64_t)decoder_read_u64(&t);
-        struct span body = decoder_read_bytes(&t, TEXT_MAX);
+        struct span body = decoder_read_length_prefixed(&t, TEXT_MAX);
         if (t.bad || age > CATALOG_AGE_MS_MAX)
             return ERR_CORRUPT;
         head.accepted_ms = p->now.clock_ms - since_ms - (int64_t)age;

@@ -37,7 +37,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     provisional_apply_peer_write_times(p, span_of(data, size), 0);
     provisional_answer_peer_write_time_query(p, span_of(data, size), &saved);
     buf_reset(&saved);
-    provisional_limit_next_merge(p);
+    provisional_limit_merge_to_existing_writes(p);
     provisional_begin_merge(p, &saved);
     while (provisional_build_next_merge_txn(p, &authorizer, &arena, &m))
         provisional_remove_merged_writes(p, m.group, m.newest);

@@ -3,7 +3,8 @@
 
 enum { HISTORY_MAX = 32 }; /* maximum number of versions searched in a record's history */
 
-int64_t provisional_entry_wall_ms(const struct provisional *p, const struct provisional_entry *e)
+int64_t provisional_entry_accept_time_wall_ms(const struct provisional *p,
+                                              const struct provisional_entry *e)
 {
     return p->now.wall_ms - (p->now.clock_ms - e->accepted_ms);
 }
@@ -13,7 +14,7 @@ bool provisional_is_stored_version_newer(const struct provisional *p, const stru
 {
     struct span rest;
     return kv_updated_ms(v) - catalog_parse_commit_delay_ms(kv_value(v), &rest) >
-           provisional_entry_wall_ms(p, e);
+           provisional_entry_accept_time_wall_ms(p, e);
 }
 
 /* Returns the key's version before v, or NULL if there is none or it is compacted. */
@@ -86,11 +87,12 @@ static const struct kv_version *committed(struct provisional *p, enum catalog_op
     return kv_get(p->now.kv, provisional_build_store_key_for_op(op, at, &p->scratch), 0);
 }
 
-struct catalog_key_parts provisional_find_committed_instance_key(struct provisional *p,
-                                                                 struct catalog_key_parts key_parts)
+struct catalog_key_parts
+provisional_key_parts_with_committed_service(struct provisional *p,
+                                             struct catalog_key_parts key_parts)
 {
     const struct catalog_agent *a =
-        catalog_find_agent_in_ns(p->catalog, key_parts.ns, key_parts.agent);
+        catalog_find_agent_in_escaped_ns(p->catalog, key_parts.ns, key_parts.agent);
     const struct catalog_instance *const *all = NULL;
     size_t n = a ? catalog_find_instances_by_id(a, key_parts.id, &all) : 0;
     for (size_t i = 0; i < n; i++) {
@@ -117,7 +119,7 @@ struct provisional_history
 provisional_read_instance_history(struct provisional *p, const struct provisional_entry *e,
                                   const struct catalog_key_parts *key_parts)
 {
-    struct catalog_key_parts now = provisional_find_committed_instance_key(p, *key_parts);
+    struct catalog_key_parts now = provisional_key_parts_with_committed_service(p, *key_parts);
     const struct kv_version *v = committed(p, CATALOG_REGISTER, &now), *before;
     const struct kv_version *own = committed(p, CATALOG_REGISTER, key_parts);
     const struct kv_version *health = committed(p, CATALOG_CHECK_UPDATE, &now);

@@ -109,8 +109,8 @@ bool provisional_op_is_last_writer_wins(enum catalog_op op);
 /* provisional_codec.c */
 void provisional_encode_write(const struct provisional_write *b, struct buf *out);
 bool provisional_decode_write(struct span in, struct arena *arena, struct provisional_write *out);
-struct provisional_write provisional_get_write_of_entry(struct provisional *p,
-                                                        const struct provisional_entry *e);
+struct provisional_write provisional_decode_write_from_entry(struct provisional *p,
+                                                             const struct provisional_entry *e);
 
 /* provisional_age.c */
 struct provisional_write_time {
@@ -156,14 +156,16 @@ provisional_read_instance_history(struct provisional *p, const struct provisiona
  * committed store. The names differ if the same instance ID was registered again under another
  * service. */
 struct catalog_key_parts
-provisional_find_committed_instance_key(struct provisional *p, struct catalog_key_parts key_parts);
+provisional_key_parts_with_committed_service(struct provisional *p,
+                                             struct catalog_key_parts key_parts);
 bool provisional_history_has_health_check_edit(const struct provisional_history *h,
                                                struct span check_id);
 /* Goes back from version `v` of an instance's record, past the versions that only edited health
  * checks. Returns the first version that changed anything else, which can be `v` itself. */
 const struct kv_version *provisional_find_last_registration_version(struct provisional *p,
                                                                     const struct kv_version *v);
-int64_t provisional_entry_wall_ms(const struct provisional *p, const struct provisional_entry *e);
+int64_t provisional_entry_accept_time_wall_ms(const struct provisional *p,
+                                              const struct provisional_entry *e);
 /* True if the committed version v has a later timestamp than the pending write e. This compares the
  * wall clocks of two members, so use it only if v's age is unknown. */
 bool provisional_is_stored_version_newer(const struct provisional *p, const struct kv_version *v,

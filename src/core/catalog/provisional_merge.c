@@ -132,7 +132,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
         (provisional_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
         return true;
     const struct catalog_check *c = catalog_record_find_check(&h.record, id);
-    return h.health_changed && c && c->since_ms > provisional_entry_wall_ms(p, e);
+    return h.health_changed && c && c->since_ms > provisional_entry_accept_time_wall_ms(p, e);
 }
 
 /* True if a pending check update is younger than both its check's TTL and one hour. After the TTL,
@@ -146,7 +146,7 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_instan
         if (g->entries.items[i]->op != CATALOG_CHECK_ADD)
             continue;
         const struct catalog_check *added =
-            provisional_get_write_of_entry(p, g->entries.items[i]).write.check;
+            provisional_decode_write_from_entry(p, g->entries.items[i]).write.check;
         c = span_equal(added->id, b->write.check_id) ? added : c;
     }
     int64_t age_ms = p->now.clock_ms - e->accepted_ms;
@@ -183,7 +183,7 @@ static bool decide(struct provisional *p, struct provisional_instance_writes *g,
     bool registered = false, waits = false, sure;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
-        struct provisional_write b = provisional_get_write_of_entry(p, e);
+        struct provisional_write b = provisional_decode_write_from_entry(p, e);
         struct span key = provisional_build_store_key_for_op(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
         if (merging &&
@@ -229,7 +229,7 @@ static void authorize(struct provisional *p, const struct provisional_entry *e,
     if (!p->authorizer || p->refused.entry || e->verdict)
         return;
     p->refused.access = (struct provisional_access){ b->author, b->credential, key,
-                                                     provisional_entry_wall_ms(p, e) };
+                                                     provisional_entry_accept_time_wall_ms(p, e) };
     p->refused.err = p->authorizer->authorize(p->authorizer->context, &p->refused.access);
     if (p->refused.err != ERR_OK)
         p->refused.entry = e;
@@ -249,7 +249,8 @@ static void authorize_txn(struct provisional *p, const struct provisional_entry 
 static bool is_for_other_service(const struct provisional *p, const struct provisional_write *b)
 {
     const struct catalog_agent *a =
-        b->names_service ? catalog_find_agent_in_ns(p->catalog, b->place.ns, b->place.agent) : NULL;
+        b->names_service ? catalog_find_agent_in_escaped_ns(p->catalog, b->place.ns, b->place.agent)
+                         : NULL;
     const struct catalog_instance *i = a ? catalog_find_instance(a, b->place.id) : NULL;
     return i && i->record && !span_equal(i->service->key, b->place.service);
 }
@@ -264,7 +265,7 @@ static struct catalog_write_context scope_of(struct provisional *p,
                                            .kv = p->now.kv,
                                            .ns = at->ns,
                                            .agent = at->agent,
-                                           .now_ms = provisional_entry_wall_ms(p, e),
+                                           .now_ms = provisional_entry_accept_time_wall_ms(p, e),
                                            .arena = &p->scratch };
 }
 
@@ -435,7 +436,8 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
         later.write.check_id = c->id;
         later.write.status = c->status;
         later.write.text = c->output;
-        step.accepted_ms = e->accepted_ms + (c->since_ms - provisional_entry_wall_ms(p, e));
+        step.accepted_ms =
+            e->accepted_ms + (c->since_ms - provisional_entry_accept_time_wall_ms(p, e));
         if (step.accepted_ms > e->accepted_ms && !c->held)
             apply(p, g, &step, &later, true);
     }
@@ -483,7 +485,7 @@ static void end_earlier_maintenance(struct provisional *p, struct provisional_in
 static void hide(struct provisional *p, struct provisional_instance_writes *g,
                  const struct provisional_entry *e)
 {
-    struct provisional_write b = provisional_get_write_of_entry(p, e);
+    struct provisional_write b = provisional_decode_write_from_entry(p, e);
     struct catalog_write_context x = scope_of(p, e, &b.place);
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     struct txn t;
@@ -495,7 +497,7 @@ static void hide(struct provisional *p, struct provisional_instance_writes *g,
 /* True if the catalog shows a committed instance with this ID, under any service. */
 static bool is_committed_id(const struct provisional *p, const struct catalog_key_parts *at)
 {
-    const struct catalog_agent *a = catalog_find_agent_in_ns(p->catalog, at->ns, at->agent);
+    const struct catalog_agent *a = catalog_find_agent_in_escaped_ns(p->catalog, at->ns, at->agent);
     const struct catalog_instance *i = a ? catalog_find_instance(a, at->id) : NULL;
     return i && i->record && !kv_is_standalone_version(i->record);
 }
@@ -511,11 +513,11 @@ void provisional_replay_writes_into_overlay(struct provisional *p,
     bool waits = decide(p, writes, only_winning_writes) && writes->waiting_ms != PROVISIONAL_NEVER;
     for (size_t k = 0; k < writes->entries.n; k++) {
         struct provisional_entry *e = writes->entries.items[k];
-        struct provisional_write b = provisional_get_write_of_entry(p, e);
+        struct provisional_write b = provisional_decode_write_from_entry(p, e);
         /* Look up the instance's committed service name before replaying the first pending write,
          * because a replayed registration can change the name. */
         if (k == 0)
-            committed = provisional_find_committed_instance_key(p, b.place);
+            committed = provisional_key_parts_with_committed_service(p, b.place);
         authorize(p, e, &b,
                   provisional_build_store_key_for_op(CATALOG_REGISTER, &b.place, &p->scratch));
         if (only_winning_writes && e->fate == PROVISIONAL_LOSES)
@@ -605,7 +607,8 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
     int64_t check_late_ms = 0;
     for (size_t i = 0; i < g->entries.n; i++)
         if (is_check_edit(g->entries.items[i]) && g->entries.items[i]->fate == PROVISIONAL_WINS)
-            check_late_ms = delay_ms(p, provisional_entry_wall_ms(p, g->entries.items[i]));
+            check_late_ms =
+                delay_ms(p, provisional_entry_accept_time_wall_ms(p, g->entries.items[i]));
     for (const struct catalog_overlay_entry *s = g->shadows; s && fits; s = s->next)
         fits = write_shadow(p, s, check_late_ms, &out->txn);
     if (!fits)
@@ -613,13 +616,13 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
     for (size_t i = 0; i < g->entries.n; i++) {
         const struct provisional_entry *e = g->entries.items[i];
         if (fits && e->fate == PROVISIONAL_WINS)
-            out->author = arena_copy(arena, provisional_get_write_of_entry(p, e).author);
+            out->author = arena_copy(arena, provisional_decode_write_from_entry(p, e).author);
         else
             out->losers += !e->verdict;
     }
 }
 
-void provisional_limit_next_merge(struct provisional *p)
+void provisional_limit_merge_to_existing_writes(struct provisional *p)
 {
     p->round_newest = p->stats.newest;
 }

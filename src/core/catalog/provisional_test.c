@@ -76,7 +76,7 @@ TEST(provisional_merge_omits_writes_after_its_read_index)
     provisional_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1 });
     EXPECT(provisional_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 0 }) ==
            ERR_OK);
-    provisional_limit_next_merge(p);
+    provisional_limit_merge_to_existing_writes(p);
     EXPECT(provisional_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 1 }) ==
            ERR_OK);
     provisional_begin_merge(p, &question);

@@ -133,10 +133,11 @@ struct span catalog_service_name(const struct catalog_service *s, struct arena *
     return r.name.len ? r.name : s->key;
 }
 
-const struct catalog_agent *catalog_find_agent_in_ns(const struct catalog *c, struct span ns,
-                                                     struct span address)
+const struct catalog_agent *catalog_find_agent_in_escaped_ns(const struct catalog *c,
+                                                             struct span escaped_ns,
+                                                             struct span address)
 {
-    const struct catalog_ns *in = ns_of(c, ns);
+    const struct catalog_ns *in = ns_of(c, escaped_ns);
     return in ? (const struct catalog_agent *)tree_find(&in->agents, &address) : NULL;
 }
 
@@ -296,9 +297,11 @@ static int64_t service_revision(const struct catalog_ns *ns, const struct catalo
     return at_least_one(revision > ns->floor ? revision : ns->floor);
 }
 
-int64_t catalog_service_revision_by_key(const struct catalog_ns *ns, struct span key)
+int64_t catalog_service_revision_by_escaped_name(const struct catalog_ns *ns,
+                                                 struct span escaped_name)
 {
-    return service_revision(ns, (const struct catalog_service *)tree_find(&ns->services, &key));
+    return service_revision(
+        ns, (const struct catalog_service *)tree_find(&ns->services, &escaped_name));
 }
 
 int64_t catalog_service_revision(const struct catalog *c, struct span ns, struct span service)

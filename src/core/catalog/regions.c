@@ -189,10 +189,10 @@ static struct decoder entries_of(struct span piece, struct arena *arena)
 
 static bool next_entry(struct decoder *f, const struct catalog_chunk_id *p, struct entry *out)
 {
-    struct span agent = decoder_read_bytes(f, CATALOG_ID_MAX),
-                id = decoder_read_bytes(f, CATALOG_ID_MAX);
+    struct span agent = decoder_read_length_prefixed(f, CATALOG_ID_MAX),
+                id = decoder_read_length_prefixed(f, CATALOG_ID_MAX);
     out->status = decoder_read_byte(f, CATALOG_STATUSES - 1);
-    out->record = decoder_read_bytes(f, 2 * CATALOG_RECORD_MAX);
+    out->record = decoder_read_length_prefixed(f, 2 * CATALOG_RECORD_MAX);
     out->agent = agent;
     out->is_node = !id.len;
     out->key = catalog_build_key(CATALOG_SERVICES, p->ns, id.len ? p->service : SPAN(""), agent, id,
@@ -238,7 +238,7 @@ static void put_node(struct kv *kv, const struct entry *e, int64_t revision, str
 static bool node_is_used(const struct catalog_mirror *m, struct span ns, struct span agent,
                          int64_t revision)
 {
-    const struct catalog_agent *a = catalog_find_agent_in_ns(m->catalog, ns, agent);
+    const struct catalog_agent *a = catalog_find_agent_in_escaped_ns(m->catalog, ns, agent);
     for (uint32_t i = 0; a && i < a->instances.n; i++)
         if (kv_get(m->kv, kv_key(a->instances.items[i]->record), revision))
             return true;

@@ -163,8 +163,8 @@ bool catalog_newer_instance_has_same_address(const struct catalog *c,
     struct span ns = i->agent->ns->name;
     if (i->address.host == CATALOG_HOST_NAME || !i->port)
         return false;
-    const struct catalog_agent *a =
-        catalog_find_agent_in_ns(c, ns, span_of(text, catalog_format_address(&i->address, text)));
+    const struct catalog_agent *a = catalog_find_agent_in_escaped_ns(
+        c, ns, span_of(text, catalog_format_address(&i->address, text)));
     for (uint32_t k = 0; a && k < a->instances.n; k++)
         if (is_successor(a->instances.items[k], i, revision))
             return true;

@@ -134,7 +134,7 @@ struct span batch_get_change_set_key_prefix(const struct change_set *c, const st
 }
 
 int64_t batch_find_id_with_overlapping_keys(const struct change_set *c, const struct kv *kv,
-                                            int64_t revision, struct arena *arena)
+                                            int64_t since_revision, struct arena *arena)
 {
     struct span scope = batch_get_change_set_key_prefix(c, kv, arena);
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);
@@ -143,7 +143,7 @@ int64_t batch_find_id_with_overlapping_keys(const struct change_set *c, const st
         /* Ignore the batch that `c` undoes. If that batch is still running, the planner refuses the
          * undo, so there is no point in waiting for it. */
         bool runs = b->state == BATCH_RUNNING && b->id != c->undoes;
-        bool ended = b->state >= BATCH_DONE && b->head->mod_revision > revision;
+        bool ended = b->state >= BATCH_DONE && b->head->mod_revision > since_revision;
         if ((runs || ended) && (span_starts(scope, b->scope) || span_starts(b->scope, scope)))
             return b->id;
     }
@@ -166,16 +166,16 @@ static bool revision_changes_prefixes(const struct kv *kv, int64_t revision,
 
 /* An import or rollback in one transaction is recognized by its put of the fence key. Ordinary
  * writes are ignored, because a steady writer would keep a large import from finishing. */
-bool batch_plan_is_outdated(const struct change_set *c, const struct kv *kv, int64_t revision,
-                            struct arena *arena)
+bool batch_change_set_overlaps_concurrent_writes(const struct change_set *c, const struct kv *kv,
+                                                 int64_t since_revision, struct arena *arena)
 {
     const struct kv_version *fence = kv_get(kv, keys_prefix(KEYS_FENCE), 0);
-    struct kv_cursor cursor = { .revision = revision + 1 };
+    struct kv_cursor cursor = { .revision = since_revision + 1 };
     struct span scope = batch_get_change_set_key_prefix(c, kv, arena);
     struct kv_change put;
-    if (batch_find_id_with_overlapping_keys(c, kv, revision, arena))
+    if (batch_find_id_with_overlapping_keys(c, kv, since_revision, arena))
         return true;
-    if (c->dry_run || !fence || fence->mod_revision <= revision)
+    if (c->dry_run || !fence || fence->mod_revision <= since_revision)
         return false;
     if (cursor.revision <= kv_compact_revision(kv))
         return true;

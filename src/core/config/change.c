@@ -62,9 +62,9 @@ static struct span log_key(struct span key, struct arena *arena)
     return span_of(p, len);
 }
 
-struct kv_op change_log_build_put_op(struct span key, struct span why, struct arena *arena)
+struct kv_op change_log_build_put_op(struct span key, struct span message, struct arena *arena)
 {
-    struct kv_put log = { .key = log_key(key, arena), .value = why, .type = KV_STRING };
+    struct kv_put log = { .key = log_key(key, arena), .value = message, .type = KV_STRING };
     CHECK(log.key.len > 0);
     return (struct kv_op){ .type = KV_OP_PUT, .put = log };
 }
@@ -146,7 +146,7 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
                                      struct arena *arena)
 {
     if (!c->world || !c->world->rollouts || !c->consent || c->consent->as_draft ||
-        !rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), key))
+        !rollout_that_changes_key(rollout_active_set(c->world->rollouts), key))
         return false;
     return c->consent->now ||
            (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_is_flag_switched_off(value, arena));

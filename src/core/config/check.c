@@ -621,7 +621,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         struct guard_iterator w = { .impact = &all, .value = v, .arena = c->scratch };
         bool guarded = find_review_guard(&w);
         const struct rollout *r =
-            guarded ? impact_find_rollout_of_newly_used_key(&all, v, c->scratch) : NULL;
+            guarded ? impact_find_rollout_of_new_dependency(&all, v, c->scratch) : NULL;
         const struct rollout *hidden = NULL;
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
             hidden = impact_find_conflicting_rollout(&c->impact, &all, v, c->scratch);
@@ -764,8 +764,7 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     struct config_error f = { .by = NULL };
     if (!c->world->rollouts || meant->rollout || meant->as_draft || meant->judged)
         return;
-    const struct rollout *r =
-        rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), key);
+    const struct rollout *r = rollout_that_changes_key(rollout_active_set(c->world->rollouts), key);
     if (!r || (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
                flagset_is_flag_switched_off(op->put.value, c->scratch)))
         return;

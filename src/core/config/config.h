@@ -52,7 +52,8 @@ bool config_value_is_text(struct span value, uint8_t type);
 bool config_value_from_json(const struct jdoc *value, const struct jdoc *type, struct arena *arena,
                             struct span *out, uint8_t *out_type, const char **error_field,
                             const char **detail);
-void config_write_json(struct jsonw *w, const struct jdoc *v); /* Writes a parsed tree as JSON. */
+/* Writes a parsed tree as JSON. */
+void config_write_parsed_json(struct jsonw *w, const struct jdoc *v);
 /* Writes a stored value as JSON. Bytes that are not valid UTF-8 are written in base64. */
 void config_write_value_without_type(struct jsonw *w, struct span value, uint8_t type);
 /* Writes the two fields "value" and "type". */
@@ -76,8 +77,9 @@ size_t environment_load_ancestry(const struct kv *kv, struct span name, int64_t 
                                  struct arena *arena, struct span *out);
 /* True if the records of these environments can still be read at `revision`; false if they have
  * been compacted. */
-bool environment_ancestry_is_not_compacted(const struct kv *kv, int64_t revision,
-                                           struct arena *arena, const struct span *chain, size_t n);
+bool environment_ancestry_is_readable_at_revision(const struct kv *kv, int64_t revision,
+                                                  struct arena *arena, const struct span *chain,
+                                                  size_t n);
 /* Fills out with the environment and its current ancestors, nearest first, and returns their
  * number. core/flagset needs this signature. */
 size_t environment_load_current_ancestry(const struct kv *kv, struct span name, struct arena *arena,
@@ -494,7 +496,7 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
 struct span change_log_get_message(const struct kv *kv, const struct kv_version *v);
 /* Returns the put that records a change log. It belongs in the transaction that changes the key,
  * which must start with "confman/". */
-struct kv_op change_log_build_put_op(struct span key, struct span why, struct arena *arena);
+struct kv_op change_log_build_put_op(struct span key, struct span message, struct arena *arena);
 
 /* One of the two key sets that config_walk_two_key_ranges_in_order compares: the keys under some
  * prefixes at one revision.
@@ -607,13 +609,13 @@ int64_t batch_next_id(const struct config_callbacks *callbacks, const struct kv 
 struct span batch_get_change_set_key_prefix(const struct change_set *c, const struct kv *kv,
                                             struct arena *arena);
 /* Returns the ID of a batch that works on some of the same keys as `c`, and is still running or
- * ended after `revision`. Returns 0 if there is none, or if `c` is a dry run. */
+ * ended after `since_revision`. Returns 0 if there is none, or if `c` is a dry run. */
 int64_t batch_find_id_with_overlapping_keys(const struct change_set *c, const struct kv *kv,
-                                            int64_t revision, struct arena *arena);
+                                            int64_t since_revision, struct arena *arena);
 /* True if another import, rollback or undo may have written some of the same keys as `c` after
- * `revision`, or is writing them now. Always false for a dry run. */
-bool batch_plan_is_outdated(const struct change_set *c, const struct kv *kv, int64_t revision,
-                            struct arena *arena);
+ * `since_revision`, or is writing them now. Always false for a dry run. */
+bool batch_change_set_overlaps_concurrent_writes(const struct change_set *c, const struct kv *kv,
+                                                 int64_t since_revision, struct arena *arena);
 /* Makes the transaction fail if "confman/fence" is put before it is applied (see fence.c). */
 void fence_key_require_unchanged_in_txn(const struct kv *kv, struct kv_txn *txn,
                                         struct arena *arena);
@@ -875,9 +877,9 @@ enum wave_approval rollout_check_caller_may_approve_waves(const struct config_ca
                                                           const struct kv *kv, struct span key,
                                                           struct arena *arena);
 /* True if the caller's approval would count for a draft that changes only this key. */
-bool draft_caller_is_valid_approver_for_key(const struct config_callbacks *callbacks,
-                                            const struct kv *kv, struct span key,
-                                            struct arena *arena);
+bool draft_caller_approval_would_count_for_key(const struct config_callbacks *callbacks,
+                                               const struct kv *kv, struct span key,
+                                               struct arena *arena);
 /* The number of approvals that guards require for a draft's configs. */
 struct draft_required_approvals {
     int64_t approvals;

@@ -349,8 +349,8 @@ struct span flag_build_store_key(enum keys_prefix_id keys, struct span environme
 
 /* If the imported value of change x equals the stored value, keeps the stored type and number
  * formatting, so that importing a file twice changes nothing. */
-void import_keep_stored_value_if_equal(const struct import *import, const struct kv *kv,
-                                       struct change *change, struct arena *arena);
+void import_keep_stored_format_if_value_is_equal(const struct import *import, const struct kv *kv,
+                                                 struct change *change, struct arena *arena);
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
 

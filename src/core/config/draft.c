@@ -284,7 +284,7 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
     if (old)
         draft_write_earlier_authors_json(&w, old, draft_author(kv, old->record));
     jsonw_name(&w, "changes");
-    config_write_json(&w, c->list);
+    config_write_parsed_json(&w, c->list);
     jsonw_put_array(&w, "marks");
     for (size_t i = 0; i < c->n; i++) {
         char mark[2 * NUMBER_TEXT_MAX];

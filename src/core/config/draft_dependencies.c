@@ -565,8 +565,8 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
     return s->named;
 }
 
-bool rollout_build_final_write_txn(const struct rollout *r, const struct kv *kv,
-                                   struct arena *arena, struct kv_txn *out)
+bool rollout_build_txn_to_commit_staged_values(const struct rollout *r, const struct kv *kv,
+                                               struct arena *arena, struct kv_txn *out)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, r->plan.n_changes + 1);
     *out = (struct kv_txn){ .success = ops, .n_success = r->plan.n_changes };
@@ -623,7 +623,7 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
                         .txn = &staged,
                         .arena = arena,
                         .ignore_values = true };
-    if (!rollout_build_final_write_txn(r, m.kv, arena, &staged) ||
+    if (!rollout_build_txn_to_commit_staged_values(r, m.kv, arena, &staged) ||
         !may_depend_on_write(s, &staged, arena))
         return;
     m.work = s->write->work;
@@ -678,9 +678,9 @@ bool impact_may_affect_rollout_values(struct impact *write)
     index_write(&s);
     for (size_t i = 0; i < write->rollouts->n && s.names.n && !named; i++) {
         struct kv_txn staged;
-        named =
-            rollout_build_final_write_txn(write->rollouts->items[i], write->kv, &arena, &staged) &&
-            may_depend_on_write(&s, &staged, &arena);
+        named = rollout_build_txn_to_commit_staged_values(write->rollouts->items[i], write->kv,
+                                                          &arena, &staged) &&
+                may_depend_on_write(&s, &staged, &arena);
         arena_reset(&arena);
     }
     arena_close(&arena);

@@ -131,8 +131,9 @@ size_t environment_ancestry_after_txn(const struct kv *kv, const struct kv_txn *
     return n;
 }
 
-bool environment_ancestry_is_not_compacted(const struct kv *kv, int64_t revision,
-                                           struct arena *arena, const struct span *chain, size_t n)
+bool environment_ancestry_is_readable_at_revision(const struct kv *kv, int64_t revision,
+                                                  struct arena *arena, const struct span *chain,
+                                                  size_t n)
 {
     const struct kv_version *v;
     bool known = true;

@@ -14,7 +14,8 @@
  *
  * Imports, rollbacks and undos also compare and put the key, even without guards or schemas: a
  * small one in its only transaction, and a batch in the transaction that starts it. So none of them
- * commits unless its member has seen all earlier ones (batch_plan_is_outdated). */
+ * commits unless its member has seen all earlier ones
+ * (batch_change_set_overlaps_concurrent_writes). */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"

@@ -77,7 +77,7 @@ static bool compare_file_step(struct batch_planner *g, size_t budget)
     struct change_set *c = g->c;
     for (; g->at < g->n_given && budget; g->at++, budget--) {
         struct change *x = &c->items[g->at];
-        import_keep_stored_value_if_equal(c->import, g->kv, x, &g->scratch);
+        import_keep_stored_format_if_value_is_equal(c->import, g->kv, x, &g->scratch);
         const struct kv_version *now = kv_get(g->kv, x->key, 0);
         x->there = now != NULL;
         x->same = now && now->type == x->type && span_equal(kv_value(now), x->value);

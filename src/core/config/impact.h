@@ -354,8 +354,8 @@ void impact_visit_staged_only_changes(struct impact *write_impact, staged_reader
 bool impact_may_affect_rollout_values(struct impact *write);
 /* Builds the transaction that writes the rollout's new values. Returns false if one of its staged
  * values is missing. */
-bool rollout_build_final_write_txn(const struct rollout *r, const struct kv *kv,
-                                   struct arena *arena, struct kv_txn *out);
+bool rollout_build_txn_to_commit_staged_values(const struct rollout *r, const struct kv *kv,
+                                               struct arena *arena, struct kv_txn *out);
 
 /* ---- guard_raw.c ---- */
 
@@ -377,7 +377,7 @@ bool impact_adds_dependency_on_leased_key(struct impact *m, const struct impact_
 /* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
  * adding a reference to it. Returns that rollout from m->rollouts, or NULL. `m` must have been
  * computed with `ignore_values` set. */
-const struct rollout *impact_find_rollout_of_newly_used_key(struct impact *m,
+const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
                                                             const struct impact_value *v,
                                                             struct arena *arena);
 /* Returns a running rollout that conflicts with the write over the value `v`, or NULL. There are

@@ -133,13 +133,13 @@ static bool has_key(struct read_set keys, struct span key)
     return false;
 }
 
-const struct rollout *impact_find_rollout_of_newly_used_key(struct impact *m,
+const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
                                                             const struct impact_value *v,
                                                             struct arena *arena)
 {
     struct read_set after = keys_of(m, v, IMPACT_AFTER, arena), before = { .arena = NULL };
     for (size_t i = 0; i < after.n; i++) {
-        const struct rollout *r = rollout_find_by_changed_key(m->rollouts, after.items[i].key);
+        const struct rollout *r = rollout_that_changes_key(m->rollouts, after.items[i].key);
         if (r && !before.arena)
             before = keys_of(m, v, IMPACT_BEFORE, arena);
         if (r && !has_key(before, after.items[i].key))
@@ -156,7 +156,7 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
     struct read_set before = keys_of(m, v, IMPACT_BEFORE, arena), after = { .arena = NULL };
     for (size_t i = 0; i < before.n; i++) {
         struct span key = before.items[i].key;
-        const struct rollout *r = rollout_find_by_changed_key(m->rollouts, key);
+        const struct rollout *r = rollout_that_changes_key(m->rollouts, key);
         struct typed_value value;
         bool written;
         if (!r)
@@ -220,7 +220,7 @@ static const struct rollout *find_pinning_rollout(struct impact *write, struct i
     struct span own = impact_value_key(v, arena);
     for (size_t i = 0; i < after.n; i++) {
         struct span key = after.items[i].key;
-        const struct rollout *r = rollout_find_by_changed_key(all->rollouts, key);
+        const struct rollout *r = rollout_that_changes_key(all->rollouts, key);
         struct keys_buffer buffer;
         if (!r || span_equal(key, own))
             continue;

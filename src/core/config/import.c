@@ -27,7 +27,7 @@ static const struct jdoc *bytes_in(const struct import *m, const struct jdoc *v)
 /* True if the object only wraps a value in a single "$bytes" or "$json" field. */
 static bool is_wrapped(const struct import *m, const struct jdoc *v)
 {
-    return !m->no_bytes && export_json_collides_with_bytes_wrapper(v);
+    return !m->no_bytes && export_json_could_be_mistaken_for_binary(v);
 }
 
 static const struct jdoc *tree_of(struct span text, struct arena *arena)
@@ -62,8 +62,8 @@ static bool has_same_order(const struct jdoc *a, const struct jdoc *b)
     return true;
 }
 
-void import_keep_stored_value_if_equal(const struct import *import, const struct kv *kv,
-                                       struct change *change, struct arena *arena)
+void import_keep_stored_format_if_value_is_equal(const struct import *import, const struct kv *kv,
+                                                 struct change *change, struct arena *arena)
 {
     const struct kv_version *now = kv_get(kv, change->key, 0);
     uint64_t steps = 0;
@@ -178,7 +178,7 @@ static void import_shared_rules(struct importer *i, const struct jdoc *v, struct
     jsonw_open(&w, &b);
     jsonw_object(&w);
     jsonw_key(&w, v->name);
-    config_write_json(&w, v);
+    config_write_parsed_json(&w, v);
     jsonw_object_end(&w);
     *x = (struct change){ .key = flag_build_store_key(KEYS_FLAGSET, i->c->environment, SPAN_NONE,
                                                       i->arena),
@@ -273,7 +273,7 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
     const struct import *m = c->import;
     import_convert_to_changes(c, arena);
     for (size_t i = 0; i < c->n; i++)
-        import_keep_stored_value_if_equal(m, kv, &c->items[i], arena);
+        import_keep_stored_format_if_value_is_equal(m, kv, &c->items[i], arena);
     if (!m->replace || c->n_faults)
         return ERR_OK;
     struct change_walk all = { .prefixes = { import_get_target_key_prefix(c, arena) }, .n = 1 };

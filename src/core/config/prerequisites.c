@@ -312,13 +312,12 @@ static bool flag_is_denied(struct prerequisite_checker *c, struct span text, str
 static struct span staged_definition(struct prerequisite_checker *c, struct span key)
 {
     const struct rollout *r =
-        c->world->rollouts
-            ? rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), key)
-            : NULL;
+        c->world->rollouts ? rollout_that_changes_key(rollout_active_set(c->world->rollouts), key)
+                           : NULL;
     struct kv_txn txn;
     struct typed_value found;
     bool written;
-    return r && rollout_build_final_write_txn(r, c->kv, &c->scratch, &txn) &&
+    return r && rollout_build_txn_to_commit_staged_values(r, c->kv, &c->scratch, &txn) &&
                    config_lookup_after_txn(c->kv, &txn, NULL, key, 0, &written, &found)
                ? found.value
                : SPAN_NONE;

@@ -180,7 +180,8 @@ static bool resolve_config(struct resolve_context *r, const struct frame *at,
     size_t n = given ? r->levels
                      : environment_ancestry_after_txn(r->kv, r->txn, environment, r->revision,
                                                       r->arena, parents);
-    bool known = environment_ancestry_is_not_compacted(r->kv, r->revision, r->arena, chain, n);
+    bool known =
+        environment_ancestry_is_readable_at_revision(r->kv, r->revision, r->arena, chain, n);
     for (size_t i = 0; i < n && !there && known; i++) {
         const struct kv_version *v;
         full = config_build_store_key(r->arena, chain[i], key);
@@ -235,7 +236,7 @@ static bool extract_field(struct resolve_context *r, struct span data, struct sp
         buf_span(&b, v->text);
     } else {
         jsonw_open(&w, &b);
-        config_write_json(&w, v);
+        config_write_parsed_json(&w, v);
     }
     *out = (struct typed_value){ arena_copy(r->arena, buf_all(&b)),
                                  v->type == JDOC_STRING ? KV_STRING : KV_JSON };
@@ -439,7 +440,7 @@ static void locate_failure(struct resolve_context *r, struct span json, size_t i
 }
 
 /* Parses only the strings with references, and copies the rest. A tree of the whole value would
- * cost far more. Stored JSON is written by config_write_json, which never escapes "${". */
+ * cost far more. Stored JSON is written by config_write_parsed_json, which never escapes "${". */
 static bool expand_document(struct resolve_context *r, const struct frame *at, struct span json,
                             struct buf *out)
 {

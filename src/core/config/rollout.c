@@ -246,7 +246,7 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
     p->changes = ARENA_ARRAY(arena, struct rollout_change, c->n);
     for (const struct change *x = c->items; x < c->items + c->n; x++) {
         const struct rollout *other =
-            rollout_find_by_changed_key(rollout_active_set(c->world->rollouts), x->key);
+            rollout_that_changes_key(rollout_active_set(c->world->rollouts), x->key);
         bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
         if (!flag && !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
             return refuse(out, ERR_ROLLOUT_INVALID,
@@ -713,9 +713,11 @@ static const char *add_mixes(const struct rollout *r, const struct rollout_state
     return check_shared_rules(&r->plan, mixes, kv, arena);
 }
 
-const char *rollout_build_step_txn(const struct rollout *r, const struct rollout_state *next,
-                                   const struct config_callbacks *world, const struct kv *kv,
-                                   struct arena *arena, struct kv_txn *out)
+const char *rollout_build_state_transition_txn(const struct rollout *r,
+                                               const struct rollout_state *next,
+                                               const struct config_callbacks *world,
+                                               const struct kv *kv, struct arena *arena,
+                                               struct kv_txn *out)
 {
     struct change_set *c = items_of(r, world, arena);
     bool done = next->phase == ROLLOUT_DONE, opens = next->n_waves > r->state.n_waves;
@@ -750,7 +752,8 @@ const char *rollout_build_step_txn(const struct rollout *r, const struct rollout
                : NULL;
 }
 
-void rollout_build_discard_txn(const struct rollout *r, struct arena *arena, struct kv_txn *txn)
+void rollout_build_txn_to_delete_staged_values(const struct rollout *r, struct arena *arena,
+                                               struct kv_txn *txn)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     *op = delete_op(r->id, "/", "0", arena);

@@ -30,13 +30,16 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
 /* Builds the transaction that moves a rollout to its next state. A step that gives more clients the
  * new values is authorized through the callbacks, which must act as the user who started the
  * rollout. Only such a step can fail. Returns an error message, or NULL. */
-const char *rollout_build_step_txn(const struct rollout *r, const struct rollout_state *next,
-                                   const struct config_callbacks *callbacks, const struct kv *kv,
-                                   struct arena *arena, struct kv_txn *out);
+const char *rollout_build_state_transition_txn(const struct rollout *r,
+                                               const struct rollout_state *next,
+                                               const struct config_callbacks *callbacks,
+                                               const struct kv *kv, struct arena *arena,
+                                               struct kv_txn *out);
 /* Replaces the operations of `txn` with a deletion of the rollout's staged values. That aborts the
  * rollout, because it has nothing left to serve. It is used when the store is full and accepts only
  * deletions. */
-void rollout_build_discard_txn(const struct rollout *r, struct arena *arena, struct kv_txn *txn);
+void rollout_build_txn_to_delete_staged_values(const struct rollout *r, struct arena *arena,
+                                               struct kv_txn *txn);
 /* Builds a transaction that deletes some of the ended rollouts beyond the newest `keep`. Returns
  * false if there are none. */
 bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *arena,

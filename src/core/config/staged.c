@@ -131,7 +131,7 @@ void impact_visit_dependents_shared_with_rollout(struct impact *write_impact,
                             .txn = &txn,
                             .arena = &arena,
                             .ignore_values = true };
-        if (rollout_build_final_write_txn(s.rollouts->items[i], m.kv, &arena, &txn))
+        if (rollout_build_txn_to_commit_staged_values(s.rollouts->items[i], m.kv, &arena, &txn))
             impact_find_values_affected_by_txn(&m, 0, txn.n_success);
         impact_charge_work_budget(write_impact, m.work);
         visit_values(&s, &m);
@@ -147,7 +147,7 @@ static bool rollout_uses_rule(struct impact *m, const struct rollout *r,
     struct kv_txn txn;
     struct span flags = flagset_key(scratch, rule->environment->name, SPAN_NONE);
     impact_charge_work_budget(m, r->plan.n_changes * IMPACT_LOOKUP_COST);
-    if (!rollout_build_final_write_txn(r, m->kv, scratch, &txn))
+    if (!rollout_build_txn_to_commit_staged_values(r, m->kv, scratch, &txn))
         return false;
     for (const struct kv_op *op = txn.success; op < txn.success + txn.n_success; op++) {
         struct fval flag;
@@ -271,7 +271,7 @@ static bool may_break_mix(const struct impact *all, const struct impact_value *v
     if (v->kind == LINK_RULE)
         return !span_equal(v->stored[IMPACT_BEFORE].value, v->stored[IMPACT_AFTER].value);
     return v->kind == LINK_FLAG && !span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) &&
-           rollout_find_by_changed_key(all->rollouts, v->source[IMPACT_AFTER]);
+           rollout_that_changes_key(all->rollouts, v->source[IMPACT_AFTER]);
 }
 
 const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_case,

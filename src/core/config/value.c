@@ -60,7 +60,7 @@ bool config_value_from_json(const struct jdoc *value, const struct jdoc *type, s
     else if (*out_type == KV_BYTES)
         good = base64_decode(value->text, false, &b);
     else
-        config_write_json(&w, value);
+        config_write_parsed_json(&w, value);
     *out = arena_take(arena, &b);
     return good;
 }
@@ -85,7 +85,7 @@ enum err config_value_parse(struct span value, uint8_t type, struct arena *arena
 
 /* ---- writing ---- */
 
-void config_write_json(struct jsonw *w, const struct jdoc *v)
+void config_write_parsed_json(struct jsonw *w, const struct jdoc *v)
 {
     switch ((enum jdoc_type)v->type) {
     case JDOC_NULL:
@@ -103,14 +103,14 @@ void config_write_json(struct jsonw *w, const struct jdoc *v)
     case JDOC_ARRAY:
         jsonw_array(w);
         for (uint32_t i = 0; i < v->n; i++)
-            config_write_json(w, &v->items[i]);
+            config_write_parsed_json(w, &v->items[i]);
         jsonw_array_end(w);
         return;
     case JDOC_OBJECT:
         jsonw_object(w);
         for (uint32_t i = 0; i < v->n; i++) {
             jsonw_key(w, v->items[i].name);
-            config_write_json(w, &v->items[i]);
+            config_write_parsed_json(w, &v->items[i]);
         }
         jsonw_object_end(w);
         return;

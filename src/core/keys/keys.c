@@ -115,17 +115,17 @@ bool keys_map_permission_to_reserved_range(enum keys_prefix_id right, struct spa
            (!end.len || replace_prefix(end, row->prefix, keys_prefix(right), to));
 }
 
-bool keys_get_subject_of_change_log_key(struct span key, struct keys_buffer *out)
+bool keys_changed_key_from_change_log_key(struct span change_log_key, struct keys_buffer *out)
 {
-    const struct keys_row *row = row_of(key);
+    const struct keys_row *row = row_of(change_log_key);
     return row && row->who == KEYS_WHO_REASONS &&
-           replace_prefix(key, row->prefix, SPAN("confman/"), out);
+           replace_prefix(change_log_key, row->prefix, SPAN("confman/"), out);
 }
 
-bool keys_is_draft_state_key(struct span draft, struct span key)
+bool keys_is_draft_state_key(struct span draft_key, struct span key)
 {
-    return keys_access_rule_applies_to_key(draft, KEYS_WHO_PROPOSALS, UINT32_MAX) &&
-           span_starts(key, draft) && span_is(span_from(key, draft.len), "/state");
+    return keys_access_rule_applies_to_key(draft_key, KEYS_WHO_PROPOSALS, UINT32_MAX) &&
+           span_starts(key, draft_key) && span_is(span_from(key, draft_key.len), "/state");
 }
 
 /* ---- histories ---- */

@@ -96,11 +96,11 @@ bool keys_map_permission_to_reserved_range(enum keys_prefix_id permission, struc
 
 /* If the key stores the reason (change log) for a change to another key, computes that other key.
  * Otherwise returns false. */
-bool keys_get_subject_of_change_log_key(struct span key, struct keys_buffer *out);
+bool keys_changed_key_from_change_log_key(struct span change_log_key, struct keys_buffer *out);
 
-/* True if `key` holds the state of the draft `draft`, so that writing it marks the draft as
+/* True if `key` holds the state of the draft `draft_key`, so that writing it marks the draft as
  * applied. */
-bool keys_is_draft_state_key(struct span draft, struct span key);
+bool keys_is_draft_state_key(struct span draft_key, struct span key);
 
 /* ---- histories ---- */
 

@@ -94,9 +94,9 @@ TEST(keys_that_stand_for_rights)
 TEST(keys_that_tell_of_others)
 {
     struct keys_buffer of;
-    EXPECT(keys_get_subject_of_change_log_key(SPAN("confman/log/config/prod/a"), &of));
+    EXPECT(keys_changed_key_from_change_log_key(SPAN("confman/log/config/prod/a"), &of));
     EXPECT(span_is(of.key, "confman/config/prod/a") &&
-           !keys_get_subject_of_change_log_key(SPAN("confman/env/a"), &of));
+           !keys_changed_key_from_change_log_key(SPAN("confman/env/a"), &of));
     EXPECT(keys_is_draft_state_key(SPAN("confman/draft/07"), SPAN("confman/draft/07/state")));
     EXPECT(!keys_is_draft_state_key(SPAN("confman/draft/07"), SPAN("confman/draft/08/state")));
     EXPECT(!keys_is_draft_state_key(SPAN("confman/config/a"), SPAN("confman/config/a/state")));

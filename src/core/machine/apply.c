@@ -486,7 +486,7 @@ static void revoke_vault_tokens(struct apply *a)
 
 static enum err apply_region(struct apply *a)
 {
-    machine_open_replication_state(a->machine);
+    machine_open_region_replication_state(a->machine);
     bool may_join = a->request->region.kind == REGION_DO_GOSSIP &&
                     !regions_current_table(a->machine->regions) &&
                     a->machine->level >= MACHINE_LEVEL_JOINING;

@@ -70,7 +70,8 @@ enum {
     MACHINE_LEVEL_TOKEN_ORIGIN = 10, /* a Vault token records the credential that created it */
 
     MACHINE_LEVEL_CLUSTER_CA = 13, /* only root may write the keys below confman/cluster/ */
-    MACHINE_LEVEL_REGIONS = 12, /* the region table can be upgraded: see regions_are_all_upgraded */
+    /* the region table can be upgraded: see regions_all_confirmed_min_cluster_version */
+    MACHINE_LEVEL_REGIONS = 12,
 
     MACHINE_LEVEL_RESERVE = 13,     /* a command may carry a struct request_reserve */
     MACHINE_LEVEL_JOINING = 13,     /* joining other regions revokes the cluster's Vault tokens */
@@ -94,7 +95,7 @@ enum {
     MACHINE_LEVEL_LOGINS = 22,    /* a login may carry an auth_password_fingerprint */
     MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_durable_denylists */
     MACHINE_LEVEL_RESTORES = 23,  /* see region_enable_repeated_restore_handling */
-    MACHINE_LEVEL_RESTAMPS = 24,  /* see region_enable_clock_correction_cancel */
+    MACHINE_LEVEL_RESTAMPS = 24,  /* see region_enable_canceling_clock_correction */
     MACHINE_LEVEL_ARCHIVES = 24,  /* see region_enable_saving_deleted_transit_keys */
     MACHINE_LEVEL_REJOINS = 25,   /* see region_enable_rejoin_after_forced_failover */
     MACHINE_LEVEL_CALLERS = 26,   /* provisional writes record their credential and service */
@@ -362,7 +363,8 @@ struct region_verdict;
 enum err machine_check_region_access(const struct machine *m, const struct request *r,
                                      struct region_verdict *out);
 /* True if the formats and rules of cluster version 12 may be used for shared keys: this cluster has
- * that version, and either it belongs to no federation or regions_are_all_upgraded holds. */
+ * that version, and either it belongs to no federation or regions_all_confirmed_min_cluster_version
+ * holds. */
 bool machine_are_regions_upgraded(const struct machine *m);
 /* True if several regions may write the key. Always false below MACHINE_LEVEL_DIGESTS, so that all
  * members of a region change the form of such a key's versions at once. */

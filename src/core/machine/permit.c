@@ -125,7 +125,7 @@ static enum err may(const struct machine *m, const struct request *r, enum verb 
     struct keys_buffer of;
     enum err e = may_key(m, r, verb, key, range_end);
     if (e != ERR_PERMISSION_DENIED || range_end.len ||
-        !keys_get_subject_of_change_log_key(key, &of))
+        !keys_changed_key_from_change_log_key(key, &of))
         return e;
     e = may_key(m, r, verb, of.key, SPAN_NONE);
     if (e != ERR_PERMISSION_DENIED || verb == VERB_READ)

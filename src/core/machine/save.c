@@ -223,7 +223,7 @@ static enum err load_journal(struct machine *m, struct span *s)
 
 static enum err load_region(struct machine *m, struct span *s)
 {
-    machine_open_replication_state(m);
+    machine_open_region_replication_state(m);
     return region_state_load(m->region, s);
 }
 
@@ -353,7 +353,7 @@ enum err machine_load_end(struct machine *m)
         return ERR_CORRUPT;
     machine_level_begins(m);
     if (m->region)
-        machine_enable_replication_features(m);
+        machine_set_region_rules_for_cluster_version(m);
     return kv_loaded_leases(m->kv) || limit_prefixes(m->limit) ? attach(m, NULL) : ERR_OK;
 }
 

@@ -2,7 +2,7 @@
 #include "core/machine/shared.h"
 #include "core/region/table.h"
 
-void machine_open_replication_state(struct machine *m)
+void machine_open_region_replication_state(struct machine *m)
 {
     if (!m->region)
         m->region = region_state_open(m->alloc, m->kv, m->auth, &m->regions);
@@ -11,7 +11,8 @@ void machine_open_replication_state(struct machine *m)
 bool machine_are_regions_upgraded(const struct machine *m)
 {
     bool alone = !regions_current_table(m->regions) && !regions_proposed_table(m->regions);
-    return m->level >= MACHINE_LEVEL_REGIONS && (alone || regions_are_all_upgraded(m->regions));
+    return m->level >= MACHINE_LEVEL_REGIONS &&
+           (alone || regions_all_confirmed_min_cluster_version(m->regions));
 }
 
 bool machine_key_is_multi_writer(const struct machine *m, struct span key)
@@ -70,7 +71,7 @@ enum err machine_check_region_access(const struct machine *m, const struct reque
     return out->err;
 }
 
-void machine_enable_replication_features(struct machine *m)
+void machine_set_region_rules_for_cluster_version(struct machine *m)
 {
     region_enable_cascading_revocation(m->region, m->level >= MACHINE_LEVEL_CASCADE);
     region_enable_vault_conflict_handling(m->region, m->level >= MACHINE_LEVEL_VAULT_MERGE);
@@ -81,7 +82,7 @@ void machine_enable_replication_features(struct machine *m)
     region_enable_clock_correction(m->region, m->level >= MACHINE_LEVEL_CLOCKS);
     region_enable_durable_denylists(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
     region_enable_repeated_restore_handling(m->region, m->level >= MACHINE_LEVEL_RESTORES);
-    region_enable_clock_correction_cancel(m->region, m->level >= MACHINE_LEVEL_RESTAMPS);
+    region_enable_canceling_clock_correction(m->region, m->level >= MACHINE_LEVEL_RESTAMPS);
     region_enable_saving_deleted_transit_keys(m->region, m->level >= MACHINE_LEVEL_ARCHIVES);
     region_enable_rejoin_after_forced_failover(m->region, m->level >= MACHINE_LEVEL_REJOINS);
 }
@@ -91,7 +92,7 @@ enum err shared_keys_validate_request(struct machine *m, struct request *r, enum
 {
     struct region_verdict v;
     region_free_last_command_result(m->region);
-    machine_enable_replication_features(m);
+    machine_set_region_rules_for_cluster_version(m);
     if (err)
         return err;
     if (r->id && region_find_revision_by_request_id(m->region, r->id))

@@ -4,10 +4,10 @@
 #include "core/region/state.h"
 
 /* creates the replication state if there is none */
-void machine_open_replication_state(struct machine *m);
+void machine_open_region_replication_state(struct machine *m);
 /* Enables the replication rules of the cluster version. A checkpoint does not store them, and the
  * leader may need them before it applies a command. */
-void machine_enable_replication_features(struct machine *m);
+void machine_set_region_rules_for_cluster_version(struct machine *m);
 /* Call at the start of each command if the machine has a replication state. `err` is the result of
  * the earlier checks. Operations on CRDT keys in the request are replaced by their results. */
 enum err shared_keys_validate_request(struct machine *m, struct request *r, enum err err,

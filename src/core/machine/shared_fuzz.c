@@ -87,7 +87,7 @@ static void exchange_messages(struct side *from, struct side *to, int64_t now_ms
         ;
     for (struct span log = damaged(&from->log); region_command_decode(&log, &r.region);) {
         apply(from, r);
-        region_sync_on_applied(from->sync);
+        region_sync_on_proposal_finished(from->sync);
     }
     if (from->question.len)
         anti_entropy_server_on_request(to->source, damaged(&from->question), now_ms);

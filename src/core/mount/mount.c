@@ -125,13 +125,13 @@ const struct mount *mount_find_overlapping_path(const struct mount_table *t, con
 }
 
 bool mount_table_overrides_built_in_mount(const struct mount_table *t, const struct kv *kv,
-                                          const char *path, const char *storage_name,
+                                          const char *built_in_path, const char *storage_name,
                                           struct arena *arena)
 {
     for (const struct mount *m = NULL; (m = mount_next_by_storage_name(t, storage_name, m));)
         if (m->recorded)
             return true;
-    return mount_find_by_path(t, span_text(path)) ||
+    return mount_find_by_path(t, span_text(built_in_path)) ||
            kv_get(kv, ARENA_JOIN(arena, SPAN(MOUNT_STORES), span_text(storage_name)), 0);
 }
 

@@ -66,7 +66,7 @@ bool mount_auth_method_storage_collides(const struct mount *m, const char *other
 const struct mount *mount_find_overlapping_path(const struct mount_table *t, const char *path);
 /* True if a stored mount uses the path or the storage name of this built-in mount. */
 bool mount_table_overrides_built_in_mount(const struct mount_table *t, const struct kv *kv,
-                                          const char *path, const char *storage_name,
+                                          const char *built_in_path, const char *storage_name,
                                           struct arena *arena);
 
 bool mount_is_auth_path(const char *path);

@@ -306,7 +306,7 @@ static bool is_listed_as_one_value(const struct policy_match *m, const char *nam
     return false;
 }
 
-bool policy_denies_parameters(const struct policy_match *m, json_t *parameters)
+bool policy_explicitly_denies_parameter_value(const struct policy_match *m, json_t *parameters)
 {
     const char *name;
     json_t *value;
@@ -340,7 +340,7 @@ bool policy_allows_parameters(const struct policy_match *m, json_t *parameters)
         if (allowed.any && !(allowed.named ? allowed.listed : allowed.star))
             return false;
     }
-    return !policy_denies_parameters(m, parameters);
+    return !policy_explicitly_denies_parameter_value(m, parameters);
 }
 
 static int64_t lowest(const struct policy_match *m, const char *key)

@@ -38,7 +38,7 @@ static bool read_rule(json_t *rule, json_t *all, json_t *positions, int64_t leng
 
 json_t *policy_parse_password_policy(struct span text, char *why)
 {
-    json_t *root = policy_parse_document(text, "length rule", why);
+    json_t *root = policy_parse_hcl_or_json(text, "length rule", why);
     json_t *rules = json_array(), *all = json_object(), *positions = json_array();
     int64_t length = jsonr_get_integer(root, "length");
     bool good = root && policy_collect_hcl_blocks(json_object_get(root, "rule"), rules, why);

@@ -61,7 +61,7 @@ bool policy_allows_parameters(const struct policy_match *m, json_t *parameters);
 bool policy_allows_response_wrapping_ttl(const struct policy_match *m, int64_t ttl_s);
 /* True if a matched rule explicitly rejects the value of a parameter. Missing required parameters
  * and parameters that no rule names are not checked. */
-bool policy_denies_parameters(const struct policy_match *m, json_t *parameters);
+bool policy_explicitly_denies_parameter_value(const struct policy_match *m, json_t *parameters);
 
 /* Matches text against a pattern in which "*" stands for any number of characters. */
 bool policy_glob_matches(const char *pattern, const char *text);

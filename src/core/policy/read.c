@@ -45,14 +45,14 @@ bool policy_parse_duration(struct span text, int64_t *seconds)
     return true;
 }
 
-bool policy_has_only_known_fields(json_t *object, const char *keys, char *why)
+bool policy_has_only_known_fields(json_t *object, const char *known_fields, char *why)
 {
     const char *name;
     json_t *value;
     json_object_foreach(object, name, value)
     {
         bool known = false;
-        for (struct span rest = span_text(keys); rest.len && !known;)
+        for (struct span rest = span_text(known_fields); rest.len && !known;)
             known = span_is(span_cut(&rest, ' '), name);
         if (!known)
             return policy_set_error(why, "invalid key \"%.100s\"", name);
@@ -60,14 +60,14 @@ bool policy_has_only_known_fields(json_t *object, const char *keys, char *why)
     return true;
 }
 
-json_t *policy_parse_document(struct span text, const char *keys, char *why)
+json_t *policy_parse_hcl_or_json(struct span text, const char *known_fields, char *why)
 {
     if (text.len > POLICY_BYTES_MAX) {
         policy_set_error(why, "a policy has at most %d bytes", POLICY_BYTES_MAX);
         return NULL;
     }
     json_t *root = hcl_parse_to_json(text, why);
-    if (root && policy_has_only_known_fields(root, keys, why))
+    if (root && policy_has_only_known_fields(root, known_fields, why))
         return root;
     json_decref(root);
     return NULL;
@@ -196,7 +196,7 @@ static bool read_rule(json_t *rule, char *why)
 
 json_t *policy_parse_acl(struct span text, char *why)
 {
-    json_t *root = policy_parse_document(text, "name path", why), *rules = json_array();
+    json_t *root = policy_parse_hcl_or_json(text, "name path", why), *rules = json_array();
     bool good = root && policy_collect_hcl_blocks(json_object_get(root, "path"), rules, why);
     for (size_t i = 0; good && i < json_array_size(rules); i++)
         good = read_rule(json_array_get(rules, i), why);

@@ -117,7 +117,7 @@ static size_t variable_at(struct span text)
     return i;
 }
 
-bool prepared_query_template_is_valid(struct span text)
+bool prepared_query_has_only_known_variables(struct span text)
 {
     for (; text.len; text = span_from(text, 1))
         if (span_starts(text, SPAN("$${")) ||

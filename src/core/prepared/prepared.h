@@ -58,7 +58,7 @@ bool prepared_query_find_by_id(const struct kv *kv, struct span id, struct arena
 bool prepared_query_resolve(const struct kv *kv, struct span name, struct arena *arena,
                             struct prepared_query *out) MUST_CHECK;
 /* True if the only variables in the text are ${name.full}, ${name.prefix} and ${name.suffix}. */
-bool prepared_query_template_is_valid(struct span text);
+bool prepared_query_has_only_known_variables(struct span text);
 
 /* True if the instance is healthy enough, and has the query's tags and metadata. Resets scratch. */
 bool prepared_query_matches_instance(const struct prepared_query *q,

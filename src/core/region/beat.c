@@ -39,7 +39,7 @@ void region_encode_heartbeat(const struct region_state *s, struct span to, struc
         buf_u8(out, sync_can_serve_catch_up(s, group));
         buf_u8(out, region_is_catching_up(s, group));
         buf_reset(&heads);
-        replication_positions_encode(s, group, false, &heads);
+        region_encode_group_replication_positions(s, group, false, &heads);
         buf_sized(out, buf_all(&heads));
     }
     buf_close(&heads);
@@ -218,7 +218,7 @@ static void track_written(struct region_sync *y, struct sync_peer *p, uint32_t g
     const struct region_table *t = state_table(*y->state);
     struct peer_group *g = &p->groups[group];
     uint64_t wrote = region_vector_get(&g->heads.applied, p->origin);
-    if (region_find_by_writer_id(t, p->origin) < 0)
+    if (region_find_index_by_writer_id(t, p->origin) < 0)
         return;
     if (g->heads.epoch == t->epoch && sync_group_is_unused(t, group)) {
         region_vector_set(&g->wrote, y->alloc, p->origin, 0);
@@ -234,7 +234,7 @@ static void receive_group_heads(struct region_sync *y, struct sync_peer *p, stru
     struct peer_group *g = &p->groups[group];
     g->source = decoder_read_byte(in, 1);
     g->comparing = decoder_read_byte(in, 1);
-    struct span bytes = decoder_read_bytes(in, INT32_MAX);
+    struct span bytes = decoder_read_length_prefixed(in, INT32_MAX);
     in->bad =
         in->bad || !group || g->told || !replication_positions_decode(bytes, &p->arena, &g->heads);
     g->told = !in->bad;
@@ -296,14 +296,14 @@ enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span 
     return err;
 }
 
-void region_sync_set_peer_heartbeat_time(struct region_sync *sync, struct span region,
-                                         int64_t state_ms)
+void region_sync_set_peer_heartbeat_freshness(struct region_sync *sync, struct span region,
+                                              int64_t peer_state_as_of_ms)
 {
     struct sync_peer *p = sync_peer_find(sync, region);
     if (!p)
         return;
     p->timed = true;
-    p->state_ms = state_ms;
+    p->state_ms = peer_state_as_of_ms;
 }
 
 /* ---- streams ---- */

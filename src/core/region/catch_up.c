@@ -36,7 +36,7 @@ static void schedule_asked_repairs(struct region_sync *y, struct region_state *s
     s->repairs_asked = 0;
 }
 
-void region_sync_allow_catch_up_from(struct region_sync *sync, struct span region)
+void region_sync_allow_catch_up_from_lagging_peer(struct region_sync *sync, struct span region)
 {
     for (size_t i = 0; i < sync->peers.n; i++)
         sync->peers.items[i]->trusted = span_equal(region, name_of(&sync->peers.items[i]->name));

@@ -25,7 +25,7 @@ bool region_command_decode(struct span *bytes, struct region_command *out)
     out->chain = decoder_read_varint(&in);
     out->cluster = decoder_read_varint(&in);
     out->proof = decoder_read_varint(&in);
-    out->bytes = decoder_read_bytes(&in, INT32_MAX);
+    out->bytes = decoder_read_length_prefixed(&in, INT32_MAX);
     *bytes = in.rest;
     return !in.bad && out->kind;
 }
@@ -145,7 +145,7 @@ static enum err do_table(struct execution *x)
                        ? apply_table_change(x, &around)
                        : regions_gossip_apply(s->table, x->c->bytes, x->arena, &around);
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
-        writer_id_on_region_table_change(
+        region_update_streams_on_table_change(
             s, s->recovery_rules ? before : (struct state_before_table_change){ 0 });
     /* This cluster was restored from a backup, so record the restore as the reason why it needs a
      * new writer id. If the backup predates the region's current id or its rejoin, the new table
@@ -162,7 +162,7 @@ static enum err do_table(struct execution *x)
         if (x->c->kind != REGION_DO_CHANGE)
             region_pause_writes_if_disk_rolled_back(s, confirmed, x->now_ms);
         region_move_crdt_parts_to_new_group(s);
-        failover_epoch_restore_after_rule_change(s, eras, x->now_ms);
+        failover_epoch_carry_over_after_rule_change(s, eras, x->now_ms);
     }
     if (epoch != state_table(s)->epoch)
         failover_epoch_bump_for_new_prefixes(s, x->now_ms);
@@ -193,7 +193,7 @@ static enum err do_move(struct execution *x)
     size_t n = 1;
     bool starts_eras =
         m.kind == REGION_MOVE_FORCE && !regions_get_key_failover_epoch(s->table, m.prefix);
-    if (m.kind == REGION_MOVE_FORCE && regions_are_all_upgraded(s->table))
+    if (m.kind == REGION_MOVE_FORCE && regions_all_confirmed_min_cluster_version(s->table))
         ops[n++] = region_build_forced_failover_op(s->table, m.prefix, x->arena);
     struct region_write_info about = { .time_ms = x->now_ms };
     struct region_record_stamp mark =
@@ -217,7 +217,7 @@ static enum err do_drain(struct execution *x)
 
 static enum err do_auth_groups(struct execution *x)
 {
-    if (!regions_are_all_upgraded(x->s->table))
+    if (!regions_all_confirmed_min_cluster_version(x->s->table))
         return ERR_LEVEL;
     x->s->table->auth_groups = (uint32_t)x->c->number;
     return ERR_OK;
@@ -321,7 +321,7 @@ static enum err do_cancel_restamp(struct execution *x)
     if (!x->s->cancels_restamps)
         return ERR_LEVEL;
     if (x->c->number != r->version || r->renewing != REGION_END_RESTAMPED ||
-        !region_new_writer_id_is_confirmed(r))
+        !region_new_writer_id_is_acked_by_all_regions(r))
         return ERR_REGION_PENDING;
     r->renewing = REGION_END_NONE;
     return region_table_withdraw_proposal(r);
@@ -394,6 +394,6 @@ struct region_command_result region_execute_command(struct region_state *s,
     s->command_ms = now_ms;
     enum err err = kinds[c->kind].run(&x);
     s->command_ms = 0;
-    crdt_flush_merged_value_on_key_change(s, SPAN_NONE);
+    crdt_flush_merged_value_of_previous_key(s, SPAN_NONE);
     return (struct region_command_result){ err, x.outcome, s->began };
 }

@@ -118,8 +118,9 @@ void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t 
     arena_open(&c->arena, sync->alloc);
     map_open(&c->received, sync->alloc);
     map_open(&c->lacked, sync->alloc);
-    sync_select_peer_for_requests(sync, p);
-    replication_positions_encode(*sync->state, group, !p, sync_get_scratch_buffer(sync));
+    sync_start_or_end_exchange_with_peer(sync, p);
+    region_encode_group_replication_positions(*sync->state, group, !p,
+                                              sync_get_scratch_buffer(sync));
     if (!p) { /* we are alone in the group, so just remove our discarded entries */
         propose(sync, REGION_DO_COMPARE, 0, buf_all(&sync->bytes));
         c->phase = BEGUN;
@@ -138,14 +139,14 @@ void anti_entropy_close(struct region_sync *sync)
     struct comparison *c = sync->comparison;
     if (!c)
         return;
-    fork_check_switch_peer_back_to_source(sync, &c->verification);
+    fork_check_return_to_anti_entropy_source(sync, &c->verification);
     if (sync->exchange.peer) {
         struct buf *q = sync_begin_request(sync, MESSAGE_CLOSE);
         if (c->asks_for_repair)
             buf_u8(q, 1);
         sync_send_request_to_peer(sync);
     }
-    sync_select_peer_for_requests(sync, NULL);
+    sync_start_or_end_exchange_with_peer(sync, NULL);
     /* Tombstone collection was paused during this comparison. Reset its timer, so that it runs
      * before the next comparison starts. */
     sync->stable_ms = 0;
@@ -329,7 +330,7 @@ static bool needs_command(const struct region_state *s, const struct comparison 
     if (e->there != THERE_DELETED || e->past || s->groups[c->group].voids)
         return true;
     struct region_entry here = region_entry_find(s, e->space, e->key);
-    return here.there ? here.fate || region_entry_compare(s, e, &here) != 0
+    return here.there ? here.fate || region_entry_compare_write_order(s, e, &here) != 0
                       : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
 
@@ -341,7 +342,7 @@ static void restore_hidden_winner(struct region_sync *y, const struct region_ent
     const struct region_state *s = *y->state;
     struct region_entry here = region_entry_find(s, theirs->space, theirs->key), buried;
     if (!anti_entropy_find_entry_to_restore(s, &here, &buried) ||
-        region_entry_compare(s, &buried, theirs) <= 0)
+        region_entry_compare_write_order(s, &buried, theirs) <= 0)
         return;
     region_entry_encode(&buried, sync_get_scratch_buffer(y));
     y->comparison->entries++;
@@ -358,7 +359,7 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
         return;
     struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
     if (!fork_check_is_entry_unverified(y, &c->verification, &here) ||
-        region_entry_compare(s, theirs, &here) <= 0 ||
+        region_entry_compare_write_order(s, theirs, &here) <= 0 ||
         !conflict_encode_entry(s, c->group, &here, theirs, sync_get_scratch_buffer(y)))
         return;
     c->entries++;
@@ -375,7 +376,7 @@ static bool source_is_outdated(const struct region_state *s, const struct compar
         (here.there == THERE_DELETED && theirs->there == THERE_DELETED) ||
         anti_entropy_entry_needs_repair(s, theirs))
         return false;
-    int order = region_entry_compare(s, theirs, &here);
+    int order = region_entry_compare_write_order(s, theirs, &here);
     return order ? order < 0
                  : anti_entropy_hash_entry(0, theirs) != anti_entropy_hash_entry(0, &here);
 }
@@ -441,7 +442,7 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
     /* An entry from the prefix's previous sharing rule was once in every region, so the source can
      * lack it only because the key was deleted. That is not a conflict. Replacing the entry with a
      * tombstone avoids storing one, and reshare.c removes the tombstone later. */
-    if (region_entry_was_replicated_by_old_rule(*y->state, &here) && c->theirs.n &&
+    if (region_entry_replicated_by_old_prefix_rule(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
                                                region_entry_find_prefix_rule(*y->state, &here))) {
         next.there = THERE_DELETED;

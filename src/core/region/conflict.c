@@ -81,20 +81,20 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
 static bool takes_effect(const struct region_state *s, uint32_t group,
                          const struct region_entry *lost, const struct region_entry *won)
 {
-    if (region_conflict_loser_is_duplicate(s, lost, won))
+    if (region_conflict_loser_repeats_existing_value(s, lost, won))
         return true;
-    if (!regions_are_all_upgraded(s->table) || lost->space == REGION_PART)
+    if (!regions_all_confirmed_min_cluster_version(s->table) || lost->space == REGION_PART)
         return false;
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
     if (s->denylist_rules && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
-        return !region_denylist_value_is_stricter(lost->value, won->value, 0);
-    if (revocation_markers_cover_lost_secret_write(s, lost, won))
+        return !region_denylist_value_revokes_more(lost->value, won->value, 0);
+    if (revocation_markers_cover_losing_secret_write(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !deletion_may_be_undone(s, group, lost)) ||
                entry_is_marker(lost) || deletion_has_revocation_marker(s, lost) ||
-               revocation_of_parent_will_delete_winner(s, lost, won);
+               revocation_of_mount_or_approle_covers_winner(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
 }
@@ -122,8 +122,8 @@ static struct region_entry make_conflict(const struct region_state *s, uint32_t 
     struct jsonw w;
     if (!why)
         why = lost->fate ? "expelled"
-              : region_entry_count_earlier_home_moves(s, lost) <
-                      region_entry_count_earlier_home_moves(s, won)
+              : region_count_home_moves_before_entry(s, lost) <
+                      region_count_home_moves_before_entry(s, won)
                   ? "moved"
                   : "concurrent";
     buf_open(&name, s->alloc);
@@ -190,7 +190,7 @@ static void erase_from_earlier_conflicts(struct region_state *s, const struct re
 {
     enum { PAGE = 1000, HASH_DIGITS = 16 };
     struct arena arena;
-    if (!s->table->restore_rules || !secret_has_revocation_marker_by_its_writer(s, lost))
+    if (!s->table->restore_rules || !secret_has_revocation_marker_by_same_region(s, lost))
         return;
     arena_open_small(&arena, s->alloc);
     struct span end = conflict_key(lost, lost, &arena),

@@ -26,19 +26,19 @@ void region_entry_decode(struct decoder *in, struct region_entry *out)
     *out = (struct region_entry){ .space = decoder_read_byte(in, REGION_SPACES - 1) };
     out->there = decoder_read_byte(in, THERE_DELETED);
     out->past = decoder_read_byte(in, 1);
-    out->key = decoder_read_bytes(in, INT32_MAX);
+    out->key = decoder_read_length_prefixed(in, INT32_MAX);
     out->hlc = decoder_read_u64(in);
     out->origin = decoder_read_u64(in);
     out->number = decoder_read_varint(in);
     out->time_ms = (int64_t)decoder_read_varint(in);
-    out->author = decoder_read_bytes(in, INT32_MAX);
+    out->author = decoder_read_length_prefixed(in, INT32_MAX);
     in->bad = in->bad || !out->key.len || out->number >> NUMBER_BITS;
     if (out->there != THERE_VALUE)
         return;
     out->type = decoder_read_byte(in, KV_TYPE_COUNT - 1);
     out->count = (int64_t)decoder_read_varint(in);
     out->version = (int64_t)decoder_read_varint(in);
-    out->value = decoder_read_bytes(in, INT32_MAX);
+    out->value = decoder_read_length_prefixed(in, INT32_MAX);
     in->bad =
         in->bad || out->version < 1 || out->count < out->version || out->count > INT64_MAX / 4;
 }
@@ -132,8 +132,8 @@ uint32_t region_entry_group_id(const struct region_state *s, const struct region
     return e->space == REGION_KEY ? region_table_key_group_id(s->table, e->key) : AUTH_GROUP;
 }
 
-uint64_t region_entry_count_earlier_home_moves(const struct region_state *s,
-                                               const struct region_entry *e)
+uint64_t region_count_home_moves_before_entry(const struct region_state *s,
+                                              const struct region_entry *e)
 {
     if (e->space == REGION_PART)
         return 0;
@@ -141,12 +141,12 @@ uint64_t region_entry_count_earlier_home_moves(const struct region_state *s,
         s->table, e->space == REGION_KEY ? e->key : REGION_OWN_RULE, e->origin, e->number);
 }
 
-int region_entry_compare(const struct region_state *s, const struct region_entry *a,
-                         const struct region_entry *b)
+int region_entry_compare_write_order(const struct region_state *s, const struct region_entry *a,
+                                     const struct region_entry *b)
 {
-    const uint64_t x[] = { region_entry_count_earlier_home_moves(s, a), a->hlc, a->origin,
+    const uint64_t x[] = { region_count_home_moves_before_entry(s, a), a->hlc, a->origin,
                            a->number };
-    const uint64_t y[] = { region_entry_count_earlier_home_moves(s, b), b->hlc, b->origin,
+    const uint64_t y[] = { region_count_home_moves_before_entry(s, b), b->hlc, b->origin,
                            b->number };
     /* For revocation markers, ignore the number of home moves, so that the later marker wins. An
      * expelled region replicates its markers again when it is no longer the home region. They then
@@ -196,7 +196,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct regio
 static void store_part(struct region_state *s, const struct region_entry *e)
 {
     region_begin_store_txn_if_needed(s, e->time_ms, e->author);
-    crdt_flush_merged_value_on_key_change(s, crdt_key_from_part_name(e->key));
+    crdt_flush_merged_value_of_previous_key(s, crdt_key_from_part_name(e->key));
 }
 
 /* True if storing `e` would replace a revocation marker whose record was discarded, and which this

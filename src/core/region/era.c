@@ -42,7 +42,7 @@ struct region_op region_build_forced_failover_op(const struct regions *r, struct
                                                  struct arena *arena)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
-    CHECK(regions_are_all_upgraded(r));
+    CHECK(regions_all_confirmed_min_cluster_version(r));
     return takeover_of(r, marker_name(prefix, bytes), 1, arena);
 }
 
@@ -78,7 +78,7 @@ static uint64_t rank_of(const struct region_table *t, struct span name)
 static const struct region_prefix_rule *rule_with_eras(const struct regions *r, struct span key)
 {
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
-    if (!rule || rule->kind != REGION_HOME || !regions_are_all_upgraded(r))
+    if (!rule || rule->kind != REGION_HOME || !regions_all_confirmed_min_cluster_version(r))
         return NULL;
     int row = keys_find_reserved_prefix(key);
     return row < 0 || keys_rows[row].region == KEYS_REGION_HOME ? rule : NULL;
@@ -148,7 +148,7 @@ void failover_epoch_bump_after_data_loss(struct region_state *s,
 {
     const struct regions *r = s->table;
     struct region_home_status home = regions_get_home_region_status(r, rule);
-    if (s->rewind_rules && regions_are_all_upgraded(r) && !r->renewing &&
+    if (s->rewind_rules && regions_all_confirmed_min_cluster_version(r) && !r->renewing &&
         rule->kind == REGION_HOME && span_equal(home.region, regions_local_name(r)) &&
         !home.handed.len &&
         (may_have_lost_writes(&r->now.table, home.region, rule->group) ||
@@ -208,8 +208,8 @@ struct saved_failover_epoch failover_epoch_save_before_rule_change(const struct 
  * count to 0. To restore the count, the region that shares the prefix records `saved.takeovers`
  * dummy takeovers before its first write. They look like real takeovers, so regions on older
  * releases apply them too. */
-void failover_epoch_restore_after_rule_change(struct region_state *s,
-                                              struct saved_failover_epoch saved, int64_t now_ms)
+void failover_epoch_carry_over_after_rule_change(struct region_state *s,
+                                                 struct saved_failover_epoch saved, int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule =

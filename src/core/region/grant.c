@@ -84,17 +84,17 @@ static void append_list(struct walk *w, size_t n, struct buf *items)
 static void walk_user(struct walk *w, struct span value)
 {
     struct decoder in = { .rest = value };
-    struct span name = decoder_read_bytes(&in, AUTH_NAME_MAX);
+    struct span name = decoder_read_length_prefixed(&in, AUTH_NAME_MAX);
     struct buf roles;
     size_t kept = 0;
     buf_open(&roles, w->arena->alloc);
     buf_sized(&w->out, name);
-    struct span hash = decoder_read_bytes(&in, AUTH_HASH_MAX);
+    struct span hash = decoder_read_length_prefixed(&in, AUTH_HASH_MAX);
     bool no_password = decoder_read_byte(&in, 1);
     buf_sized(&w->out, no_password ? hash : walk_password(w, hash));
     buf_u8(&w->out, no_password);
     for (size_t n = decoder_read_item_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
-        struct span role = decoder_read_bytes(&in, AUTH_NAME_MAX);
+        struct span role = decoder_read_length_prefixed(&in, AUTH_NAME_MAX);
         bool permanent = span_equal(name, AUTH_ROOT) && span_equal(role, AUTH_ROOT);
         if (permanent || keeps(w, grant_id_for_role(role))) {
             buf_sized(&roles, role);
@@ -110,11 +110,11 @@ static void walk_role(struct walk *w, struct span value)
     struct buf permissions;
     size_t kept = 0;
     buf_open(&permissions, w->arena->alloc);
-    buf_sized(&w->out, decoder_read_bytes(&in, AUTH_NAME_MAX));
+    buf_sized(&w->out, decoder_read_length_prefixed(&in, AUTH_NAME_MAX));
     for (size_t n = decoder_read_item_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
         uint8_t right = decoder_read_byte(&in, AUTH_READ_WRITE);
-        struct span key = decoder_read_bytes(&in, AUTH_KEY_MAX),
-                    end = decoder_read_bytes(&in, AUTH_KEY_MAX);
+        struct span key = decoder_read_length_prefixed(&in, AUTH_KEY_MAX),
+                    end = decoder_read_length_prefixed(&in, AUTH_KEY_MAX);
         bool reads = right != AUTH_WRITE && keeps(w, grant_id(READ, key, end));
         bool writes = right != AUTH_READ && keeps(w, grant_id(WRITE, key, end));
         if (!reads && !writes)
@@ -211,7 +211,7 @@ static void walk_secret(struct walk *w, const struct region_entry *e)
         secret_write(&s, &w->out);
 }
 
-void secret_entry_advance_update_time(struct region_entry *e, struct arena *arena)
+void secret_entry_raise_update_time_to_entry_time(struct region_entry *e, struct arena *arena)
 {
     struct secret *s = ARENA_NEW(arena, struct secret);
     struct buf b;

@@ -56,7 +56,7 @@ static void store_if_newer(struct region_state *s, uint32_t group, const struct 
 {
     struct region_entry kept;
     if (!region_find_saved_overwritten_entry(s, here, &kept) ||
-        region_entry_compare(s, loser, &kept) > 0)
+        region_entry_compare_write_order(s, loser, &kept) > 0)
         store(s, group, here, encode(s, loser));
 }
 
@@ -66,7 +66,7 @@ void anti_entropy_undo_log_add_losing_write(struct region_state *s, uint32_t gro
 {
     if (s->recovery_rules && !entry_is_in_vector(local, &s->groups[group].applied))
         store_if_newer(s, group, local, loser);
-    clock_correction_save_losing_write(s, group, local, loser);
+    clock_correction_save_loser_that_may_win(s, group, local, loser);
 }
 
 bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
@@ -76,13 +76,13 @@ bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t 
            !entry_is_in_vector(e, &s->groups[group].stable);
 }
 
-void clock_correction_save_losing_write(struct region_state *s, uint32_t group,
-                                        const struct region_entry *local,
-                                        const struct region_entry *loser)
+void clock_correction_save_loser_that_may_win(struct region_state *s, uint32_t group,
+                                              const struct region_entry *local,
+                                              const struct region_entry *loser)
 {
     if (region_entry_is_unacked_local_write(s, group, local) &&
-        region_entry_count_earlier_home_moves(s, loser) ==
-            region_entry_count_earlier_home_moves(s, local))
+        region_count_home_moves_before_entry(s, loser) ==
+            region_count_home_moves_before_entry(s, local))
         store_if_newer(s, group, local, loser);
 }
 

@@ -92,7 +92,7 @@ void keyring_add_conflict_if_archive_deleted(struct region_state *s, struct span
     VEC_CLOSE(&others.entries, s->alloc);
 }
 
-void keyring_add_conflicts_after_anti_entropy(struct region_state *s)
+void keyring_add_conflicts_for_deleted_archives(struct region_state *s)
 {
     struct entry_list all = entries_below(s, SPAN(KEYRING_KEPT));
     for (size_t i = 0; i < all.entries.n; i++)
@@ -105,7 +105,7 @@ bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct 
                                            const struct region_entry *winner)
 {
     if (loser->space != REGION_KEY || loser->there != THERE_VALUE ||
-        !regions_are_all_upgraded(s->table))
+        !regions_all_confirmed_min_cluster_version(s->table))
         return false;
     if (span_starts(loser->key, SPAN(KEYRING_KEPT))) {
         /* The losing write is itself an archived encryption key. If `winner` exists, two regions

@@ -10,8 +10,8 @@
 
 /* Encodes this region's stream positions. If `whole` is false, each writer's version vector and the
  * home regions are omitted, to keep heartbeats small. */
-void replication_positions_encode(const struct region_state *s, uint32_t group, bool whole,
-                                  struct buf *out)
+void region_encode_group_replication_positions(const struct region_state *s, uint32_t group,
+                                               bool whole, struct buf *out)
 {
     const struct group *g = &s->groups[group];
     buf_varint(out, state_table(s)->epoch);
@@ -147,7 +147,7 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
         !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     if (c->group == AUTH_GROUP)
-        keyring_add_conflicts_after_anti_entropy(s);
+        keyring_add_conflicts_for_deleted_archives(s);
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         struct writer_state *row = region_find_writer_state(s, c->group, h->origin);
         if (!row || h->applied.number < region_vector_get(&g->applied, h->origin))
@@ -196,29 +196,31 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
     return false;
 }
 
-/* Looks for the value that `local` overwrote, first among the entries saved by hidden.c and then in
- * the key's history in the store.
+/* Looks for the value that `discarded_write` overwrote, first among the entries saved by hidden.c
+ * and then in the key's history in the store.
  *
- * The history can be used only if its newest version is `local`, which is checked by comparing
- * their times and authors. The two can differ, because deleting a key that is already deleted
- * stores no version.
+ * The history can be used only if its newest version is `discarded_write`, which is checked by
+ * comparing their times and authors. The two can differ, because deleting a key that is already
+ * deleted stores no version.
  *
  * Older deletions in the history do not say which record wrote them, so they are assumed not to
  * have been discarded. */
 bool anti_entropy_find_entry_to_restore(const struct region_state *s,
-                                        const struct region_entry *local, struct region_entry *out)
+                                        const struct region_entry *discarded_write,
+                                        struct region_entry *overwritten_out)
 {
     const struct kv_version *v;
-    if (local->fate != FATE_REVIEW ||
-        writer_ids_are_of_same_region(local->origin, s->table->origin))
+    if (discarded_write->fate != FATE_REVIEW ||
+        writer_ids_are_of_same_region(discarded_write->origin, s->table->origin))
         return false;
-    if (region_find_saved_overwritten_entry(s, local, out))
+    if (region_find_saved_overwritten_entry(s, discarded_write, overwritten_out))
         return true;
-    if (local->space != REGION_KEY || !kv_versions(s->kv, local->key, 0, &v, 1))
+    if (discarded_write->space != REGION_KEY || !kv_versions(s->kv, discarded_write->key, 0, &v, 1))
         return false;
     struct region_entry newest = region_entry_from_kv_version(s, v);
-    return newest.time_ms == local->time_ms && span_equal(newest.author, local->author) &&
-           valid_before(s, local->key, v->mod_revision, out);
+    return newest.time_ms == discarded_write->time_ms &&
+           span_equal(newest.author, discarded_write->author) &&
+           valid_before(s, discarded_write->key, v->mod_revision, overwritten_out);
 }
 
 static void replace(struct region_state *s, uint32_t group, const struct region_entry *here,
@@ -227,7 +229,7 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
     /* An entry that was replicated under the prefix's previous sharing rule can be replaced without
      * a conflict. All regions had it when the rule changed, so the source's entry is the same or
      * newer. */
-    bool superseded = theirs->there && region_entry_was_replicated_by_old_rule(s, here);
+    bool superseded = theirs->there && region_entry_replicated_by_old_prefix_rule(s, here);
     anti_entropy_undo_log_add_entry(s, group, here, theirs);
     region_entry_store(s, group, theirs);
     if (conflict ||
@@ -263,11 +265,11 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
         if (!known_here || gave_up)
             region_entry_store(s, group, theirs);
     } else {
-        int order = region_entry_compare(s, theirs, &here);
+        int order = region_entry_compare_write_order(s, theirs, &here);
         if (order > 0) {
             replace(s, group, &here, theirs, !known_there);
         } else if (order < 0 && !known_here && !theirs->past) {
-            clock_correction_save_losing_write(s, group, &here, theirs);
+            clock_correction_save_loser_that_may_win(s, group, &here, theirs);
             conflict_add(s, group, theirs, &here, NULL);
         }
     }
@@ -333,7 +335,7 @@ bool anti_entropy_entry_needs_repair(const struct region_state *s,
         return false;
     if (!entry_is_valid(&here))
         return remote->there == THERE_VALUE;
-    int order = region_entry_compare(s, remote, &here);
+    int order = region_entry_compare_write_order(s, remote, &here);
     if (!order)
         order = span_compare(remote->value, here.value);
     if (order || !s->recovery_rules || remote->there != THERE_VALUE)
@@ -357,6 +359,6 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
     region_entry_store(s, c->group, &theirs);
     if (here.there)
         conflict_add(s, c->group, &here, &theirs, "repair");
-    s->counts.repaired += !revocation_marker_records_access_regranted(&theirs);
+    s->counts.repaired += !revocation_marker_is_for_regranted_access(&theirs);
     return ERR_OK;
 }

@@ -57,10 +57,11 @@ void mount_list_keys_for_revocation_marker(const struct region_state *s, struct 
 }
 
 struct region_entry mount_get_default_auth_method_record(const struct region_state *s,
-                                                         struct span key, struct arena *arena)
+                                                         struct span marker_key,
+                                                         struct arena *arena)
 {
     for (size_t i = 0; i < sizeof(built_in) / sizeof(*built_in); i++) {
-        if (!span_is(span_from(key, strlen(MOUNT_MARKERS)), built_in[i].uuid))
+        if (!span_is(span_from(marker_key, strlen(MOUNT_MARKERS)), built_in[i].uuid))
             continue;
         const char *path = arena_format(arena, "auth/%s", built_in[i].type);
         const char *store = arena_format(arena, "auth:%s", built_in[i].type);

@@ -21,4 +21,5 @@ void mount_list_keys_for_revocation_marker(const struct region_state *s, struct 
 /* If the marker key names a built-in auth method that is active but has no stored record, returns
  * that method's default mount record. Otherwise returns an empty entry. */
 struct region_entry mount_get_default_auth_method_record(const struct region_state *s,
-                                                         struct span key, struct arena *arena);
+                                                         struct span marker_key,
+                                                         struct arena *arena);

@@ -121,7 +121,7 @@ static void reconcile_row_with_table(struct region_state *s, struct writer_state
     int self = region_find_index_by_name(t, regions_local_name(s->table));
     bool ahead = row.ahead.number > at.number;
     if (!e) { /* after a split brain, the winning table may lack this writer id */
-        if (region_find_by_writer_id(t, row.origin) < 0 && (at.number || ahead))
+        if (region_find_index_by_writer_id(t, row.origin) < 0 && (at.number || ahead))
             rewind_to(s, row.group, row.origin, (struct history_position){ 0 }, FATE_REVIEW);
         return;
     }
@@ -138,8 +138,8 @@ static void reconcile_row_with_table(struct region_state *s, struct writer_state
         rewind_own_if_rolled_back(s, e, at.number, before);
 }
 
-void writer_id_on_region_table_change(struct region_state *s,
-                                      struct state_before_table_change before)
+void region_update_streams_on_table_change(struct region_state *s,
+                                           struct state_before_table_change before)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         anti_entropy_abort_merge(s, group);
@@ -184,12 +184,12 @@ void region_apply_fork_detected_command(struct region_state *s, const struct reg
 
 /* ---- the new origin ---- */
 
-void writer_id_encode_final_positions(const struct region_state *s,
-                                      const struct writer_final_position *positions,
-                                      struct buf *out)
+void region_encode_old_writer_id_last_records(
+    const struct region_state *s, const struct writer_final_position *last_record_by_group,
+    struct buf *out)
 {
-    for (const struct writer_final_position *e = positions + 1; e <= positions + REGION_GROUPS_MAX;
-         e++) {
+    for (const struct writer_final_position *e = last_record_by_group + 1;
+         e <= last_record_by_group + REGION_GROUPS_MAX; e++) {
         buf_varint(out, e->last.number);
         buf_u64(out, e->last.chain);
         buf_varint(out, e->common.number);
@@ -197,7 +197,7 @@ void writer_id_encode_final_positions(const struct region_state *s,
         buf_varint(out, e->rewinds);
     }
     for (uint32_t group = 1; s->recovery_rules && group <= REGION_GROUPS_MAX; group++)
-        buf_varint(out, positions[group].uncertain);
+        buf_varint(out, last_record_by_group[group].uncertain);
 }
 
 static bool endings_read(struct span bytes, struct writer_final_position *endings)
@@ -275,7 +275,7 @@ enum err region_switch_to_new_writer_id(struct region_state *s, const struct reg
 {
     struct writer_final_position endings[REGION_GROUPS_MAX + 1];
     struct first_record first[REGION_GROUPS_MAX + 1] = { 0 };
-    if (c->number != s->table->version || !region_new_writer_id_is_confirmed(s->table))
+    if (c->number != s->table->version || !region_new_writer_id_is_acked_by_all_regions(s->table))
         return ERR_REGION_PENDING;
     if (!endings_read(c->bytes, endings))
         return ERR_CORRUPT;
@@ -284,7 +284,7 @@ enum err region_switch_to_new_writer_id(struct region_state *s, const struct reg
             first[group] = first_record(s, group, &endings[group], arena);
     uint64_t retired = s->table->origin;
     region_activate_new_writer_id(s->table, endings, arena);
-    writer_id_on_region_table_change(s, (struct state_before_table_change){ 0 });
+    region_update_streams_on_table_change(s, (struct state_before_table_change){ 0 });
     review_uncertain_records(s, retired, endings);
     s->clock_ms = now_ms;
     if (s->table->renewing == REGION_END_RESTAMPED) {

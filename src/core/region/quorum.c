@@ -154,14 +154,16 @@ void region_global_quorum_close(struct global_quorum_state *q)
 }
 
 void region_global_quorum_on_vote(struct global_quorum_state *q, struct span voting_region,
-                                  uint64_t id, struct span positions)
+                                  uint64_t vote_request_id, struct span replication_positions)
 {
     const struct region_state *s = *q->y->state;
-    int place = s && id == q->id ? region_find_index_by_name(state_table(s), voting_region) : -1;
+    int place = s && vote_request_id == q->id
+                    ? region_find_index_by_name(state_table(s), voting_region)
+                    : -1;
     if (place < 0 || state_table(s)->epoch != q->epoch || q->ballots[place].answered)
         return;
     q->ballots[place].answered = true;
-    q->ballots[place].heads = arena_copy(&q->arena, positions);
+    q->ballots[place].heads = arena_copy(&q->arena, replication_positions);
 }
 
 /* Returns the region at index `place` of the region table. Returns NULL if that is this region, or
@@ -308,7 +310,7 @@ static enum global_quorum_step begin_run(struct global_quorum_state *q, bool ear
     return REGION_QUORUM_RUN;
 }
 
-bool region_global_quorum_skipped_catch_up(const struct global_quorum_state *q)
+bool region_global_quorum_ran_without_catching_up(const struct global_quorum_state *q)
 {
     return q->early;
 }
@@ -388,7 +390,7 @@ static enum global_quorum_step step_confirm_round(struct global_quorum_state *q,
         return fail_request(q);
     if (!q->reached_ms)
         q->reached_ms = now_ms;
-    bool upgraded = regions_are_all_upgraded((*q->y->state)->table);
+    bool upgraded = regions_all_confirmed_min_cluster_version((*q->y->state)->table);
     return upgraded || n.votes == n.all || now_ms - q->reached_ms > LINGER_MAX_MS
                ? REGION_QUORUM_DONE
                : REGION_QUORUM_LINGER;

@@ -31,7 +31,7 @@ struct global_quorum_requirement {
     struct span key; /* REGION_NEEDS_KEY: the only key that the request reads */
 };
 struct global_quorum_requirement
-region_global_quorum_requirement_for_op(const struct region_state *s, const struct kv_op *op);
+region_global_quorum_catch_up_needed_for_op(const struct region_state *s, const struct kv_op *op);
 
 /* Requests a vote from another region. The receiver votes once it has applied the record positions
  * in `heads`. If `heads` is empty, it votes once it has applied everything that its own region has
@@ -75,9 +75,9 @@ enum global_quorum_step region_global_quorum_step(struct global_quorum_state *q,
 void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool state_is_loaded,
                                               int64_t now_ms);
 /* True if the request ran without first catching up with a majority of regions. */
-bool region_global_quorum_skipped_catch_up(const struct global_quorum_state *q);
+bool region_global_quorum_ran_without_catching_up(const struct global_quorum_state *q);
 void region_global_quorum_on_vote(struct global_quorum_state *q, struct span voting_region,
-                                  uint64_t id, struct span positions);
+                                  uint64_t vote_request_id, struct span replication_positions);
 
 /* Call this in a region that has taken over as the home of prefixes in the group. Returns true once
  * this region has every GLOBAL_QUORUM write that the previous home regions acknowledged, and those
@@ -87,8 +87,8 @@ bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group
 /* True if a write of this request may have been discarded and stored as a conflict. That happens if
  * the home region was moved by force, the writing region was expelled, or a concurrent revocation
  * won. */
-bool region_request_write_may_be_discarded(const struct region_state *s, const uint8_t *request_id,
-                                           struct arena *arena);
+bool region_write_may_have_been_discarded(const struct region_state *s, const uint8_t *request_id,
+                                          struct arena *arena);
 
 /*
  * Returns true if another region's vote request can be answered now, and then appends this region's

@@ -20,9 +20,10 @@ static bool must_follow_restamp(const struct region_state *s, const struct regio
     return false;
 }
 
-enum region_outcome region_dry_run_record(const struct region_state *s, uint32_t group,
-                                          uint64_t writer_id, uint64_t chain_hash,
-                                          const struct region_record *r)
+enum region_outcome region_predict_outcome_of_applying_record(const struct region_state *s,
+                                                              uint32_t group, uint64_t writer_id,
+                                                              uint64_t chain_hash,
+                                                              const struct region_record *r)
 {
     uint64_t applied = region_vector_get(region_applied_version_vector(s, group), writer_id);
     if (r->number <= applied)
@@ -66,8 +67,8 @@ enum region_admission
 region_may_propose_remote_record(const struct region_state *s,
                                  const struct region_received_record *received)
 {
-    enum region_outcome outcome = region_dry_run_record(s, received->group, received->origin,
-                                                        received->chain, received->record);
+    enum region_outcome outcome = region_predict_outcome_of_applying_record(
+        s, received->group, received->origin, received->chain, received->record);
     if (received->record->unknown)
         return REGION_WAIT_RELEASE;
     if (outcome == REGION_EPOCH)
@@ -116,7 +117,7 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
     if (region_entry_group_id(s, op) != group)
         return;
     struct region_entry here = region_entry_find(s, op->space, op->key);
-    int order = entry_is_valid(&here) ? region_entry_compare(s, op, &here) : 1;
+    int order = entry_is_valid(&here) ? region_entry_compare_write_order(s, op, &here) : 1;
     if (order > 0) {
         region_entry_store(s, group, op);
         if (entry_is_valid(&here) ? !had_seen(s, group, op, r, &here)
@@ -147,7 +148,7 @@ void region_apply_home_change_op(struct region_state *s, const struct region_op 
     for (size_t i = 0; op->kind == REGION_OP_ORIGIN && i < op->origin.n_homes; i++) {
         const struct region_held *held = &op->origin.homes[i];
         if (held->prefix.len && held->prefix.len <= REGION_PREFIX_MAX)
-            region_remember_home_move(
+            region_add_home_move_to_history(
                 s->table, held->prefix,
                 (struct home_generation){ 0, held->turn, stamp.origin, stamp.number });
     }
@@ -195,7 +196,8 @@ enum err region_apply_remote_record(struct region_state *s, const struct region_
     struct region_record r;
     if (region_record_decode(c->bytes, arena, &r) != ERR_OK)
         return ERR_CORRUPT;
-    *outcome = (uint8_t)region_dry_run_record(s, c->group, c->origin, c->chain, &r);
+    *outcome =
+        (uint8_t)region_predict_outcome_of_applying_record(s, c->group, c->origin, c->chain, &r);
     if (*outcome != REGION_APPLIED)
         return ERR_OK;
     region_remember_request_id(s, r.request, kv_revision(s->kv) + 1, r.time_ms);

@@ -207,8 +207,8 @@ struct region_applied_record {
     struct span bytes;
 };
 /* Returns the last command's records in order. They are valid until the next command. */
-const struct region_applied_record *region_get_applied_records(const struct region_state *s,
-                                                               size_t *n);
+const struct region_applied_record *
+region_get_records_applied_by_last_command(const struct region_state *s, size_t *n);
 
 /* The result of applying another region's record. Only REGION_APPLIED changes the state. */
 enum region_outcome {
@@ -226,9 +226,10 @@ enum region_outcome {
 };
 
 /* Returns the outcome that applying the record would have now, without applying it. */
-enum region_outcome region_dry_run_record(const struct region_state *s, uint32_t group,
-                                          uint64_t writer_id, uint64_t chain_hash,
-                                          const struct region_record *r);
+enum region_outcome region_predict_outcome_of_applying_record(const struct region_state *s,
+                                                              uint32_t group, uint64_t writer_id,
+                                                              uint64_t chain_hash,
+                                                              const struct region_record *r);
 /* Returns the record number that must be applied to satisfy a dependency. If the dependency's
  * writer id is retired, the number is capped at its final record. */
 uint64_t region_last_record_required_by_dependency(const struct region_state *s, uint32_t group,
@@ -348,10 +349,11 @@ int64_t region_parse_transit_key_min_version(struct span value, struct arena *ar
 /* True for the key of a revoked token or mesh certificate (denylist.c). */
 bool region_is_denylist_key(struct span key);
 /* Compares two values of a key that revokes a token or certificate (denylist.c). Returns true if
- * the losing `value` has not expired and revokes more than the key's `current` value. It revokes
- * more if `current` is empty, or if it takes effect at once while `current` only schedules a
- * revocation. */
-bool region_denylist_value_is_stricter(struct span value, struct span current, int64_t now_ms);
+ * the losing `losing_value` has not expired and revokes more than the key's `current` value. It
+ * revokes more if `current` is empty, or if it takes effect at once while `current` only schedules
+ * a revocation. */
+bool region_denylist_value_revokes_more(struct span losing_value, struct span current,
+                                        int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation
  * (revocation.c). Users never write such keys. */

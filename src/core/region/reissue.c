@@ -32,7 +32,7 @@ static void reissue(struct region_sync *y, const struct region_entry *e)
 static bool may_undo_revocation(const struct regions *t, const struct region_entry *e)
 {
     int row = e->space == REGION_KEY ? keys_find_reserved_prefix(e->key) : -1;
-    return t->renewing == REGION_END_FORKED && regions_are_all_upgraded(t) &&
+    return t->renewing == REGION_END_FORKED && regions_all_confirmed_min_cluster_version(t) &&
            e->there == THERE_VALUE &&
            (region_key_can_hold_grants(e->space, e->key) || row == KEYS_MOUNT ||
             row == KEYS_TRANSIT);

@@ -72,9 +72,9 @@ enum region_admission {
 
 /* Decides whether the leader may now append another region's record to the Raft log.
  *
- * A record that could be applied now (region_dry_run_record) must be admitted, unless its
- * timestamp is in the future (REGION_WAIT_CLOCK). Nothing else would deliver that record, so
- * holding it back would stall replication forever. */
+ * A record that could be applied now (region_predict_outcome_of_applying_record) must be admitted,
+ * unless its timestamp is in the future (REGION_WAIT_CLOCK). Nothing else would deliver that
+ * record, so holding it back would stall replication forever. */
 enum region_admission
 region_may_propose_remote_record(const struct region_state *s,
                                  const struct region_received_record *received);

@@ -108,7 +108,7 @@ bool region_sync_gossip_would_undo_deletes(const struct region_sync *sync, struc
         if (e && sync_group_is_unused(&t, row->group) &&
             sync_group_is_unused(state_table(s), row->group))
             continue;
-        loses = !row->fate && region_find_by_writer_id(&t, row->origin) < 0 &&
+        loses = !row->fate && region_find_index_by_writer_id(&t, row->origin) < 0 &&
                 row->forgotten > (e ? e->last : 0);
     }
     arena_close(&arena);
@@ -121,7 +121,8 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
     const struct region_state *s = *y->state;
     struct region_command c = { .kind = REGION_DO_ORIGIN, .number = b->version };
     if (s->table->renewing == REGION_END_RESTAMPED) {
-        enum restamp_step step = clock_correction_decide_writer_id_switch(y, b->endings, &c.chain);
+        enum restamp_step step =
+            clock_correction_check_ready_for_new_writer(y, b->endings, &c.chain);
         if (step == RESTAMP_CANCEL)
             sync_propose_command(y, (struct region_command){ .kind = REGION_DO_CANCEL_RESTAMP,
                                                              .number = b->version });
@@ -129,7 +130,7 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
             return;
         c.origin = y->restamp.hlc;
     }
-    writer_id_encode_final_positions(s, b->endings, sync_get_scratch_buffer(y));
+    region_encode_old_writer_id_last_records(s, b->endings, sync_get_scratch_buffer(y));
     c.bytes = buf_all(&y->bytes);
     sync_propose_command(y, c);
 }
@@ -185,8 +186,8 @@ static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t f
         const struct report *r = &t->reports.items[b->report];
         if (r->group == b->group && r->tail.number == last.number && r->tail.chain == last.chain) {
             b->low = b->common;
-            sync_select_peer_for_requests(y,
-                                          sync_peer_find(y, t->next.table.regions[r->place].name));
+            sync_start_or_end_exchange_with_peer(
+                y, sync_peer_find(y, t->next.table.regions[r->place].name));
             return true;
         }
     }
@@ -213,7 +214,7 @@ static void begin_group(struct region_sync *y, struct bisection *b)
     b->low = b->common = other ? 0 : b->high;
     b->begun = true;
     b->diverged = false;
-    sync_select_peer_for_requests(y, NULL);
+    sync_start_or_end_exchange_with_peer(y, NULL);
     if (other)
         ask_next_region(y, b, 0);
 }
@@ -229,7 +230,7 @@ static void end_group(struct region_sync *y, struct bisection *b)
      * that mark. We use 1, the smallest, because records up to that number also become conflicts
      * (review_uncertain_records). */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
-        regions_are_all_upgraded(t))
+        regions_all_confirmed_min_cluster_version(t))
         e->uncertain = 1;
     if (b->common != e->last.number)
         sync_lookup_chain_hash(y, b->group, t->origin, b->common, &e->common.chain);
@@ -320,7 +321,7 @@ bool region_writer_id_change_step(struct region_sync *sync)
     if (!regions_proposed_table(t))
         sync_propose_region_table_change(sync,
                                          (struct region_change){ .kind = REGION_CHANGE_RENEW });
-    if (!region_new_writer_id_is_confirmed(t) || sync->exchange.waits ||
+    if (!region_new_writer_id_is_acked_by_all_regions(t) || sync->exchange.waits ||
         sync->now_ms < sync->duty_ms)
         return false;
     if (b->version != t->version)

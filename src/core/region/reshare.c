@@ -49,8 +49,8 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
             (!rule->previous_group && !span_equal(rule->founder, regions_local_name(s->table))));
 }
 
-bool region_entry_was_replicated_by_old_rule(const struct region_state *s,
-                                             const struct region_entry *e)
+bool region_entry_replicated_by_old_prefix_rule(const struct region_state *s,
+                                                const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
         e->fate == FATE_UNSTAMPED && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
@@ -73,9 +73,9 @@ static bool has_failed_since(const struct region_table *t, struct span name, uin
     return false;
 }
 
-bool region_conflict_loser_is_duplicate(const struct region_state *s,
-                                        const struct region_entry *loser,
-                                        const struct region_entry *winner)
+bool region_conflict_loser_repeats_existing_value(const struct region_state *s,
+                                                  const struct region_entry *loser,
+                                                  const struct region_entry *winner)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, loser);
     if (is_copy(s, rule, loser))
@@ -95,7 +95,7 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
                                              const struct region_entry *resent,
                                              const struct region_entry *local)
 {
-    return region_entry_was_replicated_by_old_rule(s, local) &&
+    return region_entry_replicated_by_old_prefix_rule(s, local) &&
            is_copy(s, region_entry_find_prefix_rule(s, resent), resent) &&
            resent->time_ms < local->time_ms;
 }
@@ -321,7 +321,7 @@ void region_delete_key_left_by_rule_change(struct region_state *s, uint8_t space
     if (outdated && region_key_existed_before_prefix_was_shared(s, &here))
         return;
     if ((listed && !founder_has_newer_keys(s, rule)) ||
-        !region_entry_was_replicated_by_old_rule(s, &here))
+        !region_entry_replicated_by_old_prefix_rule(s, &here))
         conflict_add(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }

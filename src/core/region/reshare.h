@@ -23,9 +23,9 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
 /* After a prefix's sharing rule changes, its existing values are replicated again. Returns true if
  * `loser` is such a copy, and the other regions already have its value or a newer one. It then need
  * not be stored as a conflict. */
-bool region_conflict_loser_is_duplicate(const struct region_state *s,
-                                        const struct region_entry *loser,
-                                        const struct region_entry *winner);
+bool region_conflict_loser_repeats_existing_value(const struct region_state *s,
+                                                  const struct region_entry *loser,
+                                                  const struct region_entry *winner);
 /* True if `resent`, an entry that was replicated again after its prefix's rule changed, has an
  * older value than our entry `local`. That happens if the sending region was restored from a
  * backup. */

@@ -84,7 +84,7 @@ static bool is_shared_with_a_peer(const struct region_sync *y, uint32_t group)
 static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64_t origin)
 {
     const struct region_table *t = state_table(*y->state);
-    int at = region_find_by_writer_id(t, origin);
+    int at = region_find_index_by_writer_id(t, origin);
     const struct sync_peer *p = at < 0 ? NULL : sync_peer_find(y, t->regions[at].name);
     return p && !p->groups[group].comparing;
 }
@@ -113,8 +113,9 @@ static bool floor_is_complete(const struct region_sync *y,
     return true;
 }
 
-enum restamp_step clock_correction_decide_writer_id_switch(
-    struct region_sync *sync, const struct writer_final_position *positions, uint64_t *valid_hlc)
+enum restamp_step clock_correction_check_ready_for_new_writer(
+    struct region_sync *sync, const struct writer_final_position *last_record_by_group,
+    uint64_t *valid_hlc)
 {
     /* The wait needs a timeout, because some missing records can arrive only through anti-entropy,
      * which does not run during a restamp. */
@@ -127,7 +128,7 @@ enum restamp_step clock_correction_decide_writer_id_switch(
         r->hlc = 0;
     }
     *valid_hlc = region_sync_max_replicated_hlc(sync);
-    if (!r->hlc && floor_is_complete(sync, positions, is_caught_up(sync, r->since_ms))) {
+    if (!r->hlc && floor_is_complete(sync, last_record_by_group, is_caught_up(sync, r->since_ms))) {
         r->hlc = *valid_hlc > state_table(s)->cut ? *valid_hlc : state_table(s)->cut;
         r->since_ms = sync->now_ms;
     }

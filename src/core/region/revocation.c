@@ -46,7 +46,7 @@ bool region_is_revocation_marker(struct span key)
     return span_starts(key, keys_prefix(KEYS_REVOCATION));
 }
 
-bool revocation_marker_records_access_regranted(const struct region_entry *e)
+bool revocation_marker_is_for_regranted_access(const struct region_entry *e)
 {
     size_t space_at = keys_prefix(KEYS_REVOCATION).len;
     return entry_is_marker(e) && e->key.len > space_at && (e->key.data[space_at] & REGRANTED);
@@ -68,7 +68,7 @@ static bool marker_read(const struct non_kv_item *x, struct marker *out)
     struct decoder in = { .rest = span_from(span_of(x->bytes, x->key_len),
                                             keys_prefix(KEYS_REVOCATION).len) };
     out->space = decoder_read_byte(&in, REGION_ROLE);
-    out->key = decoder_read_bytes(&in, INT32_MAX);
+    out->key = decoder_read_length_prefixed(&in, INT32_MAX);
     out->grant = decoder_read_u64(&in);
     decoder_read_u64(&in);
     out->replacement = in.rest;
@@ -249,7 +249,8 @@ void revocation_prepare_markers_for_local_write(struct region_state *s,
 {
     struct arena arena;
     struct revocation_parent mount;
-    if (!regions_are_all_upgraded(s->table) || !is_tracked(s, after->space, after->key))
+    if (!regions_all_confirmed_min_cluster_version(s->table) ||
+        !is_tracked(s, after->space, after->key))
         return;
     arena_open_small(&arena, s->alloc);
     grants_for_each_change(before, after, s->cascade_rules, &arena, on_grant_changed,
@@ -260,7 +261,7 @@ void revocation_prepare_markers_for_local_write(struct region_state *s,
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
                                         grant_id_for_secret_settings(before, &arena), SPAN_NONE });
-    if (s->cascade_rules && revocation_entry_disabled_vault_mount(s, after, &arena, &mount))
+    if (s->cascade_rules && revocation_write_has_disabled_vault_mount(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
 }
@@ -324,8 +325,8 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
         return false;
     if (before && entry_is_in_vector(e, before) && !entry_is_in_vector(marker, before))
         return true;
-    return region_entry_count_earlier_home_moves(s, e) <
-               region_entry_count_earlier_home_moves(s, marker) ||
+    return region_count_home_moves_before_entry(s, e) <
+               region_count_home_moves_before_entry(s, marker) ||
            !entry_is_in_vector(marker,
                                region_writer_last_known_version_vector(s, AUTH_GROUP, e->origin));
 }
@@ -384,16 +385,17 @@ static bool is_orphan(const struct region_state *s, const struct region_entry *e
     return orphan;
 }
 
-bool revocation_of_parent_will_delete_winner(const struct region_state *s,
-                                             const struct region_entry *loser,
-                                             const struct region_entry *winner)
+bool revocation_of_mount_or_approle_covers_winner(const struct region_state *s,
+                                                  const struct region_entry *losing_deletion,
+                                                  const struct region_entry *winner)
 {
     struct items markers = { 0 };
     bool deletes = false;
     find_parent_markers(s, winner, &markers);
     for (size_t i = 0; i < markers.list.n; i++) {
         struct region_entry marker = region_entry_from_non_kv_item(s, markers.list.items[i]);
-        deletes = deletes || (marker.origin == loser->origin && marker.number >= loser->number);
+        deletes = deletes || (marker.origin == losing_deletion->origin &&
+                              marker.number >= losing_deletion->number);
     }
     VEC_CLOSE(&markers.list, s->alloc);
     return deletes;
@@ -513,8 +515,8 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
     return changed || restricted;
 }
 
-bool secret_has_revocation_marker_by_its_writer(const struct region_state *s,
-                                                const struct region_entry *e)
+bool secret_has_revocation_marker_by_same_region(const struct region_state *s,
+                                                 const struct region_entry *e)
 {
     struct items markers = { 0 };
     bool marked = false;
@@ -548,9 +550,9 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-bool revocation_markers_cover_lost_secret_write(const struct region_state *s,
-                                                const struct region_entry *loser,
-                                                const struct region_entry *winner)
+bool revocation_markers_cover_losing_secret_write(const struct region_state *s,
+                                                  const struct region_entry *loser,
+                                                  const struct region_entry *winner)
 {
     struct region_entry result = *winner, cause = { 0 };
     struct arena arena;
@@ -590,7 +592,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     arena_open_small(&arena, s->alloc);
     bool changed = remove_revoked(s, &next, before, false, &arena, &cause);
     if (changed && s->clock_rules && is_secret(&next))
-        secret_entry_advance_update_time(&next, &arena);
+        secret_entry_raise_update_time_to_entry_time(&next, &arena);
     /* The old value is stored as a conflict. For a secret, store the new value instead, so that the
      * conflict does not keep the destroyed versions. */
     struct region_entry lost = e;
@@ -700,7 +702,8 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
 static bool is_home(const struct region_state *s)
 {
     uint8_t may = region_get_key_placement(s->table, REGION_OWN_RULE).may;
-    return regions_are_all_upgraded(s->table) && (may == REGION_WRITABLE || may == REGION_DRAINED);
+    return regions_all_confirmed_min_cluster_version(s->table) &&
+           (may == REGION_WRITABLE || may == REGION_DRAINED);
 }
 
 static bool has_grant(const struct region_state *s, struct acl_restriction_checker *c,

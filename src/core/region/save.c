@@ -130,11 +130,11 @@ enum err region_state_load(struct region_state *s, struct span *bytes)
         g->voids = decoder_read_byte(&in, 1);
         g->comparison = decoder_read_varint(&in);
         g->entries = decoder_read_varint(&in);
-        buf_span(&g->heads, decoder_read_bytes(&in, INT32_MAX));
+        buf_span(&g->heads, decoder_read_length_prefixed(&in, INT32_MAX));
     }
     for (size_t n = decoder_read_item_count(&in, REGION_REQUESTS_MAX, REGION_REQUEST_BYTES); n > 0;
          n--) {
-        struct span id = decoder_read_bytes(&in, REGION_REQUEST_BYTES);
+        struct span id = decoder_read_length_prefixed(&in, REGION_REQUEST_BYTES);
         int64_t revision = (int64_t)decoder_read_varint(&in);
         region_remember_request_id(s, id, revision, (int64_t)decoder_read_varint(&in));
     }

@@ -124,7 +124,7 @@ static bool handle_open(struct anti_entropy_server *x, struct decoder *in)
         buf_u64(&x->body, fork);
         buf_u64(&x->body, region_get_applied_chain_hash(s, group, fork));
     } else {
-        replication_positions_encode(s, group, true, &x->body);
+        region_encode_group_replication_positions(s, group, true, &x->body);
     }
     return true;
 }
@@ -252,7 +252,7 @@ static void send_older_versions(struct anti_entropy_server *x, const struct regi
         }
         if (entry_is_in_vector(&e, &x->theirs))
             break;
-        if (region_entry_compare(s, &e, &next) >= 0 ||
+        if (region_entry_compare_write_order(s, &e, &next) >= 0 ||
             (e.there == next.there && e.count == next.count))
             continue;
         bytes += e.key.len + e.value.len;

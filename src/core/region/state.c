@@ -119,7 +119,7 @@ void region_enable_repeated_restore_handling(struct region_state *s, bool enable
     s->table->restore_rules = enabled;
 }
 
-void region_enable_clock_correction_cancel(struct region_state *s, bool enabled)
+void region_enable_canceling_clock_correction(struct region_state *s, bool enabled)
 {
     s->cancels_restamps = enabled;
 }
@@ -385,8 +385,8 @@ static bool has_conflict_at(const struct region_state *s, const struct request_m
     return false;
 }
 
-bool region_request_write_may_be_discarded(const struct region_state *s, const uint8_t *request_id,
-                                           struct arena *arena)
+bool region_write_may_have_been_discarded(const struct region_state *s, const uint8_t *request_id,
+                                          struct arena *arena)
 {
     const struct request_memo *m = find_request(s, request_id);
     /* Look for the conflict in the current store, and then in the store as of the request's
@@ -495,8 +495,8 @@ struct region_stats region_get_stats(const struct region_state *s)
     return s ? s->counts : (struct region_stats){ 0 };
 }
 
-const struct region_applied_record *region_get_applied_records(const struct region_state *s,
-                                                               size_t *n)
+const struct region_applied_record *
+region_get_records_applied_by_last_command(const struct region_state *s, size_t *n)
 {
     *n = s ? s->written.n : 0;
     return s ? s->written.items : NULL;

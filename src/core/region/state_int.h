@@ -147,7 +147,7 @@ struct region_state {
     bool conflict_rules;   /* see region_enable_trimming_of_stored_conflicts */
     bool clock_rules;      /* see region_enable_clock_correction */
     bool denylist_rules;   /* see region_enable_durable_denylists */
-    bool cancels_restamps; /* see region_enable_clock_correction_cancel */
+    bool cancels_restamps; /* see region_enable_canceling_clock_correction */
     bool archive_rules;    /* see region_enable_saving_deleted_transit_keys */
     bool rejoin_rules;     /* see region_enable_rejoin_after_forced_failover */
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
@@ -263,10 +263,10 @@ struct region_entry region_entry_from_non_kv_item(const struct region_state *s,
 struct region_entry region_entry_find(const struct region_state *s, uint8_t space, struct span key);
 /* Returns the id of the entry's replication group, or 0 if its key is local to this region. */
 uint32_t region_entry_group_id(const struct region_state *s, const struct region_entry *e);
-uint64_t region_entry_count_earlier_home_moves(const struct region_state *s,
-                                               const struct region_entry *e);
-int region_entry_compare(const struct region_state *s, const struct region_entry *a,
-                         const struct region_entry *b);
+uint64_t region_count_home_moves_before_entry(const struct region_state *s,
+                                              const struct region_entry *e);
+int region_entry_compare_write_order(const struct region_state *s, const struct region_entry *a,
+                                     const struct region_entry *b);
 struct kv_stamp region_entry_make_kv_stamp(struct region_state *s, uint32_t group,
                                            const struct region_entry *e);
 /* Stores e as its key's entry. THERE_NOTHING removes the existing entry. */
@@ -313,9 +313,9 @@ void anti_entropy_undo_log_add_losing_write(struct region_state *s, uint32_t gro
 /* Call when a replicated write `loser` loses to the entry `local`. Saves `loser` if the
  * timestamp of `local` could still be corrected for a wrong clock (restamp.c), because `loser`
  * might then win. */
-void clock_correction_save_losing_write(struct region_state *s, uint32_t group,
-                                        const struct region_entry *local,
-                                        const struct region_entry *loser);
+void clock_correction_save_loser_that_may_win(struct region_state *s, uint32_t group,
+                                              const struct region_entry *local,
+                                              const struct region_entry *loser);
 /* True if `e` is a write of this region that some region has not confirmed. */
 bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
                                          const struct region_entry *e);
@@ -394,7 +394,7 @@ bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct 
 void keyring_add_conflict_if_archive_deleted(struct region_state *s, struct span key);
 /* Calls keyring_add_conflict_if_archive_deleted for each archive entry that anti-entropy has
  * copied. Call this when the comparison ends, before the version vector advances. */
-void keyring_add_conflicts_after_anti_entropy(struct region_state *s);
+void keyring_add_conflicts_for_deleted_archives(struct region_state *s);
 /* True if `e` holds archived versions of a transit key, which must be saved in a conflict if a
  * concurrent deletion removes them. */
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
@@ -468,8 +468,8 @@ struct saved_failover_epoch {
 };
 struct saved_failover_epoch failover_epoch_save_before_rule_change(const struct region_state *s,
                                                                    struct arena *arena);
-void failover_epoch_restore_after_rule_change(struct region_state *s,
-                                              struct saved_failover_epoch saved, int64_t now_ms);
+void failover_epoch_carry_over_after_rule_change(struct region_state *s,
+                                                 struct saved_failover_epoch saved, int64_t now_ms);
 /* Raises this home region's range of version numbers (era.h) above the versions that the prefix's
  * keys got under earlier sharing rules. */
 void failover_epoch_raise_above_existing_versions(struct region_state *s,
@@ -488,7 +488,7 @@ struct span revocation_marker_get_deleted_user_name(const struct region_state *s
 /* True if `e` is a marker which says that revoked access was deliberately granted again. Each
  * region can create this marker by itself from the writes that it receives, so it is normal for the
  * regions' copies to have different timestamps. */
-bool revocation_marker_records_access_regranted(const struct region_entry *e);
+bool revocation_marker_is_for_regranted_access(const struct region_entry *e);
 /* Prepares a revocation marker (revocation.c) for each grant that a local write has revoked. */
 void revocation_prepare_markers_for_local_write(struct region_state *s,
                                                 const struct region_entry *before,
@@ -498,20 +498,20 @@ void revocation_prepare_markers_for_local_write(struct region_state *s,
 void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
                                           const struct region_op *ops, size_t n,
                                           const struct region_write_info *write_info);
-/* True if the deletion `loser` takes effect although it lost to `winner`. Its writer also deleted
- * the enclosing Vault mount or AppRole, so the home region will delete `winner`. */
-bool revocation_of_parent_will_delete_winner(const struct region_state *s,
-                                             const struct region_entry *loser,
-                                             const struct region_entry *winner);
+/* True if the deletion `losing_deletion` takes effect although it lost to `winner`. Its writer also
+ * deleted the enclosing Vault mount or AppRole, so the home region will delete `winner`. */
+bool revocation_of_mount_or_approle_covers_winner(const struct region_state *s,
+                                                  const struct region_entry *losing_deletion,
+                                                  const struct region_entry *winner);
 /* True if revocation markers will apply every change of the losing write `loser` to the winning
  * secret `winner`. */
-bool revocation_markers_cover_lost_secret_write(const struct region_state *s,
-                                                const struct region_entry *loser,
-                                                const struct region_entry *winner);
+bool revocation_markers_cover_losing_secret_write(const struct region_state *s,
+                                                  const struct region_entry *loser,
+                                                  const struct region_entry *winner);
 /* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
  * that secret, for example by destroying a version. */
-bool secret_has_revocation_marker_by_its_writer(const struct region_state *s,
-                                                const struct region_entry *e);
+bool secret_has_revocation_marker_by_same_region(const struct region_state *s,
+                                                 const struct region_entry *e);
 
 /* Call before storing the secret `loser` as a conflict. Erases the versions that another home
  * region has destroyed, so that the conflict does not preserve their data. */
@@ -565,8 +565,8 @@ struct replication_positions {
     struct region_vector applied, stable;
     struct span homes;
 };
-void replication_positions_encode(const struct region_state *s, uint32_t group, bool with_details,
-                                  struct buf *out);
+void region_encode_group_replication_positions(const struct region_state *s, uint32_t group,
+                                               bool with_details, struct buf *out);
 bool replication_positions_decode(struct span bytes, struct arena *arena,
                                   struct replication_positions *out);
 enum err anti_entropy_begin_merge(struct region_state *s, const struct region_command *c,
@@ -577,11 +577,12 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
 void anti_entropy_abort_merge(struct region_state *s, uint32_t group);
 bool anti_entropy_entry_needs_repair(const struct region_state *s,
                                      const struct region_entry *remote);
-/* Finds the value that the entry `local` overwrote, if `local` is another region's write that
- * has since been discarded. This happens when anti-entropy copies a write and the source region is
- * lost before the run completes. Returns false if there is no such value. */
+/* Finds the value that the entry `discarded_write` overwrote, if `discarded_write` is another
+ * region's write that has since been discarded. This happens when anti-entropy copies a write and
+ * the source region is lost before the run completes. Returns false if there is no such value. */
 bool anti_entropy_find_entry_to_restore(const struct region_state *s,
-                                        const struct region_entry *local, struct region_entry *out);
+                                        const struct region_entry *discarded_write,
+                                        struct region_entry *overwritten_out);
 bool anti_entropy_must_discard_entry(const struct region_state *s, uint32_t group,
                                      const struct region_entry *local);
 enum err anti_entropy_apply_repair_command(struct region_state *s, const struct region_command *c);
@@ -598,13 +599,13 @@ struct state_before_table_change {
     bool restored; /* this region was restored from a backup, and has written nothing since */
 };
 /* Call when a new version of the region table takes effect. */
-void writer_id_on_region_table_change(struct region_state *s,
-                                      struct state_before_table_change before);
+void region_update_streams_on_table_change(struct region_state *s,
+                                           struct state_before_table_change before);
 void region_apply_fork_detected_command(struct region_state *s, const struct region_command *c,
                                         int64_t now_ms);
-void writer_id_encode_final_positions(const struct region_state *s,
-                                      const struct writer_final_position *positions,
-                                      struct buf *out);
+void region_encode_old_writer_id_last_records(
+    const struct region_state *s, const struct writer_final_position *last_record_by_group,
+    struct buf *out);
 enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
                                         int64_t now_ms, struct arena *arena);
 void region_resume_shared_writes(struct region_state *s);
@@ -622,8 +623,8 @@ bool region_entry_predates_current_prefix_rule(const struct region_state *s, uin
                                                const struct region_entry *e);
 /* True if `e` was replicated under an earlier sharing rule of its prefix. Every region under that
  * rule had `e`, because a rule is replaced only once they all have the same writes. */
-bool region_entry_was_replicated_by_old_rule(const struct region_state *s,
-                                             const struct region_entry *e);
+bool region_entry_replicated_by_old_prefix_rule(const struct region_state *s,
+                                                const struct region_entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */
 void region_save_old_rule_write_as_conflict(struct region_state *s,

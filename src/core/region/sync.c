@@ -59,7 +59,7 @@ void sync_propose_command(struct region_sync *sync, struct region_command c)
     sync->io.propose(sync->io.context, &c);
 }
 
-void region_sync_on_applied(struct region_sync *sync)
+void region_sync_on_proposal_finished(struct region_sync *sync)
 {
     sync->pending -= sync->pending > 0;
 }
@@ -89,10 +89,10 @@ void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint6
     buf_varint(out, serial);
 }
 
-void sync_select_peer_for_requests(struct region_sync *sync, struct sync_peer *p)
+void sync_start_or_end_exchange_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null)
 {
     struct exchange *x = &sync->exchange;
-    x->peer = p;
+    x->peer = peer_or_null;
     x->id = prng_next(&sync->random) | 1;
     x->serial = 0;
     x->waits = false;

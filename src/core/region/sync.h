@@ -16,9 +16,9 @@
 /* No callback may call back into this module. */
 struct region_io {
     void *context;
-    /* Appends a command to the log, in order. The node must call region_sync_on_applied for each
-     * command, unless it loses leadership. At most REGION_SYNC_WINDOW commands are in flight, and
-     * they carry at most the data of one anti-entropy reply. */
+    /* Appends a command to the log, in order. The node must call region_sync_on_proposal_finished
+     * for each command, unless it loses leadership. At most REGION_SYNC_WINDOW commands are in
+     * flight, and they carry at most the data of one anti-entropy reply. */
     void (*propose)(void *context, const struct region_command *c);
     /* Sends a request to the connected member of the region, which passes it to
      * anti_entropy_server_on_request. */
@@ -63,11 +63,11 @@ void region_sync_on_backup_restored(struct region_sync *sync);
 bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf *out);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
 void region_sync_set_leader(struct region_sync *sync, bool is_leader);
-/* Call every 100 ms, and after region_sync_on_applied or region_sync_on_reply. Returns true if it
- * must be called again in the next loop iteration. */
+/* Call every 100 ms, and after region_sync_on_proposal_finished or region_sync_on_reply. Returns
+ * true if it must be called again in the next loop iteration. */
 bool region_sync_step(struct region_sync *sync, int64_t now_ms, int64_t wall_ms);
 /* Call when a proposed command was applied, or was rejected before it reached the log. */
-void region_sync_on_applied(struct region_sync *sync);
+void region_sync_on_proposal_finished(struct region_sync *sync);
 void region_sync_on_reply(struct region_sync *sync, struct span from, struct span reply);
 
 /* ---- beats: the heartbeat payloads with a region's replication positions, sent in both directions
@@ -81,9 +81,10 @@ enum err region_sync_on_heartbeat(struct region_sync *sync, struct span from, st
 enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span from,
                                           struct span beat, int64_t now_ms) MUST_CHECK;
 /* Records how fresh the last heartbeat of region `region` is: it shows that region's state at
- * `state_ms` or later. Call right after region_sync_on_heartbeat, if the transit time is known. */
-void region_sync_set_peer_heartbeat_time(struct region_sync *sync, struct span region,
-                                         int64_t state_ms);
+ * `peer_state_as_of_ms` or later. Call right after region_sync_on_heartbeat, if the transit time is
+ * known. */
+void region_sync_set_peer_heartbeat_freshness(struct region_sync *sync, struct span region,
+                                              int64_t peer_state_as_of_ms);
 void region_sync_set_rtt(struct region_sync *sync, struct span region, int64_t rtt_ms);
 /* Call when the connection that carries our requests to the region has closed. */
 void region_sync_on_disconnect(struct region_sync *sync, struct span region);
@@ -124,7 +125,7 @@ uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync);
  * empty. */
 void region_sync_schedule_repair(struct region_sync *sync, struct span region);
 /* Allows catching up from the named region even if that region is still catching up itself. */
-void region_sync_allow_catch_up_from(struct region_sync *sync, struct span region);
+void region_sync_allow_catch_up_from_lagging_peer(struct region_sync *sync, struct span region);
 
 struct region_sync_status {
     struct span source;            /* source region of the running comparison or repair, or empty */

@@ -73,7 +73,7 @@ struct sync_peer {
     bool auth, drained, trusted, clock_ahead;
     uint64_t origin, proof;
     int64_t heard_ms, rtt_ms, ask_from_ms;
-    /* True if region_sync_set_peer_heartbeat_time has set state_ms for the peer's last
+    /* True if region_sync_set_peer_heartbeat_freshness has set state_ms for the peer's last
      * heartbeat. */
     bool timed;
     int64_t state_ms;
@@ -167,7 +167,7 @@ struct buf *sync_get_scratch_buffer(struct region_sync *sync); /* clears and ret
 /* Proposes a change of the region table, at most once per SYNC_RETRY_MS. */
 void sync_propose_region_table_change(struct region_sync *sync, struct region_change c);
 /* Starts a new exchange with p, or ends the current exchange if p is NULL. */
-void sync_select_peer_for_requests(struct region_sync *sync, struct sync_peer *p);
+void sync_start_or_end_exchange_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null);
 /* Begins a request and returns the buffer for its body. sync_send_request_to_peer sends it. */
 struct buf *sync_begin_request(struct region_sync *sync, enum message_kind kind);
 void sync_send_request_to_peer(struct region_sync *sync);
@@ -216,8 +216,9 @@ enum restamp_step { RESTAMP_WAIT, RESTAMP_SWITCH, RESTAMP_CANCEL };
  * from the other regions' heartbeats. If the heartbeats do not arrive in time, the correction is
  * cancelled. Before cluster version 24, the region instead switches to the new id without
  * correcting any timestamp. */
-enum restamp_step clock_correction_decide_writer_id_switch(
-    struct region_sync *sync, const struct writer_final_position *positions, uint64_t *valid_hlc);
+enum restamp_step clock_correction_check_ready_for_new_writer(
+    struct region_sync *sync, const struct writer_final_position *last_record_by_group,
+    uint64_t *valid_hlc);
 void clock_correction_queue_write(struct region_sync *sync, const struct region_entry *e);
 bool clock_correction_propose_queued_writes(
     struct region_sync *sync); /* returns false if no writes were queued */
@@ -253,8 +254,8 @@ struct fork_check {
 bool fork_check_compare_chain_hashes_step(struct region_sync *sync, struct fork_check *check);
 /* Directs further requests to the anti-entropy source again, after a request went to the region
  * that wrote a stream. */
-void fork_check_switch_peer_back_to_source(struct region_sync *sync,
-                                           const struct fork_check *check);
+void fork_check_return_to_anti_entropy_source(struct region_sync *sync,
+                                              const struct fork_check *check);
 /* True if the local entry `e` comes from a writer whose history we could not verify against the
  * source region's. The source then may never have had `e`, even though it has applied a record with
  * the same number. */

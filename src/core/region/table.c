@@ -124,7 +124,7 @@ static bool read_regions(struct span *s, struct arena *arena, struct region_tabl
         if (!span_sized(s, REGION_NAME_MAX, &r->name) || !region_name_is_valid(r->name) ||
             !span_u64(s, &r->origin) || !read_urls(s, arena, r) ||
             region_find_index_by_name(out, r->name) >= 0 ||
-            (r->origin && region_find_by_writer_id(out, r->origin) >= 0))
+            (r->origin && region_find_index_by_writer_id(out, r->origin) >= 0))
             return false;
         r->name = arena_copy(arena, r->name);
         out->n_regions = i + 1;
@@ -255,7 +255,7 @@ int region_find_index_by_name(const struct region_table *t, struct span name)
     return -1;
 }
 
-int region_find_by_writer_id(const struct region_table *t, uint64_t writer_id)
+int region_find_index_by_writer_id(const struct region_table *t, uint64_t writer_id)
 {
     for (size_t i = 0; writer_id && i < t->n_regions; i++)
         if (t->regions[i].origin == writer_id)
@@ -310,7 +310,7 @@ region_find_retired_writer_id(const struct region_table *t, uint32_t group, uint
 
 struct span region_name_for_writer_id(const struct region_table *t, uint64_t writer_id)
 {
-    int at = region_find_by_writer_id(t, writer_id);
+    int at = region_find_index_by_writer_id(t, writer_id);
     const struct region_retired_writer *e =
         at < 0 ? region_find_retired_writer_id(t, 0, writer_id) : NULL;
     return at >= 0 ? t->regions[at].name : e ? e->name : SPAN_NONE;

@@ -140,7 +140,7 @@ struct region_table {
     /* Records with timestamps up to this time are accepted even if they are ahead of the local
      * clock (REGION_CHANGE_ACCEPT). */
     int64_t accepted_ms;
-    bool upgraded;       /* see regions_are_all_upgraded */
+    bool upgraded; /* see regions_all_confirmed_min_cluster_version */
     /* A pending rule that will replace the current rule of its prefix; the prefix is empty if there
      * is none. A rule of kind REGION_LOCAL stops sharing the prefix. See reshare.c. */
     struct region_prefix_rule target;
@@ -155,7 +155,7 @@ enum err region_table_decode(struct span bytes, struct arena *arena,
                              struct region_table *out) MUST_CHECK;
 int region_find_index_by_name(const struct region_table *t, struct span name); /* index, or -1 */
 /* Returns the index of the region whose current writer id is `writer_id`, or -1. */
-int region_find_by_writer_id(const struct region_table *t, uint64_t writer_id);
+int region_find_index_by_writer_id(const struct region_table *t, uint64_t writer_id);
 /* Returns the rule of exactly this prefix, or NULL. */
 const struct region_prefix_rule *region_get_prefix_rule(const struct region_table *t,
                                                         struct span prefix);
@@ -203,7 +203,7 @@ bool regions_local_region_is_drained(const struct regions *r);
  * Regions learn of the upgrade at different times. But each learns of it before it applies a record
  * that was written after the upgrade, because a record waits for the table version that its writer
  * had. */
-bool regions_are_all_upgraded(const struct regions *r);
+bool regions_all_confirmed_min_cluster_version(const struct regions *r);
 /* Returns the regions that have not confirmed this region's proposed table, as a bit mask of
  * indexes into that table. */
 uint32_t regions_yet_to_ack_proposed_table_mask(const struct regions *r);
@@ -212,8 +212,8 @@ uint32_t regions_yet_to_ack_proposed_table_mask(const struct regions *r);
  * group's regions in the current and the proposed table. Writes at most 2 * REGIONS_MAX ids to out.
  * A region that has not reported its id yet is listed as 0, and has no records.
  */
-size_t regions_list_writers_for_tombstone_gc(const struct regions *r, uint32_t group,
-                                             uint64_t *out);
+size_t regions_list_writers_that_need_tombstones(const struct regions *r, uint32_t group,
+                                                 uint64_t *out);
 /* True if this region is allowed to accept the record. A record is refused if it comes after the
  * final record of a retired writer id. All records of a writer id are refused while a proposal to
  * retire that id, which this region has confirmed, is still pending. */
@@ -340,7 +340,8 @@ enum region_change_kind {
     /* Determines again where the stream of a retired writer id ends. This is needed if the table
      * names a final record that no remaining region has. Proposed automatically. */
     REGION_CHANGE_RECOUNT,
-    REGION_CHANGE_UPGRADE, /* makes regions_are_all_upgraded return true; proposed automatically */
+    /* makes regions_all_confirmed_min_cluster_version return true; proposed automatically */
+    REGION_CHANGE_UPGRADE,
     REGION_CHANGE_UNSHARE, /* ends the sharing of `prefix` */
     /* Replaces a prefix's sharing rule with the pending rule in region_table.target. The change's
      * `id` field holds the timestamp of the switch. Proposed automatically. */
@@ -362,7 +363,8 @@ struct region_change {
     struct span webhook; /* new merge webhook for an existing prefix with the "siblings" policy */
     const struct span *names;
     size_t n_names;
-    bool upgraded; /* for a new federation: regions_are_all_upgraded is true from the start */
+    /* for a new federation: regions_all_confirmed_min_cluster_version is true from the start */
+    bool upgraded;
 };
 void region_change_encode(const struct region_change *c, struct buf *out);
 enum err region_change_decode(struct span bytes, struct arena *arena,

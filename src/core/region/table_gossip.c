@@ -200,7 +200,7 @@ static bool rejoin_must_yield(const struct regions *r, const struct gossip *w)
 {
     return regions_local_region_removal_reason(r) && w->next.epoch == r->next.table.epoch &&
            (w->next.n_regions < w->now.n_regions ||
-            (region_find_by_writer_id(&w->now, w->proposer) < 0 && w->proposer < r->origin));
+            (region_find_index_by_writer_id(&w->now, w->proposer) < 0 && w->proposer < r->origin));
 }
 
 static bool sender_has_priority(const struct regions *r, const struct gossip *w)
@@ -224,7 +224,7 @@ static enum step evaluate_as_proposer(const struct regions *r, const struct goss
         uint64_t origin = at >= 0 ? r->next.table.regions[at].origin : UINT64_MAX;
         return at >= 0 &&
                        (origin ? origin == w->origin
-                               : region_find_by_writer_id(&r->next.table, w->origin) < 0) &&
+                               : region_find_index_by_writer_id(&r->next.table, w->origin) < 0) &&
                        !(r->confirmed >> at & 1)
                    ? STEP_PEER_CONFIRMED
                    : STEP_NOTHING;
@@ -257,11 +257,11 @@ static enum step evaluate_as_confirmer(const struct regions *r, const struct gos
 }
 
 /* True if adopting the sender's table would undo an upgrade: our table says that all regions are
- * upgraded (regions_are_all_upgraded), and the sender's does not. This can happen after a split
- * brain. */
+ * upgraded (regions_all_confirmed_min_cluster_version), and the sender's does not. This can happen
+ * after a split brain. */
 static bool would_downgrade(const struct regions *r, const struct gossip *w)
 {
-    return regions_are_all_upgraded(r) && !w->now.upgraded;
+    return regions_all_confirmed_min_cluster_version(r) && !w->now.upgraded;
 }
 
 static bool should_adopt(const struct regions *r, const struct gossip *w)
@@ -272,7 +272,7 @@ static bool should_adopt(const struct regions *r, const struct gossip *w)
      * it. */
     if (!r->now.table.epoch)
         return r->next.table.epoch && w->now.epoch >= r->next.table.epoch &&
-               region_find_by_writer_id(&w->now, r->origin) >= 0;
+               region_find_index_by_writer_id(&w->now, r->origin) >= 0;
     if (was_removed(&w->now, r->origin))
         return true;
     return w->now.epoch > r->now.table.epoch && !expels_sender(r, w);
@@ -359,7 +359,7 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
     if (!r->now.table.epoch && w->next.regions[named].origin)
         /* This cluster has never joined, but the proposal lists it as an existing region. */
         return ERR_REGION_FOREIGN;
-    int at = region_find_by_writer_id(&w->next, r->origin);
+    int at = region_find_index_by_writer_id(&w->next, r->origin);
     return at >= 0 && !span_equal(w->next.regions[at].name, w->to) ? ERR_REGION_COPY : ERR_OK;
 }
 
@@ -398,7 +398,7 @@ static bool proposes_new_origin(const struct regions *r)
            !was_removed(&r->next.table, r->origin);
 }
 
-bool region_new_writer_id_is_confirmed(const struct regions *r)
+bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r)
 {
     return proposes_new_origin(r) && !regions_yet_to_ack_proposed_table_mask(r);
 }
@@ -439,13 +439,14 @@ static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_
     region_table_activate(r, &t, now_ms);
 }
 
-void region_activate_new_writer_id(struct regions *r, const struct writer_final_position *positions,
+void region_activate_new_writer_id(struct regions *r,
+                                   const struct writer_final_position *last_record_by_group,
                                    struct arena *arena)
 {
     struct region_table t;
     struct region_retired_writer *ended = fill_in_proposal(r, arena, &t);
     for (struct region_retired_writer *e = ended; e < ended + t.n_ended; e++) {
-        const struct writer_final_position *end = &positions[e->group];
+        const struct writer_final_position *end = &last_record_by_group[e->group];
         if (e->origin != r->origin)
             continue;
         e->last = end->last.number;

@@ -219,8 +219,8 @@ struct prefix_home *region_find_or_add_home_of_prefix(struct regions *r, struct 
     return &r->homes.items[r->homes.n - 1];
 }
 
-void region_remember_home_move(struct regions *r, struct span prefix,
-                               struct home_generation generation)
+void region_add_home_move_to_history(struct regions *r, struct span prefix,
+                                     struct home_generation generation)
 {
     const struct prefix_home *h = region_find_or_add_home_of_prefix(r, prefix);
     generation.home = (size_t)(h - r->homes.items);
@@ -309,7 +309,7 @@ static enum err apply_home_op(struct regions *r, struct span body, struct region
                     handed ? region_name_for_writer_id(&r->now.table, mark.origin) : SPAN_NONE);
     region_name_set(&entry.region, region);
     if (!handed)
-        region_remember_home_move(
+        region_add_home_move_to_history(
             r, prefix, (struct home_generation){ 0, entry.turn, mark.origin, mark.number });
     region_update_prefix_home_if_newer(r, prefix, &entry);
     return ERR_OK;

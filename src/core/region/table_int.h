@@ -140,10 +140,11 @@ bool writer_ids_are_of_same_region(uint64_t a, uint64_t b);
  * `why`. */
 void region_table_pause_shared_writes(struct regions *r, enum writer_retirement_reason why,
                                       int64_t now_ms);
-bool region_new_writer_id_is_confirmed(const struct regions *r);
-/* Activates the confirmed table that gives this region a new origin (writer id). `positions` is
- * indexed by group id. */
-void region_activate_new_writer_id(struct regions *r, const struct writer_final_position *positions,
+bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r);
+/* Activates the confirmed table that gives this region a new origin (writer id).
+ * `last_record_by_group` is indexed by group id. */
+void region_activate_new_writer_id(struct regions *r,
+                                   const struct writer_final_position *last_record_by_group,
                                    struct arena *arena);
 /* Returns the name of the removed region whose proposal to rejoin is pending here, or an empty span
  * if there is none. */
@@ -170,8 +171,8 @@ bool region_is_initial_sync_done(const struct regions *r, const struct region_pr
 /* True if this region shared the rule's prefix, and has yet to replicate the keys that it already
  * had there. */
 bool region_must_send_initial_sync(const struct regions *r, const struct region_prefix_rule *rule);
-void region_remember_home_move(struct regions *r, struct span prefix,
-                               struct home_generation generation);
+void region_add_home_move_to_history(struct regions *r, struct span prefix,
+                                     struct home_generation generation);
 /* Undoes the home region changes that the writer `writer_id` made after the given record number. */
 void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t writer_id,
                                          uint64_t record_number);

@@ -180,26 +180,26 @@ static bool load_joining(struct regions *r, struct span *s)
 void region_decode_and_merge_prefix_homes(struct regions *r, struct decoder *in)
 {
     while (decoder_read_byte(in, 1)) {
-        struct span prefix = decoder_read_bytes(in, REGION_PREFIX_MAX);
+        struct span prefix = decoder_read_length_prefixed(in, REGION_PREFIX_MAX);
         struct prefix_home h = { .turn = decoder_read_varint(in) };
         h.mark.hlc = decoder_read_u64(in);
         h.mark.origin = decoder_read_u64(in);
         h.mark.number = decoder_read_varint(in);
-        region_name_set(&h.region, decoder_read_bytes(in, REGION_NAME_MAX));
+        region_name_set(&h.region, decoder_read_length_prefixed(in, REGION_NAME_MAX));
         h.handed = decoder_read_byte(in, 1);
-        region_name_set(&h.from, decoder_read_bytes(in, REGION_NAME_MAX));
+        region_name_set(&h.from, decoder_read_length_prefixed(in, REGION_NAME_MAX));
         in->bad = in->bad || !prefix.len;
         if (r && !in->bad)
             region_update_prefix_home_if_newer(r, prefix, &h);
     }
     while (decoder_read_byte(in, 1)) {
-        struct span prefix = decoder_read_bytes(in, REGION_PREFIX_MAX);
+        struct span prefix = decoder_read_length_prefixed(in, REGION_PREFIX_MAX);
         struct home_generation t = { .turn = decoder_read_varint(in) };
         t.origin = decoder_read_u64(in);
         t.number = decoder_read_varint(in);
         in->bad = in->bad || !prefix.len;
         if (r && !in->bad)
-            region_remember_home_move(r, prefix, t);
+            region_add_home_move_to_history(r, prefix, t);
     }
 }
 

@@ -115,7 +115,7 @@ bool regions_local_region_is_drained(const struct regions *r)
     return r && r->drained;
 }
 
-bool regions_are_all_upgraded(const struct regions *r)
+bool regions_all_confirmed_min_cluster_version(const struct regions *r)
 {
     return r && r->now.table.upgraded;
 }
@@ -144,7 +144,8 @@ static size_t add_group(const struct region_table *t, uint32_t group, uint64_t *
     return n;
 }
 
-size_t regions_list_writers_for_tombstone_gc(const struct regions *r, uint32_t group, uint64_t *out)
+size_t regions_list_writers_that_need_tombstones(const struct regions *r, uint32_t group,
+                                                 uint64_t *out)
 {
     size_t n = r ? add_group(&r->now.table, group, out, 0) : 0;
     return r ? add_group(&r->next.table, group, out, n) : 0;
@@ -163,7 +164,7 @@ bool regions_may_accept_replication_record(const struct regions *r, uint32_t gro
     if (ended)
         return number <= ended->last;
     const struct region_group *g = region_group_find(&r->now.table, group);
-    int at = region_find_by_writer_id(&r->now.table, writer_id);
+    int at = region_find_index_by_writer_id(&r->now.table, writer_id);
     return g && at >= 0 && g->regions >> at & 1;
 }
 
@@ -196,7 +197,7 @@ void regions_mark_local_region_joined(struct regions *r, uint32_t group)
 struct span region_name_of_rejoining_region(const struct regions *r)
 {
     bool outsider = r->now.table.epoch && r->proposer != r->origin &&
-                    region_find_by_writer_id(&r->now.table, r->proposer) < 0;
+                    region_find_index_by_writer_id(&r->now.table, r->proposer) < 0;
     return outsider ? region_name_for_writer_id(&r->next.table, r->proposer) : SPAN_NONE;
 }
 

@@ -193,7 +193,7 @@ TEST(region_table_withdrawn)
     EXPECT(add(0, "ap") == ERR_OK && send_gossip(0, 1, "us") == ERR_OK);
     EXPECT(regions_proposed_table(clusters[1].regions) && add(1, "af") == ERR_REGION_PENDING);
     uint64_t counted[2 * REGIONS_MAX];
-    EXPECT(regions_list_writers_for_tombstone_gc(clusters[1].regions, 1, counted) == 3 &&
+    EXPECT(regions_list_writers_that_need_tombstones(clusters[1].regions, 1, counted) == 3 &&
            counted[2] == 0);
     EXPECT(apply_change(1, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }) ==
            ERR_REGION_PENDING);
@@ -398,18 +398,21 @@ TEST(region_table_upgrade_needs_all_regions_and_stays)
     region_table_encode(regions_current_table(clusters[0].regions), &b);
     EXPECT(b.data[0] == 1); /* the format that older releases read */
     buf_close(&b);
-    EXPECT(apply_change(0, upgrade) == ERR_OK && !regions_are_all_upgraded(clusters[0].regions));
-    EXPECT(!send_gossip(0, 1, "us") && !regions_are_all_upgraded(clusters[1].regions));
-    EXPECT(!send_gossip(1, 0, "eu") && regions_are_all_upgraded(clusters[0].regions));
+    EXPECT(apply_change(0, upgrade) == ERR_OK &&
+           !regions_all_confirmed_min_cluster_version(clusters[0].regions));
+    EXPECT(!send_gossip(0, 1, "us") &&
+           !regions_all_confirmed_min_cluster_version(clusters[1].regions));
+    EXPECT(!send_gossip(1, 0, "eu") &&
+           regions_all_confirmed_min_cluster_version(clusters[0].regions));
     EXPECT(apply_change(0, upgrade) == ERR_REGION_THERE);
     /* Region "us" removes region "eu" before "us" learns that the upgrade has taken effect. */
     struct region_change remove = { .kind = REGION_CHANGE_REMOVE, .name = SPAN("eu") };
     remove.force = true;
     EXPECT(apply_change(1, remove) == ERR_OK && !send_gossip(1, 0, "eu"));
-    EXPECT(regions_are_all_upgraded(clusters[0].regions) &&
+    EXPECT(regions_all_confirmed_min_cluster_version(clusters[0].regions) &&
            !regions_local_region_removal_reason(clusters[0].regions));
     EXPECT(apply_change(1, upgrade) == ERR_OK && !send_gossip(1, 0, "eu"));
-    EXPECT(regions_are_all_upgraded(clusters[0].regions) &&
+    EXPECT(regions_all_confirmed_min_cluster_version(clusters[0].regions) &&
            regions_local_region_removal_reason(clusters[0].regions));
     EXPECT(teardown());
 }

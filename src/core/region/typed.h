@@ -78,7 +78,7 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, 
  * are stored. Call this before storing a part of the key `next_key`, and with an empty span at the
  * end of a command. If the previous call named a different key, this call writes that key's merged
  * value to the store. */
-void crdt_flush_merged_value_on_key_change(struct region_state *s, struct span next_key);
+void crdt_flush_merged_value_of_previous_key(struct region_state *s, struct span next_key);
 /* Rewrites `loser`, an internal part of a CRDT value that lost a conflict, as a client operation
  * such as {"add": 5}. Users can then read and redo it from the conflict list. Returns false if
  * there is nothing to report. Set `may_exist_elsewhere` if other regions may still have the part

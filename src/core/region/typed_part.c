@@ -12,7 +12,7 @@ bool crdt_part_from_entry(const struct region_entry *e, struct span *key, struct
 {
     enum { IDS = 1 + 2 * sizeof(uint64_t) };
     struct decoder name = { .rest = e->key }, value = { .rest = e->value };
-    *key = decoder_read_bytes(&name, INT32_MAX);
+    *key = decoder_read_length_prefixed(&name, INT32_MAX);
     *out = (struct crdt_part){ .tag = decoder_read_byte(&name, UINT8_MAX) };
     if (name.rest.len < IDS || !span_take(&name.rest, name.rest.len - IDS, &out->text))
         return false;
@@ -22,7 +22,7 @@ bool crdt_part_from_entry(const struct region_entry *e, struct span *key, struct
     out->gone = !e->value.len;
     out->serial = decoder_read_varint(&value);
     out->amount = (int64_t)decoder_read_varint(&value);
-    out->region = decoder_read_bytes(&value, REGION_NAME_MAX);
+    out->region = decoder_read_length_prefixed(&value, REGION_NAME_MAX);
     out->value = value.rest;
     return !name.bad && (out->gone || !value.bad);
 }

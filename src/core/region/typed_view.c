@@ -168,7 +168,7 @@ static void record_losing_writers(struct region_state *s, const struct crdt *t)
     }
 }
 
-void crdt_flush_merged_value_on_key_change(struct region_state *s, struct span next_key)
+void crdt_flush_merged_value_of_previous_key(struct region_state *s, struct span next_key)
 {
     struct kv_put put = { .key = s->stale };
     struct kv_delete_result gone;

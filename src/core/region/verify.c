@@ -38,7 +38,8 @@ static void ask_for_hash(struct region_sync *y, struct fork_check *v, struct syn
     sync_send_request_to_peer(y);
 }
 
-void fork_check_switch_peer_back_to_source(struct region_sync *sync, const struct fork_check *check)
+void fork_check_return_to_anti_entropy_source(struct region_sync *sync,
+                                              const struct fork_check *check)
 {
     struct exchange *x = &sync->exchange;
     if (!check->source || !x->peer || x->peer == check->source)
@@ -85,7 +86,7 @@ bool fork_check_compare_chain_hashes_step(struct region_sync *sync, struct fork_
     struct exchange *x = &sync->exchange;
     uint64_t answer = x->answered == MESSAGE_CHAIN ? decoder_read_u64(&x->in) : 0;
     x->asked = x->answered = 0;
-    fork_check_switch_peer_back_to_source(sync, check);
+    fork_check_return_to_anti_entropy_source(sync, check);
     for (; check->next < check->theirs.n; check->next++) {
         if (!verify_stream(sync, check, &check->theirs.items[check->next], answer))
             return false;

@@ -205,7 +205,7 @@ static void drop_former_members(struct region_state *s, struct span role,
 void region_replicate_auth_change(struct region_state *s, enum region_space space, struct span name,
                                   const struct region_write_info *about)
 {
-    if (space == REGION_ROLE && regions_are_all_upgraded(s->table) &&
+    if (space == REGION_ROLE && regions_all_confirmed_min_cluster_version(s->table) &&
         region_entry_find(s, REGION_ROLE, name).there != THERE_VALUE)
         drop_former_members(s, name, about);
     replicate_auth(s, space, name, about);

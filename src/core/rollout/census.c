@@ -66,11 +66,11 @@ bool rollout_census_add_encoded_clients(struct rollout_census *c, struct span by
             c->clients = c->n ? memcpy(more, c->clients, c->n * sizeof(*more)) : more;
         }
         struct rollout_client *x = &c->clients[c->n];
-        x->client = decoder_read_bytes(&t, ROLLOUT_LABEL_MAX);
-        x->instance = decoder_read_bytes(&t, ROLLOUT_LABEL_MAX);
-        x->host = decoder_read_bytes(&t, ROLLOUT_LABEL_MAX);
-        x->zone = decoder_read_bytes(&t, ROLLOUT_LABEL_MAX);
-        x->error = decoder_read_bytes(&t, ERROR_MAX);
+        x->client = decoder_read_length_prefixed(&t, ROLLOUT_LABEL_MAX);
+        x->instance = decoder_read_length_prefixed(&t, ROLLOUT_LABEL_MAX);
+        x->host = decoder_read_length_prefixed(&t, ROLLOUT_LABEL_MAX);
+        x->zone = decoder_read_length_prefixed(&t, ROLLOUT_LABEL_MAX);
+        x->error = decoder_read_length_prefixed(&t, ERROR_MAX);
         x->place.bucket = (uint32_t)decoder_read_varint(&t);
         x->place.waves = decoder_read_varint(&t);
         x->flags = (uint32_t)decoder_read_varint(&t);
@@ -151,7 +151,7 @@ void rollout_census_sort_and_dedup(struct rollout_census *c, struct arena *arena
 
 /* ---- units ---- */
 
-bool rollout_client_is_participant(const struct rollout_client *c)
+bool rollout_client_takes_part_in_waves(const struct rollout_client *c)
 {
     return (c->flags & (ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE)) == ROLLOUT_IS_UNIT;
 }
@@ -164,7 +164,7 @@ bool rollout_next_client_group(const struct rollout_state *s, const struct rollo
         const struct rollout_client *x = &c->clients[*cursor];
         if (out->first && x->place.bucket != out->place.bucket)
             break;
-        if (!rollout_client_is_participant(x) || (c->only && x->environment != c->only))
+        if (!rollout_client_takes_part_in_waves(x) || (c->only && x->environment != c->only))
             continue;
         bool in = rollout_first_wave_for_client(s, x->place) > 0;
         out->first = out->first ? out->first : x;
@@ -213,7 +213,7 @@ static void count_left_units(const struct rollout_state *s, const struct rollout
         bool lately = false, connected = false;
         for (; i < c->n && c->clients[i].place.bucket == place.bucket; i++) {
             lately = lately || c->clients[i].flags & ROLLOUT_LEFT_LATELY;
-            connected = connected || rollout_client_is_participant(&c->clients[i]);
+            connected = connected || rollout_client_takes_part_in_waves(&c->clients[i]);
         }
         left[rollout_first_wave_for_client(s, place) > 0] += lately && !connected;
     }
@@ -234,7 +234,8 @@ static void count_away(const struct rollout_state *s, const struct rollout_censu
     k->others_away = fewer_others > 0 ? fewer_others : 0;
 }
 
-void rollout_store_client_group_counts(struct rollout_state *s, const struct rollout_counts *counts)
+void rollout_state_set_client_group_counts(struct rollout_state *s,
+                                           const struct rollout_counts *counts)
 {
     s->units = counts->in - counts->polling;
     s->others = counts->units - counts->in - counts->others_polling;

@@ -12,15 +12,15 @@
  * This leaves room for the error message, because the text that contains both may be truncated. */
 enum { TAG_BYTES_MAX = 160 };
 
-struct span client_error_restrict_to_readers_of_key(struct span error, struct span key,
-                                                    bool is_prefix, struct arena *arena)
+struct span client_error_tag_with_required_permission(struct span error, struct span readable_key,
+                                                      bool is_prefix, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, arena->alloc);
     buf_span(&b, TAG_START);
-    for (; key.len && b.len < TAG_BYTES_MAX; key = span_from(key, 1))
-        percent_encode(span_of(key.data, 1), "/", &b);
-    if (is_prefix || key.len)
+    for (; readable_key.len && b.len < TAG_BYTES_MAX; readable_key = span_from(readable_key, 1))
+        percent_encode(span_of(readable_key.data, 1), "/", &b);
+    if (is_prefix || readable_key.len)
         buf_u8(&b, '*');
     buf_span(&b, TAG_END);
     buf_span(&b, error);
@@ -34,13 +34,14 @@ static size_t find(struct span text, struct span word)
     return at ? (size_t)(at - text.data) : text.len;
 }
 
-struct span client_error_redact_unless_authorized(struct span text, client_error_allows *allows,
-                                                  const void *context, struct arena *arena)
+struct span client_error_redact_unless_authorized(struct span tagged_error,
+                                                  client_error_allows *allows, const void *context,
+                                                  struct arena *arena)
 {
-    struct span head = span_of(text.data, find(text, SPAN(TAG_WORDS ROLLOUT_ROOT)));
-    if (head.len == text.len)
-        return text;
-    struct span rest = span_from(text, head.len + TAG_START.len);
+    struct span head = span_of(tagged_error.data, find(tagged_error, SPAN(TAG_WORDS ROLLOUT_ROOT)));
+    if (head.len == tagged_error.len)
+        return tagged_error;
+    struct span rest = span_from(tagged_error, head.len + TAG_START.len);
     size_t len = find(rest, TAG_END);
     if (len == rest.len)
         return head; /* the text was cut off inside the tag, so no error message follows */

@@ -168,7 +168,7 @@ static bool fill_wave(struct step_context *x)
     if (x->f->tracks)
         rollout_start_tracking_wave_clients(s, x->f, x->arena);
     struct rollout_counts k = rollout_count_client_groups(s, x->f->census);
-    rollout_store_client_group_counts(s, &k);
+    rollout_state_set_client_group_counts(s, &k);
     s->roster.populated = x->f->tracks && k.newest;
     s->skip = false;
     continue_rollout(x);

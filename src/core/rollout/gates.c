@@ -224,7 +224,7 @@ static bool hosts_pattern(const struct rollout_census *c, bool in, struct buf *o
     buf_u8(out, '(');
     for (size_t i = 0; i < c->n && n < ROLLOUT_HOSTS_MAX; i++) {
         const struct rollout_client *x = &c->clients[i];
-        bool skips = !rollout_client_is_participant(x) || !x->host.len ||
+        bool skips = !rollout_client_takes_part_in_waves(x) || !x->host.len ||
                      in != !!(x->flags & ROLLOUT_DELIVERED);
         for (size_t k = 0; k < n && !skips; k++)
             skips = span_equal(told[k], x->host);

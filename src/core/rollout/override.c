@@ -13,11 +13,11 @@ struct span rollout_flag_key_to_override_key(struct span key, struct keys_buffer
     return buffer->key = span_of(buffer->bytes, root.len + rest.len);
 }
 
-struct span rollout_override_key_to_flag_key(struct span pending, struct keys_buffer *buffer)
+struct span rollout_override_key_to_flag_key(struct span override_key, struct keys_buffer *buffer)
 {
-    if (!span_starts(pending, ROLLOUT_OVERRIDES) || pending.len > KEYS_BUFFER_BYTES)
+    if (!span_starts(override_key, ROLLOUT_OVERRIDES) || override_key.len > KEYS_BUFFER_BYTES)
         return SPAN_NONE;
-    struct span root = KEYS_RESERVED, rest = span_from(pending, keys_prefix(KEYS_PENDING).len);
+    struct span root = KEYS_RESERVED, rest = span_from(override_key, keys_prefix(KEYS_PENDING).len);
     memcpy(buffer->bytes, root.data, root.len);
     memcpy(buffer->bytes + root.len, rest.data, rest.len);
     return buffer->key = span_of(buffer->bytes, root.len + rest.len);

@@ -112,7 +112,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
          * new values. Add them to the groups that had those values, so that the gates see them as
          * disconnected. */
         int64_t fewer = own->tally.units > k.units ? own->tally.units - k.units : 0;
-        rollout_store_client_group_counts(s, &k);
+        rollout_state_set_client_group_counts(s, &k);
         s->units += fewer;
         if (inputs->tracks)
             rollout_start_tracking_wave_clients(s, inputs, arena);

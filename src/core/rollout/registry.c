@@ -120,25 +120,27 @@ const struct kv_version *rollout_find_client_in_registry(struct rollout_index *i
     return other;
 }
 
-struct span rollout_labels_from_registry(struct rollout_index *index, const struct kv *kv,
-                                         struct span labels,
-                                         const struct rollout_registrants *trusted,
-                                         struct arena *arena)
+struct span rollout_extra_client_labels_from_registry(struct rollout_index *index,
+                                                      const struct kv *kv,
+                                                      struct span existing_labels,
+                                                      const struct rollout_registrants *trusted,
+                                                      struct arena *arena)
 {
-    const struct kv_version *v =
-        rollout_find_client_in_registry(index, kv, rollout_get_label(labels, SPAN("client")),
-                                        rollout_get_label(labels, SPAN("instance")), trusted);
+    const struct kv_version *v = rollout_find_client_in_registry(
+        index, kv, rollout_get_label(existing_labels, SPAN("client")),
+        rollout_get_label(existing_labels, SPAN("instance")), trusted);
     const struct jdoc *record = v ? rollout_parse_json_object(kv_value(v), arena) : NULL;
     if (!record)
         return SPAN_NONE;
     const struct jdoc *meta = jdoc_member(record, SPAN("meta"));
-    size_t count = rollout_labels_count(labels);
+    size_t count = rollout_labels_count(existing_labels);
     struct buf b;
     buf_open(&b, arena->alloc);
-    rollout_label_add_if_missing(labels, SPAN("zone"), jdoc_get_text(record, "zone"), &count, &b);
+    rollout_label_add_if_missing(existing_labels, SPAN("zone"), jdoc_get_text(record, "zone"),
+                                 &count, &b);
     for (uint32_t i = 0; jdoc_is(meta, JDOC_OBJECT) && i < meta->n; i++)
         if (meta->items[i].type == JDOC_STRING)
-            rollout_label_add_if_missing(labels, meta->items[i].name, meta->items[i].text, &count,
-                                         &b);
+            rollout_label_add_if_missing(existing_labels, meta->items[i].name, meta->items[i].text,
+                                         &count, &b);
     return arena_take(arena, &b);
 }

@@ -320,9 +320,9 @@ struct rollout_set {
 };
 const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id);
 /* Returns the active rollout that changes this key, or NULL. */
-const struct rollout *rollout_find_by_changed_key(const struct rollout_set *s, struct span key);
+const struct rollout *rollout_that_changes_key(const struct rollout_set *s, struct span key);
 /* True if a write to this key could change the set of active rollouts. */
-bool rollout_key_may_affect_active_rollouts(const struct rollout_set *s, struct span key);
+bool rollout_key_write_may_change_active_set(const struct rollout_set *s, struct span key);
 /* Returns the id of an older rollout that r must wait for, or 0. */
 int64_t rollout_find_blocking_rollout_id(const struct rollout_set *s, const struct rollout *r);
 
@@ -374,7 +374,7 @@ enum { FLAG_OVERRIDES_MAX = 1000, FLAG_OVERRIDES_PER_REQUEST = 50 };
 struct span rollout_flag_key_to_override_key(struct span key, struct keys_buffer *buffer);
 /* Given the key of a region-local flag override, returns the key of the flag. Returns an empty span
  * for any other key. */
-struct span rollout_override_key_to_flag_key(struct span pending, struct keys_buffer *buffer);
+struct span rollout_override_key_to_flag_key(struct span override_key, struct keys_buffer *buffer);
 struct kv_range_result rollout_list_local_flag_overrides(const struct kv *kv, int64_t revision,
                                                          struct arena *arena);
 /* Returns the override that switches this flag off in this region, or NULL. An override can exist
@@ -427,8 +427,9 @@ const struct rollout_set *rollout_load_set_at_revision(const struct rollout_inde
                                                        struct arena *arena);
 /* Returns synthetic change events, without values, for the flags whose served definition was
  * switched by the last change. */
-size_t rollout_build_flag_change_events(const struct rollout_index *index, const struct kv *kv,
-                                        struct arena *arena, struct kv_change **out);
+size_t rollout_build_events_for_switched_flags(const struct rollout_index *index,
+                                               const struct kv *kv, struct arena *arena,
+                                               struct kv_change **out);
 /* The users whose service registrations can belong to a client. */
 struct rollout_registrants {
     /* The user that the client authenticated as; that user's registration is preferred. */
@@ -443,11 +444,12 @@ const struct kv_version *rollout_find_client_in_registry(struct rollout_index *i
                                                          struct span instance,
                                                          const struct rollout_registrants *trusted);
 /* Returns extra labels for a client, taken from the zone and metadata of its service registration.
- * Names already in `labels` are skipped. The result has the form "; name=value; ...". */
-struct span rollout_labels_from_registry(struct rollout_index *index, const struct kv *kv,
-                                         struct span labels,
-                                         const struct rollout_registrants *trusted,
-                                         struct arena *arena);
+ * Names already in `existing_labels` are skipped. The result has the form "; name=value; ...". */
+struct span rollout_extra_client_labels_from_registry(struct rollout_index *index,
+                                                      const struct kv *kv,
+                                                      struct span existing_labels,
+                                                      const struct rollout_registrants *trusted,
+                                                      struct arena *arena);
 
 /* ---- the census: the clients that a rollout affects ---- */
 

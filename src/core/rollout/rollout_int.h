@@ -40,15 +40,15 @@ struct rollout_client_group {
     struct rollout_client_bucket place;
     bool in, speaks, subscribes;
 };
-bool rollout_client_is_participant(const struct rollout_client *c);
+bool rollout_client_takes_part_in_waves(const struct rollout_client *c);
 /* Stores the next client group of `c` in *out. *cursor starts at 0. Returns false at
  * the end. */
 bool rollout_next_client_group(const struct rollout_state *s, const struct rollout_census *c,
                                size_t *cursor, struct rollout_client_group *out);
 
 /* Stores in s the numbers of subscribing client groups with and without the new values. */
-void rollout_store_client_group_counts(struct rollout_state *s,
-                                       const struct rollout_counts *counts);
+void rollout_state_set_client_group_counts(struct rollout_state *s,
+                                           const struct rollout_counts *counts);
 
 /* ---- roster.c ---- */
 

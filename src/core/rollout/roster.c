@@ -272,7 +272,7 @@ static void merge_with_successor(struct update *u, size_t at)
 
 static bool is_tracked(const struct update *u, const struct rollout_client *c)
 {
-    return rollout_client_is_participant(c) && !(c->flags & ROLLOUT_POLLS) &&
+    return rollout_client_takes_part_in_waves(c) && !(c->flags & ROLLOUT_POLLS) &&
            rollout_first_wave_for_client(u->state, c->place);
 }
 

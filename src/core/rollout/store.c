@@ -141,7 +141,7 @@ const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id)
     return NULL;
 }
 
-const struct rollout *rollout_find_by_changed_key(const struct rollout_set *s, struct span key)
+const struct rollout *rollout_that_changes_key(const struct rollout_set *s, struct span key)
 {
     for (size_t i = 0; i < s->n; i++)
         if (!s->items[i]->overtaken.len && rollout_plan_find_change(&s->items[i]->plan, key))
@@ -149,7 +149,7 @@ const struct rollout *rollout_find_by_changed_key(const struct rollout_set *s, s
     return NULL;
 }
 
-bool rollout_key_may_affect_active_rollouts(const struct rollout_set *s, struct span key)
+bool rollout_key_write_may_change_active_set(const struct rollout_set *s, struct span key)
 {
     bool touched =
         span_starts(key, SPAN(ROLLOUT_ROOT "rollout")) || span_starts(key, ROLLOUT_OVERRIDES);
@@ -260,7 +260,7 @@ void rollout_index_apply_changes(struct rollout_index *index, const struct kv *k
     index->before = index->now;
     for (size_t i = 0; i < n; i++) {
         touched =
-            touched || rollout_key_may_affect_active_rollouts(index->now, kv_key(changes[i].now));
+            touched || rollout_key_write_may_change_active_set(index->now, kv_key(changes[i].now));
         if (index->registry.built)
             rollout_service_index_update(&index->registry, kv, &changes[i]);
     }
@@ -299,8 +299,9 @@ const struct rollout_set *rollout_load_set_at_revision(const struct rollout_inde
     return set_load(kv, revision, index->now->region, arena);
 }
 
-size_t rollout_build_flag_change_events(const struct rollout_index *index, const struct kv *kv,
-                                        struct arena *arena, struct kv_change **out)
+size_t rollout_build_events_for_switched_flags(const struct rollout_index *index,
+                                               const struct kv *kv, struct arena *arena,
+                                               struct kv_change **out)
 {
     int64_t revision = kv_revision(kv);
     size_t n = 0, total = index->before->n + index->now->n;

@@ -209,7 +209,7 @@ struct rollout_version_info rollout_get_served_version_info(const struct rollout
     }
     struct span path = path_of(m.key, &m.id);
     if (!m.id) {
-        const struct rollout *r = rollout_find_by_changed_key(v->set, m.key);
+        const struct rollout *r = rollout_that_changes_key(v->set, m.key);
         m.id = r ? r->id : 0;
         return m;
     }

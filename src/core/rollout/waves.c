@@ -240,7 +240,7 @@ struct application {
 static struct application *application_of(struct map *all, const struct rollout_client *x,
                                           struct arena *arena)
 {
-    if (!rollout_client_is_participant(x) || !(x->flags & ROLLOUT_RESTARTS))
+    if (!rollout_client_takes_part_in_waves(x) || !(x->flags & ROLLOUT_RESTARTS))
         return NULL;
     uint64_t hash = hash_bytes(x->client, 0);
     if (!map_get(all, hash))
@@ -419,7 +419,7 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
     bool spans_hosts = false, equal = true, missing = true;
     for (size_t i = 0; i < n; i++) {
         const struct rollout_client *x = &clients[i];
-        if (!rollout_client_is_participant(x))
+        if (!rollout_client_takes_part_in_waves(x))
             continue;
         if (!unit || x->place.bucket != unit->place.bucket) {
             equal = !unit;

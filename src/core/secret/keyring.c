@@ -74,19 +74,19 @@ uint64_t keyring_key_fingerprint(const struct secret_key *k)
     return siphash(key, k->material, SPAN_NONE);
 }
 
-bool keyring_deletion_marker_lists_fingerprint(struct span record, uint64_t fingerprint)
+bool keyring_deletion_marker_lists_fingerprint(struct span marker, uint64_t fingerprint)
 {
     uint64_t listed;
-    while (span_u64(&record, &listed))
+    while (span_u64(&marker, &listed))
         if (listed == fingerprint)
             return true;
     return false;
 }
 
-bool keyring_deletion_marker_lists_any_key(struct span record, const struct secret_keys *keys)
+bool keyring_deletion_marker_lists_any_key(struct span marker, const struct secret_keys *keys)
 {
     for (size_t i = 0; i < keys->n; i++)
-        if (keyring_deletion_marker_lists_fingerprint(record,
+        if (keyring_deletion_marker_lists_fingerprint(marker,
                                                       keyring_key_fingerprint(&keys->items[i])))
             return true;
     return false;

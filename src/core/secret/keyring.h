@@ -47,10 +47,10 @@ int64_t keyring_next_version(int64_t last, int64_t failover_epoch);
 /* Returns a fingerprint of one version of a transit key. It stays the same if the version is
  * re-encrypted with another root key. */
 uint64_t keyring_key_fingerprint(const struct secret_key *k);
-/* True if `record`, the value of an entry below KEYRING_DELETED, lists the fingerprint. */
-bool keyring_deletion_marker_lists_fingerprint(struct span record, uint64_t fingerprint);
-/* True if `record` lists the fingerprint of at least one of `keys`. */
-bool keyring_deletion_marker_lists_any_key(struct span record, const struct secret_keys *keys);
+/* True if `marker`, the value of an entry below KEYRING_DELETED, lists the fingerprint. */
+bool keyring_deletion_marker_lists_fingerprint(struct span marker, uint64_t fingerprint);
+/* True if `marker` lists the fingerprint of at least one of `keys`. */
+bool keyring_deletion_marker_lists_any_key(struct span marker, const struct secret_keys *keys);
 /* True if the transit key `before` has a version that `after`, which may be empty, lacks. */
 bool keyring_update_drops_versions(struct span before, struct span after, struct arena *arena);
 

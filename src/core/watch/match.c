@@ -175,14 +175,14 @@ struct watch_matcher *watch_matcher_open(struct index *x, struct arena *arena)
     return m;
 }
 
-void watch_matcher_add_change(struct watch_matcher *m, const struct kv_change *change)
+void watch_matcher_match_change(struct watch_matcher *m, const struct kv_change *change)
 {
     m->change = change;
     index_find(m->index, kv_key(change->now), on_group_matched, m);
 }
 
-void watch_matcher_add_historical_change(struct watch_matcher *m, const struct kv *kv,
-                                         const struct kv_version *v)
+void watch_matcher_match_historical_change(struct watch_matcher *m, const struct kv *kv,
+                                           const struct kv_version *v)
 {
     m->change = NULL;
     m->kv = kv;
@@ -216,7 +216,7 @@ void watch_match_changes(struct watch_hub *hub, const struct kv_change *changes,
         n = 0; /* there are no synced watchers */
     for (size_t i = 0; i < n; i++) {
         CHECK(changes[i].now->mod_revision == revision);
-        watch_matcher_add_change(m, &changes[i]);
+        watch_matcher_match_change(m, &changes[i]);
     }
     watch_matcher_build_event_batches(m, revision, out, n_out);
 }

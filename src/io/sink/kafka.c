@@ -288,8 +288,8 @@ static rd_kafka_resp_err_t read_partition(struct kafka *k, rd_kafka_topic_t *top
     return e == RD_KAFKA_RESP_ERR__PARTITION_EOF ? RD_KAFKA_RESP_ERR_NO_ERROR : e;
 }
 
-bool kafka_read_topic(struct kafka *k, enum kafka_topic topic, int64_t tail, kafka_visit *visit,
-                      void *context)
+bool kafka_read_topic(struct kafka *k, enum kafka_topic topic, int64_t offsets_before_end,
+                      kafka_visit *visit, void *context)
 {
     static const char *const own[] = { "isolation.level",
                                        "read_committed",
@@ -314,7 +314,9 @@ bool kafka_read_topic(struct kafka *k, enum kafka_topic topic, int64_t tail, kaf
     if (!e)
         e = m->topic_cnt == 1 ? m->topics[0].err : RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
     for (int i = 0; !e && i < (topic == KAFKA_DATA ? m->topics[0].partition_cnt : 1); i++)
-        e = read_partition(k, t, i, tail ? RD_KAFKA_OFFSET_TAIL(tail) : RD_KAFKA_OFFSET_BEGINNING,
+        e = read_partition(k, t, i,
+                           offsets_before_end ? RD_KAFKA_OFFSET_TAIL(offsets_before_end)
+                                              : RD_KAFKA_OFFSET_BEGINNING,
                            visit, context);
     if (m)
         rd.rd_kafka_metadata_destroy(m);

@@ -102,5 +102,5 @@ struct kafka_record {
     int64_t written_ms;
 };
 typedef void kafka_visit(void *context, const struct kafka_record *record);
-bool kafka_read_topic(struct kafka *k, enum kafka_topic topic, int64_t tail, kafka_visit *visit,
-                      void *context);
+bool kafka_read_topic(struct kafka *k, enum kafka_topic topic, int64_t offsets_before_end,
+                      kafka_visit *visit, void *context);

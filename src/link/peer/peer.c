@@ -78,7 +78,7 @@ static void put_message(struct buf *out, const struct raft_message *m)
 /* A later version may know errors that we do not. */
 static enum err take_code(struct decoder *r)
 {
-    struct span name = decoder_read_bytes(r, CODE_MAX);
+    struct span name = decoder_read_length_prefixed(r, CODE_MAX);
     if (!name.len)
         return ERR_OK;
     for (enum err e = ERR_OK + 1; e < ERR_COUNT; e++)
@@ -102,7 +102,7 @@ static void take_entries(struct decoder *r, struct raft_message *m)
         e->index = m->index + 1 + i;
         e->term = decoder_read_varint(r);
         e->type = (enum raft_entry_type)decoder_read_byte(r, RAFT_MEMBERS);
-        e->data = decoder_read_bytes(r, PEER_FRAME_MAX);
+        e->data = decoder_read_length_prefixed(r, PEER_FRAME_MAX);
         r->bad = r->bad || e->type < RAFT_EMPTY;
     }
     m->entries = entries;
@@ -132,8 +132,8 @@ static void take_message(struct decoder *r, struct raft_message *m)
 #define ID(x) out->x = decoder_read_u64(r);
 #define NUMBER(x) out->x = decoder_read_varint(r);
 #define SIGNED(x) out->x = (int64_t)decoder_read_u64(r);
-#define BYTES(x, max) out->x = decoder_read_bytes(r, max);
-#define TEXT(x, max) out->x = decoder_read_bytes(r, max);
+#define BYTES(x, max) out->x = decoder_read_length_prefixed(r, max);
+#define TEXT(x, max) out->x = decoder_read_length_prefixed(r, max);
 #define CODE(x) out->x = take_code(r);
 #define MESSAGE(x) take_message(r, &out->x);
 #define FRAME(number, NAME, name, text, fields)                                                    \
@@ -334,9 +334,9 @@ enum err peer_info_decode(struct span data, struct peer_info *out)
     uint8_t format = decoder_read_byte(&r, UINT8_MAX);
     if (!r.bad && format != INFO_FORMAT)
         return format > INFO_FORMAT ? ERR_FORMAT : ERR_CORRUPT;
-    out->name = decoder_read_bytes(&r, PEER_NAME_MAX);
-    out->peer_url = decoder_read_bytes(&r, PEER_URL_MAX);
-    out->client_url = decoder_read_bytes(&r, PEER_URL_MAX);
+    out->name = decoder_read_length_prefixed(&r, PEER_NAME_MAX);
+    out->peer_url = decoder_read_length_prefixed(&r, PEER_URL_MAX);
+    out->client_url = decoder_read_length_prefixed(&r, PEER_URL_MAX);
     out->incarnation = decoder_read_u64(&r);
     return decoder_consumed_all_input(&r) ? ERR_OK : ERR_CORRUPT;
 }

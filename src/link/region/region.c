@@ -37,8 +37,8 @@
 #define ID(x) out->x = decoder_read_u64(r);
 #define NUMBER(x) out->x = decoder_read_varint(r);
 #define SIGNED(x) out->x = (int64_t)decoder_read_u64(r);
-#define BYTES(x, max) out->x = decoder_read_bytes(r, max);
-#define TEXT(x, max) out->x = decoder_read_bytes(r, max);
+#define BYTES(x, max) out->x = decoder_read_length_prefixed(r, max);
+#define TEXT(x, max) out->x = decoder_read_length_prefixed(r, max);
 #define FRAME(number, NAME, name, text, fields)                                                    \
     static void decode_##name(struct decoder *r, struct region_frame *f)                           \
     {                                                                                              \

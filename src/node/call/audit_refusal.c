@@ -51,7 +51,7 @@ void call_audit_cancellation(struct call *call)
                                  ERR_REQUEST_CANCELED);
 }
 
-void call_audit_write_without_change(const struct call_request *request)
+void call_audit_no_op_write(const struct call_request *request)
 {
     audit_log_write_without_change(request->call, request->resources, request->n_resources);
 }

@@ -224,7 +224,7 @@ void call_finish(struct call *call, int code, const char *text)
         return;
     }
     if (!call->stream && !call_gateway(call)) {
-        call_send_forwarded_grpc_status(call, code, text);
+        call_send_grpc_status_to_forwarding_region(call, code, text);
         return;
     }
     text = code ? split_etcd_error(call, text) : text;
@@ -384,7 +384,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     }
     slow_log_end(call, a->status);
     if (c->relay) {
-        call_send_forwarded_http_response(call, a);
+        call_send_http_response_to_forwarding_region(call, a);
         return;
     }
     struct http_header headers[1 + CALL_HEADERS_MAX];
@@ -738,7 +738,7 @@ static void on_read_index(struct waiter *t, enum err e)
     struct call *call = call_of(t);
     if (!is_still_open(call))
         return;
-    if (!call_must_be_postponed(call)) {
+    if (!call_must_wait_for_later_iteration(call)) {
         continue_after_read_index(call, e);
         return;
     }

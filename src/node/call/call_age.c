@@ -57,9 +57,10 @@ bool call_consistency_needs_read_index(const struct call *call)
     return level == CONSISTENCY_LINEARIZABLE || level >= CONSISTENCY_HOME;
 }
 
-bool call_resume_token_is_from_other_region(const struct call *call, struct span region)
+bool call_watch_resume_token_is_from_other_region(const struct call *call, struct span token_region)
 {
-    return region.len && !span_equal(region, regions_local_name(call->node->machine.regions));
+    return token_region.len &&
+           !span_equal(token_region, regions_local_name(call->node->machine.regions));
 }
 
 struct span call_send_region_prefix_of_sse_event_id(struct call *call, struct span event)

@@ -60,7 +60,7 @@ static bool postpone_request(struct call *call)
 {
     enum grpc_kind kind = call->method->kind;
     if (kind == GRPC_WATCH || kind == GRPC_KEEP_ALIVE || kind == GRPC_REFLECTION ||
-        kind == GRPC_DISCOVERY || call->asked || !call_must_be_postponed(call))
+        kind == GRPC_DISCOVERY || call->asked || !call_must_wait_for_later_iteration(call))
         return false;
     /* A postponed message is kept inflated, so a little input could occupy much memory. */
     const struct serve *s = call->node->state.serve;

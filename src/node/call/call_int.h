@@ -173,15 +173,15 @@ void conn_stop_all(struct node *n); /* stops accepting new requests */
 /* ---- share.c ---- */
 
 /* True if this iteration has spent its share, or earlier calls of the connection are postponed. */
-bool call_must_be_postponed(struct call *call);
+bool call_must_wait_for_later_iteration(struct call *call);
 /* Calls resume(call, e) at the call's turn, unless the call has ended by then. */
 void call_postpone(struct call *call, void (*resume)(struct call *call, enum err e), enum err e);
 /* If the timers have spent their share, sets an expired timer again and returns true. */
-bool call_postpone_timer(struct node *n, struct loop_timer *timer);
+bool call_postpone_timer(struct node *n, struct loop_timer *expired_timer);
 /* Calls call_route_http_request, now or at the call's turn. */
 void call_route_or_postpone(struct call *call, const struct http_request *r);
 bool call_resume_postponed_step(struct node *n); /* returns true if more work is ready */
-void call_reset_share(struct node *n);           /* called at the end of each iteration */
+void call_reset_iteration_time_share(struct node *n); /* called at the end of each iteration */
 void conn_drop_postponed_calls(struct conn *c);  /* all its calls must be disconnected */
 
 /* ---- conn_mesh.c ---- */
@@ -351,8 +351,8 @@ void call_abort_all(struct node *n);
 
 /* ---- relay.c ---- */
 
-void call_send_forwarded_http_response(struct call *call, const struct http_answer *a);
-void call_send_forwarded_grpc_status(struct call *call, int code, const char *text);
+void call_send_http_response_to_forwarding_region(struct call *call, const struct http_answer *a);
+void call_send_grpc_status_to_forwarding_region(struct call *call, int code, const char *text);
 
 /* ---- read consistency and the age of this member's state ---- */
 

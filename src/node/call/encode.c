@@ -140,9 +140,9 @@ void call_run_response_encoder(struct call *call, struct encoder *encoder, call_
     arena_close(&scratch);
 }
 
-void call_run_cached_response_encoder(struct call *call, struct encoder *encoder,
-                                      call_store_encoded_fn *store, call_encoded_fn *done,
-                                      void *context)
+void call_run_response_encoder_and_cache_result(struct call *call, struct encoder *encoder,
+                                                call_store_encoded_fn *store, call_encoded_fn *done,
+                                                void *context)
 {
     CHECK(store);
     enqueue(call, encoder, store, done, context);

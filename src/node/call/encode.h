@@ -20,9 +20,9 @@ typedef void call_store_encoded_fn(struct node *n, void *context, const struct e
 /* Like call_run_response_encoder, but always runs the encoder on a worker thread, and calls `store`
  * before `done`. It calls `store` even if the client has left, so that a retry finds the result.
  * No memory is reserved for the encoder's input, so a protocol must run only one at a time. */
-void call_run_cached_response_encoder(struct call *call, struct encoder *encoder,
-                                      call_store_encoded_fn *store, call_encoded_fn *done,
-                                      void *context);
+void call_run_response_encoder_and_cache_result(struct call *call, struct encoder *encoder,
+                                                call_store_encoded_fn *store, call_encoded_fn *done,
+                                                void *context);
 /* Returns the size of the largest response that the member sends. An encoder can stop there. */
 size_t call_response_bytes_max(const struct node *n);
 /* Ends the worker threads. All calls must have ended. */

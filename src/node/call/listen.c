@@ -124,7 +124,7 @@ static bool check_public_listener(const struct node *n, const char *text, bool t
     bool certificates = p->trusted_ca_file[0] || p->client_cert_auth;
     /* A member that joins with a token gets the users only after it has started. Until then, *asks
      * makes the listener refuse requests. */
-    bool users = replica_auth_enabled_on_disk(n) || p->initial_root_password_file[0] ||
+    bool users = replica_auth_was_enabled_at_startup(n) || p->initial_root_password_file[0] ||
                  (p->managed_tls_dir[0] && p->join[0]) || n->state.serve->checks_only;
     *asks = tls && !certificates && users && !p->allow_insecure_listen;
     if (tls && (certificates || users))

@@ -187,7 +187,7 @@ void call_detach_request_without_response(struct call_request *request);
 /* Audits the refusal of a write, and calls ops->refused. */
 void call_refuse(struct call_request *request, enum err e);
 /* Audits a write that succeeds without call_commit, because it has nothing to change. */
-void call_audit_write_without_change(const struct call_request *request);
+void call_audit_no_op_write(const struct call_request *request);
 
 /* Proposes a write, or renews a lease; r need not outlive this function. Normally the write has the
  * caller's permissions, and each key is authorized again when the write is applied. If
@@ -250,7 +250,7 @@ enum err call_reserve_response_memory(struct call *call, size_t bytes) MUST_CHEC
  * postponed automatically, but the messages of an open stream are not. So a stream's handler must
  * call this before it does costly work for a message, and on true leave the work to a later
  * iteration. */
-bool call_share_is_spent(struct node *n);
+bool call_iteration_time_share_is_spent(struct node *n);
 
 /* ---- authorizing single items (authorize.c) ---- */
 

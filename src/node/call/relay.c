@@ -20,7 +20,7 @@ static void run_method(struct call *call)
 {
     const struct grpc_method *m = grpc_method_find(call->http.path);
     if (!m || m->kind != GRPC_UNARY) {
-        call_send_forwarded_grpc_status(call, 12, "only unary calls are forwarded");
+        call_send_grpc_status_to_forwarding_region(call, 12, "only unary calls are forwarded");
         return;
     }
     call->method = m;
@@ -38,7 +38,7 @@ void call_run_forwarded_request(struct call *call, enum err refusal)
     bool grpc = span_is(call->http.method, RELAY_GRPC);
     call_take_request_id(call, &call->http);
     if (refusal && grpc)
-        call_send_forwarded_grpc_status(call, err_grpc(refusal), err_text(refusal));
+        call_send_grpc_status_to_forwarding_region(call, err_grpc(refusal), err_text(refusal));
     else if (refusal)
         call_end(call, refusal);
     else if (grpc)
@@ -47,7 +47,7 @@ void call_run_forwarded_request(struct call *call, enum err refusal)
         call_dispatch_rest(call);
 }
 
-void call_send_forwarded_http_response(struct call *call, const struct http_answer *a)
+void call_send_http_response_to_forwarding_region(struct call *call, const struct http_answer *a)
 {
     struct conn *c = call->conn;
     call->ended = true;
@@ -59,9 +59,9 @@ void call_send_forwarded_http_response(struct call *call, const struct http_answ
     buf_close(&c->relayed);
 }
 
-void call_send_forwarded_grpc_status(struct call *call, int code, const char *text)
+void call_send_grpc_status_to_forwarding_region(struct call *call, int code, const char *text)
 {
     struct span body = code ? span_text(text) : buf_all(&call->conn->relayed);
-    call_send_forwarded_http_response(
+    call_send_http_response_to_forwarding_region(
         call, &(struct http_answer){ .status = RELAY_GRPC_OK + code, .body = body });
 }

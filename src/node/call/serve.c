@@ -181,7 +181,7 @@ static bool connections_run(struct node *n)
     bool more = net_flush(n->state.serve->net);
     n->state.room = n->state.room || conn_any_bytes_sent_this_iteration(n);
     call_free_ended(n);
-    call_reset_share(n);
+    call_reset_iteration_time_share(n);
     return more;
 }
 

@@ -67,7 +67,8 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
     struct keys_buffer buffer;
     rollout_index_apply_changes(rollouts, n->machine.kv, regions_local_name(n->machine.regions),
                                 d->own, d->n_own);
-    size_t count = rollout_build_flag_change_events(rollouts, n->machine.kv, &n->apply, &served);
+    size_t count =
+        rollout_build_events_for_switched_flags(rollouts, n->machine.kv, &n->apply, &served);
     flagsets_changed(n->state.config->flags, served, count);
     flagsets_changed(n->state.config->flags, d->own, d->n_own);
     for (size_t i = 0; i < d->n_own; i++)

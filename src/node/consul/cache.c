@@ -15,7 +15,7 @@ void consul_cache_clear(struct node *n)
     response_cache_clear(&n->state.consul->large_lists);
 }
 
-void consul_cache_on_state_dropped(struct node *n)
+void consul_cache_clear_on_state_dropped(struct node *n)
 {
     consul_cache_clear(n);
     n->state.consul->encoding_is_outdated = true;
@@ -71,8 +71,8 @@ static struct encoded encode_list(const struct encoder *e, size_t budget, struct
 {
     const struct list_encoder *x = (const struct list_encoder *)e;
     buf_open(&x->response->body, arena->alloc);
-    consul_snapshot_write(x->snapshot, budget < x->bytes_max ? budget : x->bytes_max,
-                          &x->response->body, arena, x->answer);
+    consul_snapshot_write_list_response(x->snapshot, budget < x->bytes_max ? budget : x->bytes_max,
+                                        &x->response->body, arena, x->answer);
     if (x->answer->status == 200)
         worker_response_gzip(x->response);
     return (struct encoded){ .body = x->answer->body };
@@ -92,8 +92,8 @@ static void store_list(struct node *n, void *context, const struct encoded *resu
     (void)result;
     x->zipped = buf_all(&x->response->zipped);
     if (x->answer->status == 200 && !x->api->encoding_is_outdated)
-        response_cache_adopt(&x->api->large_lists, &n->alloc, x->key, (uint64_t[2]){ x->index },
-                             x->response);
+        response_cache_adopt_worker_response(&x->api->large_lists, &n->alloc, x->key,
+                                             (uint64_t[2]){ x->index }, x->response);
 }
 
 static void on_list_encoded(struct call *call, void *context, const struct encoded *result)
@@ -113,11 +113,12 @@ static void start_worker(struct consul_query *q, const struct catalog *c, struct
 {
     struct node *n = q->owner->node;
     struct arena *arena = &q->owner->arena;
-    struct consul_view view = consul_view_for_query(q, c);
+    struct consul_view view = consul_catalog_view_for_caller(q, c);
     struct list_encoder *x = ARENA_NEW(arena, struct list_encoder);
     *x = (struct list_encoder){ .encoder = { .encode = encode_list, .close = close_list_encoder },
                                 .api = n->state.consul,
-                                .snapshot = consul_snapshot_create(&q->call, &view, arena),
+                                .snapshot = consul_snapshot_copy_catalog_for_response(&q->call,
+                                                                                      &view, arena),
                                 .bytes_max = call_response_bytes_max(n),
                                 .response = ARENA_NEW(arena, struct worker_response),
                                 .answer = ARENA_NEW(arena, struct http_answer),
@@ -126,7 +127,8 @@ static void start_worker(struct consul_query *q, const struct catalog *c, struct
     CHECK(!x->api->encoding);
     x->api->encoding = true;
     x->api->encoding_is_outdated = false;
-    call_run_cached_response_encoder(q->owner, &x->encoder, store_list, on_list_encoded, x);
+    call_run_response_encoder_and_cache_result(q->owner, &x->encoder, store_list, on_list_encoded,
+                                               x);
 }
 
 /* Sends the cached list if it is recent enough. Otherwise starts the worker thread, or waits while
@@ -182,7 +184,7 @@ void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c
     struct response_cache_entry *s =
         response_cache_find_or_create_entry(all, &n->alloc, buf_all(&question), state, &miss);
     buf_close(&question);
-    if (miss && consul_list_is_large(&q->call, c) && c == registry_catalog(n)) {
+    if (miss && consul_request_is_for_large_list(&q->call, c) && c == registry_catalog(n)) {
         response_cache_abandon_entry(all, s);
         begin_large_list(q, state[0]);
         return;

@@ -44,7 +44,7 @@ static bool is_below_prefix(const struct node *n, struct span key, bool tree)
            (key.len > prefix.len ? key.data[prefix.len] == '/' : tree);
 }
 
-bool consul_write_touches_mapped_configs(const struct consul_query *q)
+bool consul_kv_write_touches_config_prefix(const struct consul_query *q)
 {
     for (size_t i = 0; i < q->call.n_ops; i++) {
         const struct consul_kv_op *op = &q->call.ops[i];
@@ -255,7 +255,7 @@ static bool may_read_locally(const struct consul_query *q)
     return c->consistency == CONSUL_STALE && (!c->max_stale_ms || age_ms <= c->max_stale_ms);
 }
 
-bool consul_try_read_mapped_configs(struct consul_query *q)
+bool consul_try_read_configs_through_kv_api(struct consul_query *q)
 {
     const struct consul_call *asked = &q->call;
     if (asked->op != CONSUL_KV || !span_is(q->owner->http.method, "GET") ||

@@ -14,8 +14,9 @@ static void add_agent_headers(struct call *call, struct http_answer *a)
 {
     struct node *n = call->node;
     http_answer_add_header(a, CONSUL_QUORUM_HEADER,
-                           replica_leader_id(n) && !registry_is_partitioned(n) ? SPAN("true")
-                                                                               : SPAN("false"));
+                           replica_leader_id(n) && !registry_is_in_provisional_write_mode(n)
+                               ? SPAN("true")
+                               : SPAN("false"));
     http_answer_add_header(
         a, CONSUL_HISTORY_HEADER,
         arena_format_span(&call->arena, "%llu/%lld", (unsigned long long)n->header.cluster_id,
@@ -138,7 +139,7 @@ static enum err charge_catalog_response(void *query, size_t bytes)
                                          : consul_reserve_memory(query, bytes);
 }
 
-struct consul_view consul_view_for_query(struct consul_query *q, const struct catalog *c)
+struct consul_view consul_catalog_view_for_caller(struct consul_query *q, const struct catalog *c)
 {
     return (struct consul_view){ .catalog = c,
                                  .agent = q->agent,
@@ -155,7 +156,7 @@ void consul_encode_catalog_response(struct consul_query *q, const struct catalog
 {
     struct node *n = q->owner->node;
     struct consul_member members[RAFT_MEMBERS_MAX];
-    struct consul_view view = consul_view_for_query(q, c);
+    struct consul_view view = consul_catalog_view_for_caller(q, c);
     view.members = members;
     view.n_members = members_of(n, members, &view.self);
     consul_build_read_response(&q->call, &view, body, &q->owner->arena, out);
@@ -515,7 +516,7 @@ static void submit(struct consul_query *q)
     /* `writes` was guessed from the HTTP method before the request was decoded. Reset it;
      * call_submit sets it again if the request really is a write. */
     q->owner->writes = false;
-    if (consul_try_read_mapped_configs(q))
+    if (consul_try_read_configs_through_kv_api(q))
         return;
     q->request = (struct call_request){ .ops = &query_ops,
                                         .context = q,
@@ -577,7 +578,7 @@ static void forward_to_datacenter(struct consul_query *q)
     if (!forwards || call->from->relayed)
         refuse_datacenter(call, "No path to datacenter: only kv, txn and reads of the catalog "
                                 "reach another region; send this request to a member there");
-    else if (!regions_are_all_upgraded(call->node->machine.regions))
+    else if (!regions_all_confirmed_min_cluster_version(call->node->machine.regions))
         refuse_datacenter(call, "No path to datacenter: this request reaches another region once "
                                 "all regions run cluster version 12");
     else
@@ -626,7 +627,7 @@ static bool adopt_agent_node(struct consul_query *q)
         consul_build_text_response(500, SPAN("The agent has closed the connection"), &a);
     } else {
         struct span key =
-            catalog_agent_key_from_node_name(c, SPAN(CATALOG_NS), q->agent_node, &call->arena);
+            catalog_agent_key_part_from_node_name(c, SPAN(CATALOG_NS), q->agent_node, &call->arena);
         if (!catalog_parse_address(key, &ip) || span_equal(key, q->agent)) {
             q->agent = key;
             return true;
@@ -807,7 +808,7 @@ const struct subsystem consul_subsystem = { .name = "consul",
                                             .changed = changed,
                                             .ours_alone = true,
                                             .catalog = consul_wake_affected_queries,
-                                            .dropped = consul_cache_on_state_dropped,
+                                            .dropped = consul_cache_clear_on_state_dropped,
                                             .installed = installed,
                                             .iteration = turn,
                                             .tick = tick,

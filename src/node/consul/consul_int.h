@@ -156,7 +156,7 @@ bool consul_resume_blocking_queries_step(struct node *n);
  * a large list, and the query is then answered later. */
 void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c);
 void consul_cache_clear(struct node *n);
-void consul_cache_on_state_dropped(struct node *n);
+void consul_cache_clear_on_state_dropped(struct node *n);
 
 /* ---- consul.c ---- */
 
@@ -191,7 +191,7 @@ struct consul_api {
 };
 
 /* Returns the catalog as the caller may see it, without the cluster's members. */
-struct consul_view consul_view_for_query(struct consul_query *q, const struct catalog *c);
+struct consul_view consul_catalog_view_for_caller(struct consul_query *q, const struct catalog *c);
 /* Encodes the part of the catalog that the caller may read. `body` must be open. */
 void consul_encode_catalog_response(struct consul_query *q, const struct catalog *c,
                                     struct buf *body, struct http_answer *out);
@@ -236,9 +236,9 @@ void consul_propose(struct consul_query *q, struct request *r,
 /* Validates --consul-config-prefix, and logs the reason if it is invalid. */
 bool consul_validate_config_prefix_option(const struct node *n);
 /* If the query reads keys under --consul-config-prefix, submits or answers it and returns true. */
-bool consul_try_read_mapped_configs(struct consul_query *q);
+bool consul_try_read_configs_through_kv_api(struct consul_query *q);
 /* True if the write or transaction has an operation on a key under --consul-config-prefix. */
-bool consul_write_touches_mapped_configs(const struct consul_query *q);
+bool consul_kv_write_touches_config_prefix(const struct consul_query *q);
 
 /* ---- events.c ---- */
 

@@ -475,15 +475,15 @@ void consul_handle_catalog_write(struct call *call)
         return;
     }
     q->entering = ARENA_NEW(&call->arena, struct consul_registration);
-    q->entering->agent =
-        catalog_agent_key_from_node_name(c, q->call.name_space, q->call.entry->node, &call->arena);
+    q->entering->agent = catalog_agent_key_part_from_node_name(c, q->call.name_space,
+                                                               q->call.entry->node, &call->arena);
     if (q->call.op == CONSUL_CATALOG_DEREGISTER) {
         deregister(call);
         return;
     }
-    registry_set_health_check_author(call, q->call.record.checks, q->call.record.n_checks);
+    registry_record_who_registered_checks(call, q->call.record.checks, q->call.record.n_checks);
     for (size_t i = 0; i < q->call.entry->n_checks; i++)
-        registry_set_health_check_author(call, &q->call.entry->checks[i].check, 1);
+        registry_record_who_registered_checks(call, &q->call.entry->checks[i].check, 1);
     bool known = catalog_parse_address(q->entering->agent, &ip);
     struct span address = q->call.entry->facts.address;
     if (!known && call->node->machine.level < MACHINE_LEVEL_CHECKS) {

@@ -368,7 +368,7 @@ static void plan_ops(struct consul_query *q)
         call_refuse(&q->request, ERR_PRECONDITION);
     } else {
         if (q->request.writes)
-            call_audit_write_without_change(&q->request);
+            call_audit_no_op_write(&q->request);
         respond_with_outcome(q, kv_revision(n->machine.kv));
     }
 }
@@ -604,7 +604,7 @@ static void renew_or_destroy_session(struct consul_query *q)
     if (!there && renews) {
         session_renewed(q, &(struct reply){ .type = REQUEST_LEASE_RENEW });
     } else if (!there) {
-        call_audit_write_without_change(&q->request);
+        call_audit_no_op_write(&q->request);
         respond_with_bool(q, true);
     } else if (!may_control_session(q)) {
         call_refuse(&q->request, ERR_PERMISSION_DENIED);
@@ -688,7 +688,7 @@ void consul_keys_handle_request(struct consul_query *q)
         consul_fire_event(q);
     else if (is_read(q))
         read_keys(q);
-    else if (consul_write_touches_mapped_configs(q))
+    else if (consul_kv_write_touches_config_prefix(q))
         consul_respond_error(q->owner, ERR_CONSUL_READ_ONLY);
     else if (op == CONSUL_KV || op == CONSUL_TXN)
         plan_ops(q);

@@ -150,7 +150,7 @@ void consul_handle_agent_write(struct call *call)
     }
     if (c->status.len)
         CHECK(catalog_parse_status(c->status, &ask.status));
-    registry_set_health_check_author(call, c->record.checks, c->record.n_checks);
-    registry_set_health_check_author(call, &c->check, 1);
+    registry_record_who_registered_checks(call, c->record.checks, c->record.n_checks);
+    registry_record_who_registered_checks(call, &c->check, 1);
     registry_write(call, &ask, on_written);
 }

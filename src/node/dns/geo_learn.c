@@ -136,7 +136,7 @@ static void gather(struct node *n, struct buf *out)
     }
 }
 
-bool geo_client_rtts_add_to_map(const struct geo_client_rtts *rtts, struct geo *map,
+bool geo_client_rtts_add_to_map(const struct geo_client_rtts *rtts, struct geo *geo_map,
                                 struct alloc *alloc)
 {
     VEC(struct sighting) all = { 0 };
@@ -157,7 +157,7 @@ bool geo_client_rtts_add_to_map(const struct geo_client_rtts *rtts, struct geo *
         for (count = 0; i + count < all.n && !memcmp(all.items[i + count].network, n.bytes, 16);
              count++)
             names[count] = all.items[i + count].region;
-        good = geo_add_network_from_measured_rtts(map, &n, names, count);
+        good = geo_add_network_from_measured_rtts(geo_map, &n, names, count);
     }
     mem_free(alloc, names, (all.n + 1) * sizeof(*names));
     VEC_CLOSE(&all, alloc);

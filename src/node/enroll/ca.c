@@ -122,7 +122,7 @@ static bool verify_record(struct node *n, struct span name, struct span value, s
     return good;
 }
 
-void enroll_verify_ca_key(struct node *n, struct secrets_verify_counts *counts)
+void enroll_verify_ca_key_can_be_decrypted(struct node *n, struct secrets_verify_counts *counts)
 {
     secrets_verify_records_under_prefix(n, keys_prefix(KEYS_CLUSTER_CA), verify_record, counts);
 }

@@ -19,7 +19,7 @@ extern const struct subsystem enroll_subsystem;
 void enroll_handle_rest(struct call *call);
 /* Used to verify a backup: tests whether the cluster CA's private key can be decrypted, and counts
  * the result in `counts`. */
-void enroll_verify_ca_key(struct node *n, struct secrets_verify_counts *counts);
+void enroll_verify_ca_key_can_be_decrypted(struct node *n, struct secrets_verify_counts *counts);
 /* Returns why TLS rejects the certificates of the stored CA. Returns NULL if it accepts them, or
  * if there is no CA whose key can be decrypted. */
 const char *enroll_validate_stored_ca(struct node *n);

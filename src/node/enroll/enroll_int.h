@@ -150,7 +150,7 @@ enum err enroll_check_new_region(struct enroll_call *c, struct span name,
 bool enroll_decode_pending_region_join(const struct kv_version *v, struct enroll_pending_join *out);
 /* True while this region has a pending proposal to add a region with this address to the region
  * table. */
-bool enroll_is_region_add_pending(const struct node *n, struct span peer);
+bool enroll_is_region_add_pending(const struct node *n, struct span peer_address);
 /* Called on each tick. On the leader, adds newly joined regions to the region table, and keeps this
  * region's addresses and CA status up to date. */
 void enroll_update_region_table_and_ca_status(struct node *n);

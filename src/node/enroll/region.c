@@ -98,14 +98,14 @@ bool enroll_decode_pending_region_join(const struct kv_version *v, struct enroll
     return enroll_decode_pending_join(kv_value(v), out) && out->region.len;
 }
 
-bool enroll_is_region_add_pending(const struct node *n, struct span peer)
+bool enroll_is_region_add_pending(const struct node *n, struct span peer_address)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_table *next = regions_proposed_table(n->machine.regions);
     if (!t || !next || !regions_yet_to_ack_proposed_table_mask(n->machine.regions))
         return false;
     for (const struct region_info *x = next->regions; x < next->regions + next->n_regions; x++)
-        if (lists_address(x, peer) && region_find_index_by_name(t, x->name) < 0)
+        if (lists_address(x, peer_address) && region_find_index_by_name(t, x->name) < 0)
             return true;
     return false;
 }

@@ -37,8 +37,8 @@ static bool may_read(void *context, struct span ns, struct span service)
     return registry_authorize_read(&q->request, ns, service);
 }
 
-bool eureka_instance_owner_may_register(struct node *n, const struct catalog_instance *i,
-                                        struct span service)
+bool eureka_instance_owner_may_register_service(struct node *n, const struct catalog_instance *i,
+                                                struct span service)
 {
     struct span author = kv_author(n->machine.kv, i->record);
     struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), service, i->agent->text,
@@ -49,8 +49,8 @@ bool eureka_instance_owner_may_register(struct node *n, const struct catalog_ins
 
 static bool may_join(void *context, const struct catalog_instance *i, struct span service)
 {
-    return eureka_instance_owner_may_register(((struct eureka_query *)context)->owner->node, i,
-                                              service);
+    return eureka_instance_owner_may_register_service(((struct eureka_query *)context)->owner->node,
+                                                      i, service);
 }
 
 static bool charge(void *context, size_t bytes)
@@ -178,7 +178,7 @@ static void store_list(struct node *n, void *context, const struct encoded *resu
     x->zipped = buf_all(&x->response->zipped);
     if (result->err != ERR_OK || x->api->encoding_is_outdated)
         return;
-    response_cache_adopt(&x->api->shares, &n->alloc, x->key, x->state, x->response);
+    response_cache_adopt_worker_response(&x->api->shares, &n->alloc, x->key, x->state, x->response);
     freeze_list_revision(n, x->began_us);
 }
 
@@ -214,7 +214,8 @@ static void finish_on_worker(struct eureka_query *q, struct response_cache_entry
     CHECK(!x->api->encoding);
     x->api->encoding = x;
     x->api->encoding_is_outdated = false;
-    call_run_cached_response_encoder(q->owner, &x->encoder, store_list, on_list_encoded, x);
+    call_run_response_encoder_and_cache_result(q->owner, &x->encoder, store_list, on_list_encoded,
+                                               x);
 }
 
 /* Handles a cache miss: writes the list into the entry `s`, or leaves it to the worker thread.

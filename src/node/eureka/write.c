@@ -153,7 +153,7 @@ static bool owns_vip(struct node *n, const struct catalog_service *s, struct spa
         const struct catalog_instance *i = s->instances.items[k];
         if (!i->record || span_equal(kv_author(n->machine.kv, i->record), refused))
             continue;
-        if (eureka_instance_owner_may_register(n, i, escaped))
+        if (eureka_instance_owner_may_register_service(n, i, escaped))
             owns = eureka_instance_has_vip(i, vip, scratch);
         else
             refused = kv_author(n->machine.kv, i->record);
@@ -322,7 +322,7 @@ static enum err set_override(struct call *call, const struct catalog_instance *s
     if (!stored)
         return ERR_INSTANCE_NOT_FOUND;
     eureka_info_from_instance(stored, &call->arena, &info);
-    info.status = eureka_reported_status(stored, &call->arena);
+    info.status = eureka_status_reported_by_instance(stored, &call->arena);
     info.overridden = wanted_override(eureka_of(call));
     info.forced_up = info.overridden == EUREKA_UP;
     return build_record(eureka_of(call), &info);
@@ -343,8 +343,9 @@ static void override_up(struct call *call, enum err e)
         return;
     }
     eureka_info_from_instance(i, &call->arena, &info);
-    if (wanted_override(q) == EUREKA_UP ? eureka_reported_status(i, &call->arena) != EUREKA_UP
-                                        : info.overridden == EUREKA_UP)
+    if (wanted_override(q) == EUREKA_UP
+            ? eureka_status_reported_by_instance(i, &call->arena) != EUREKA_UP
+            : info.overridden == EUREKA_UP)
         modify(q, i, true, set_override);
     else
         finish(call, ERR_OK);
@@ -367,7 +368,7 @@ static enum err merge_metadata(struct call *call, const struct catalog_instance 
     (void)write;
     if (!stored)
         return ERR_INSTANCE_NOT_FOUND;
-    q->why = eureka_merge_metadata(stored, &q->call, &call->arena, &q->record);
+    q->why = eureka_merge_request_metadata_into_record(stored, &q->call, &call->arena, &q->record);
     return q->why ? ERR_BAD_REQUEST : ERR_OK;
 }
 

@@ -96,7 +96,7 @@ static void check_approval(struct can_i_evaluation *x)
         return;
     struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, x->arena);
     const struct kv *kv = x->node->machine.kv;
-    bool drafts = draft_caller_is_valid_approver_for_key(&user, kv, x->action.key, x->arena);
+    bool drafts = draft_caller_approval_would_count_for_key(&user, kv, x->action.key, x->arena);
     enum wave_approval waves =
         rollout_check_caller_may_approve_waves(&user, kv, x->action.key, x->arena);
     if (drafts && waves == WAVES_REFUSED)

@@ -157,7 +157,7 @@ static const char *find_check_address(struct probe *p, struct catalog_address *a
         return why;
     if (!allowed->n)
         return "this address is not known to belong to the instance; add it to probe-allow";
-    networks_encode_address(a, bytes);
+    networks_address_to_16_bytes(a, bytes);
     return networks_contain(allowed, bytes) ? NULL : "probe-allow does not name this address";
 }
 
@@ -196,7 +196,7 @@ static bool may_show_response(const struct probe *p, const struct catalog_addres
     if (catalog_parse_address(p->check->source, &source) &&
         (same(a, &source) || (is_loopback(&source) && means_this_host(a))))
         return true;
-    networks_encode_address(a, bytes);
+    networks_address_to_16_bytes(a, bytes);
     return networks_contain(&p->node->state.health->probed, bytes);
 }
 

@@ -49,7 +49,7 @@ static bool is_assigned_here(struct node *n, const struct catalog_check_timer *t
     const struct catalog *c = n->state.health->catalog;
     if (node_is_copy(n))
         return false;
-    if (registry_is_partitioned(n) || kv_is_standalone_version(t->instance->record))
+    if (registry_is_in_provisional_write_mode(n) || kv_is_standalone_version(t->instance->record))
         return true;
     if (!is_shared(n))
         return is_ready_leader(n);
@@ -138,7 +138,7 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
         return c->second;
-    if (catalog_mass_failure_guard_admit_failure(d->guard, i, registry_clock_excluding_stalls_ms(n),
+    if (catalog_mass_failure_guard_admit_timeout(d->guard, i, registry_clock_excluding_stalls_ms(n),
                                                  loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
@@ -201,7 +201,7 @@ void probers_on_result(struct node *n, struct catalog_probe_report *report)
     const struct catalog_instance *i =
         registry_catalog(n) ? catalog_find_instance_by_key(d->catalog, &place) : NULL;
     struct catalog_check_timer *t = catalog_find_check_timer(i, report->at);
-    if (report->look && !registry_is_partitioned(n)) {
+    if (report->look && !registry_is_in_provisional_write_mode(n)) {
         heartbeat_on_port_probe_after_ttl_expiry(n, t, report->status);
         return;
     }
@@ -213,7 +213,8 @@ void probers_on_result(struct node *n, struct catalog_probe_report *report)
     bool outdated = catalog_instance_mod_revision(i) != report->revision;
     if (!outdated && registry_try_handle_probe_result_locally(n, i, report))
         return;
-    bool needed = outdated || catalog_probe_result_changes_state(i, report->at, report->status);
+    bool needed =
+        outdated || catalog_probe_result_changes_check_state(i, report->at, report->status);
     if (needed && t && t->active && !i->hidden)
         catalog_retry_probe(d->catalog, t);
     if (outdated ||

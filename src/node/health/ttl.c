@@ -157,7 +157,7 @@ static void receive_heartbeats(struct node *n, uint64_t from, struct span heartb
         if (i)
             catalog_on_heartbeat(d->catalog, i, at, ms_ago, via);
         if (i && !ms_ago)
-            registry_on_heartbeat(n, i);
+            registry_record_heartbeat_for_merge(n, i);
     }
 }
 
@@ -240,7 +240,7 @@ static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
     const struct catalog_instance *i = t->instance;
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
-           (alone || catalog_mass_failure_guard_admit_failure(d->guard, i,
+           (alone || catalog_mass_failure_guard_admit_timeout(d->guard, i,
                                                               registry_clock_excluding_stalls_ms(n),
                                                               loop_wall_ms(n->loop)));
 }
@@ -389,7 +389,7 @@ static bool run_as_leader(struct node *n)
             registry_clock_excluding_stalls_ms(n) - h->since_ms < HEARTBEAT_COLLECT_MS)
             /* Keep waiting. This runs again when a member replies, or at the next tick. */
             return false;
-        catalog_set_assumed_last_heartbeat_time(n->state.health->catalog, h->known_ms);
+        catalog_set_default_last_heartbeat_time(n->state.health->catalog, h->known_ms);
         h->phase = HEARTBEAT_EXPIRING;
     }
     return handle_all_overdue(n);
@@ -400,7 +400,7 @@ bool heartbeat_expire_ttl_checks_step(struct node *n)
     struct heartbeats *h = &n->state.health->heartbeats;
     registry_advance_clock_excluding_stalls(n);
     bool more = send_ages_page(n);
-    if (registry_is_partitioned(n))
+    if (registry_is_in_provisional_write_mode(n))
         probe_overdue_ports(n);
     if (!replica_is_leader(n) || !replica_is_caught_up_leader(n) || !registry_catalog(n)) {
         h->phase = HEARTBEAT_IDLE;

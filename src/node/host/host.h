@@ -135,7 +135,7 @@ bool subsystems_start(struct node *n);
 void subsystems_shut_down(struct node *n);
 void subsystems_close(struct node *n);
 void subsystems_on_keys_changed(struct node *n, const struct machine_done *d);
-void subsystems_on_auth_command(struct node *n, const struct reply *reply);
+void subsystems_on_auth_command_applied(struct node *n, const struct reply *reply);
 void subsystems_on_catalog_changed(struct node *n, const struct catalog *c);
 void subsystems_recheck_permissions(struct node *n);
 bool subsystems_try_unpin_kv_versions(
@@ -147,11 +147,11 @@ void subsystems_on_state_machine_installed(struct node *n);
 bool subsystems_run_background_step(struct node *n);
 bool subsystems_on_loop_iteration_end(struct node *n);
 void subsystems_tick(struct node *n);
-void subsystems_on_stopping(struct node *n);
+void subsystems_tick_during_shutdown(struct node *n);
 bool subsystems_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void subsystems_collect_gauges(struct node *n, struct gauges *g);
 void subsystems_write_metric_series(struct node *n, struct buf *out);
-void subsystems_write_health(struct node *n, struct buf *out);
+void subsystems_write_readiness_lines(struct node *n, struct buf *out);
 /* makes the next loop iteration run without waiting */
 void node_request_loop_iteration(struct node *n);
 

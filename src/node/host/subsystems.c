@@ -68,7 +68,7 @@ void subsystems_on_keys_changed(struct node *n, const struct machine_done *d)
         (*hear)(n, d);
 }
 
-void subsystems_on_auth_command(struct node *n, const struct reply *reply)
+void subsystems_on_auth_command_applied(struct node *n, const struct reply *reply)
 {
     for (size_t i = 0; i < n->subsystems.n; i++)
         if (n->subsystems.table[i]->authorized)
@@ -149,7 +149,7 @@ void subsystems_tick(struct node *n)
             n->subsystems.table[i]->tick(n);
 }
 
-void subsystems_on_stopping(struct node *n)
+void subsystems_tick_during_shutdown(struct node *n)
 {
     for (size_t i = 0; i < n->subsystems.n; i++)
         if (n->subsystems.table[i]->stop)
@@ -187,7 +187,7 @@ void subsystems_on_catalog_changed(struct node *n, const struct catalog *c)
             n->subsystems.table[i]->catalog(n, c);
 }
 
-void subsystems_write_health(struct node *n, struct buf *out)
+void subsystems_write_readiness_lines(struct node *n, struct buf *out)
 {
     for (size_t i = 0; i < n->subsystems.n; i++)
         if (n->subsystems.table[i]->health && may_run(n, n->subsystems.table[i]))

@@ -100,11 +100,12 @@ enum err client_token_load_if_valid(struct node *n, struct span key, struct bear
     return e;
 }
 
-struct span client_token_to_store_key(struct node *n, struct span text, uint64_t *index)
+struct span client_token_to_store_key(struct node *n, struct span vault_token,
+                                      uint64_t *creation_log_index)
 {
     uint8_t hash[BEARER_HASH];
     struct span hashed;
-    if (!bearer_text(text, &hashed, index))
+    if (!bearer_text(vault_token, &hashed, creation_log_index))
         return SPAN_NONE;
     login_hash_secret(hashed, hash);
     return bearer_token_key(hash, &n->turn);
@@ -125,7 +126,7 @@ static int find_first_ancestor(struct node *n, struct bearer_token *t)
     return count;
 }
 
-int client_token_count_parent_tokens(struct node *n, const struct bearer_token *t)
+int client_token_count_vault_token_ancestors(struct node *n, const struct bearer_token *t)
 {
     struct bearer_token first = *t;
     return find_first_ancestor(n, &first);
@@ -178,10 +179,10 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
     return true;
 }
 
-struct bearer_origin client_token_get_original_login_credential(struct node *n,
-                                                                const struct bearer_token *t)
+struct bearer_origin
+client_token_get_original_login_credential(struct node *n, const struct bearer_token *vault_token)
 {
-    struct bearer_token first = *t;
+    struct bearer_token first = *vault_token;
     find_first_ancestor(n, &first);
     /* Infer the credential of a token from before cluster version 10, in case the leader's periodic
      * scan has not recorded it yet. */

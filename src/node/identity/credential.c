@@ -200,7 +200,7 @@ static int64_t vault_token_end_ms(struct node *n, struct span key)
 
 /* The reference is a struct bearer_origin. Its ends_ms is the time after which the credential can
  * no longer be checked, because the cluster forgets or refuses it once it has expired. */
-struct span credential_encode_reference(struct call *call)
+struct span credential_encode_secret_free_reference(struct call *call)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;
@@ -222,7 +222,7 @@ struct span credential_encode_reference(struct call *call)
 }
 
 bool credential_reference_is_revoked(struct node *n, struct span user, struct span reference,
-                                     int64_t used_ms)
+                                     int64_t presented_at_ms)
 {
     struct bearer_token t = { .user = user };
     if (!reference.len)
@@ -236,5 +236,5 @@ bool credential_reference_is_revoked(struct node *n, struct span user, struct sp
     int64_t end_ms = credential_expiry_ms(n, &t);
     if (end_ms == BEARER_ENDED || !credential_is_trusted(n, &t.origin))
         return !expired;
-    return end_ms && end_ms <= used_ms;
+    return end_ms && end_ms <= presented_at_ms;
 }

@@ -246,29 +246,31 @@ struct bearer_origin credential_make_token_origin_from_password(struct node *n, 
 int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t);
 /* Returns bytes that identify the call's credential but contain no secret, allocated in the call's
  * arena. They are empty if the call has no credential that this cluster could revoke. */
-struct span credential_encode_reference(struct call *call);
+struct span credential_encode_secret_free_reference(struct call *call);
 /* True if the credential that `reference` identifies has been revoked, or had already expired when
- * `user` presented it at used_ms (Unix milliseconds). A later expiry is not a revocation. */
+ * `user` presented it at presented_at_ms (Unix milliseconds). A later expiry is not a
+ * revocation. */
 bool credential_reference_is_revoked(struct node *n, struct span user, struct span reference,
-                                     int64_t used_ms);
+                                     int64_t presented_at_ms);
 /* While `keep` is true, the leader does not delete the revocation records of expired tokens, unless
  * there are many. credential_reference_is_revoked needs those records. */
 void revocations_keep_expired(struct node *n, bool keep);
 
 /* ---- client_token.c: Vault tokens (core/bearer) ---- */
 
-/* Returns the store key of the Vault token `text`, or an empty span if `text` is not a Vault token.
- * Sets *index to the Raft log index at which the token was created. */
-struct span client_token_to_store_key(struct node *n, struct span text, uint64_t *index);
+/* Returns the store key of the Vault token `vault_token`, or an empty span if `vault_token` is not
+ * a Vault token. Sets *creation_log_index to the Raft log index at which the token was created. */
+struct span client_token_to_store_key(struct node *n, struct span vault_token,
+                                      uint64_t *creation_log_index);
 /* Reads the token stored at key. Returns ERR_AUTH_TOKEN unless it is currently valid. */
 enum err client_token_load_if_valid(struct node *n, struct span key,
                                     struct bearer_token *out) MUST_CHECK;
 /* Returns the number of ancestors (parent, grandparent and so on) of the Vault token t. */
-int client_token_count_parent_tokens(struct node *n, const struct bearer_token *t);
+int client_token_count_vault_token_ancestors(struct node *n, const struct bearer_token *t);
 /* Returns the login credential that a child of the Vault token t depends on: the credential with
  * which t's oldest ancestor was obtained. The result is valid for this event loop iteration. */
-struct bearer_origin client_token_get_original_login_credential(struct node *n,
-                                                                const struct bearer_token *t);
+struct bearer_origin
+client_token_get_original_login_credential(struct node *n, const struct bearer_token *vault_token);
 enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
 /* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */
@@ -345,7 +347,7 @@ void oidc_poll_device_login(struct call *call);
 /* Completes a browser login: sets the session cookie to token and redirects to the web UI. */
 void oidc_finish_browser_login(struct call *call, struct span token);
 /* Logs the start of a session and registers the session for renewal. */
-void oidc_register_session(struct call *call, struct span token);
+void oidc_register_session_for_renewal(struct call *call, struct span token);
 /* Responds to a failed OIDC login, with an HTML page for browsers and a problem document for other
  * clients. */
 void oidc_send_login_error(struct call *call, enum err e, const char *detail);

@@ -28,7 +28,7 @@ bool initial_root_read_password(struct node *n)
     const char *path = n->params.initial_root_password_file;
     char password[PASSWORD_BYTES_MAX + 1], why[CIPHER_WHY_MAX];
     uint8_t salt[PASSWORD_SALT];
-    if (!path[0] || replica_auth_enabled_on_disk(n))
+    if (!path[0] || replica_auth_was_enabled_at_startup(n))
         return true;
     bool good = cipher_text_file(path, password, sizeof(password), why) == ERR_OK;
     /* Clients could not send a password that is not UTF-8 in gRPC or JSON. */

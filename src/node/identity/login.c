@@ -530,8 +530,8 @@ enum err login_check_body_size(const struct call *call, size_t bytes)
 static bool user_is_unchanged(const struct call *call, struct span user)
 {
     const struct caller *c = &call->caller;
-    return !c->revision ||
-           password_is_unchanged_since(&call->node->state.identity->logins.ages, user, c->revision);
+    return !c->revision || password_is_known_unchanged_since(
+                               &call->node->state.identity->logins.ages, user, c->revision);
 }
 
 /* True if the request must be rejected because this region may have missed a revocation of
@@ -558,8 +558,8 @@ static uint64_t revision_for(const struct call *call)
 enum err login_check_forwarded_author(struct node *n, const struct request *r)
 {
     bool revoked = r->auth_revision >= NEVER_OUT_OF_DATE &&
-                   password_has_changed_since(&n->state.identity->logins.ages, r->author,
-                                              r->auth_revision - NEVER_OUT_OF_DATE);
+                   password_is_known_changed_since(&n->state.identity->logins.ages, r->author,
+                                                   r->auth_revision - NEVER_OUT_OF_DATE);
     return revoked ? ERR_AUTH_TOKEN : ERR_OK;
 }
 

@@ -268,7 +268,7 @@ void oidc_finish_browser_login(struct call *call, struct span token)
     struct http_answer a = { .status = 302 };
     struct span words[3];
     call->node->metrics.oidc_logins++;
-    oidc_register_session(call, token);
+    oidc_register_session_for_renewal(call, token);
     oidc_add_logout_hint_cookie(call, is_secure(call), &a);
     if (find_login(call, words))
         cookie_header(call, cookie_name(call, words[0]), SPAN_NONE, &a);

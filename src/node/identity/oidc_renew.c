@@ -47,7 +47,7 @@ void oidc_free_sessions(struct oidc *o)
     VEC_CLOSE(&o->sessions, &o->node->alloc);
 }
 
-void oidc_register_session(struct call *call, struct span token)
+void oidc_register_session_for_renewal(struct call *call, struct span token)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;

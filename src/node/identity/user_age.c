@@ -29,16 +29,17 @@ void password_revisions_record_change(struct password_revisions *revisions, stru
     map_set(&revisions->changed, hash_bytes(user, 0), (void *)(uintptr_t)revision);
 }
 
-bool password_has_changed_since(const struct password_revisions *revisions, struct span user,
-                                uint64_t revision)
+bool password_is_known_changed_since(const struct password_revisions *revisions, struct span user,
+                                     uint64_t auth_revision)
 {
-    return revision < (uintptr_t)map_get(&revisions->changed, hash_bytes(user, 0));
+    return auth_revision < (uintptr_t)map_get(&revisions->changed, hash_bytes(user, 0));
 }
 
 /* Users are tracked by a hash of their name. A collision is safe: one user's password change then
  * also invalidates the other user's tokens, and that user only has to log in again. */
-bool password_is_unchanged_since(const struct password_revisions *revisions, struct span user,
-                                 uint64_t revision)
+bool password_is_known_unchanged_since(const struct password_revisions *revisions, struct span user,
+                                       uint64_t auth_revision)
 {
-    return revision >= revisions->since && !password_has_changed_since(revisions, user, revision);
+    return auth_revision >= revisions->since &&
+           !password_is_known_changed_since(revisions, user, auth_revision);
 }

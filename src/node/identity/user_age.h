@@ -28,10 +28,10 @@ void password_revisions_reset(struct password_revisions *revisions, uint64_t rev
 void password_revisions_record_change(struct password_revisions *revisions, struct span user,
                                       uint64_t revision);
 /* True if the user has certainly not been deleted or given a new password since the auth revision
- * `revision`. A credential that was verified at that revision is then still valid. */
-bool password_is_unchanged_since(const struct password_revisions *revisions, struct span user,
-                                 uint64_t revision);
+ * `auth_revision`. A credential that was verified at that revision is then still valid. */
+bool password_is_known_unchanged_since(const struct password_revisions *revisions, struct span user,
+                                       uint64_t auth_revision);
 /* True if the user is known to have been deleted or given a new password after the given auth
  * revision. */
-bool password_has_changed_since(const struct password_revisions *revisions, struct span user,
-                                uint64_t revision);
+bool password_is_known_changed_since(const struct password_revisions *revisions, struct span user,
+                                     uint64_t auth_revision);

@@ -55,7 +55,8 @@ static enum err make_user(struct mesh_call *c)
     goal->n_roles = 1;
     enum reconcile_mode mode =
         replica_is_in_config_home_region(c->node) ? RECONCILE_FIRST_WRITE : RECONCILE_BY_NODE;
-    c->waits = !auth_start_reconciling(c->call, goal, mode, mesh_resume_or_refuse_request, &e);
+    c->waits =
+        !auth_start_reconciling(c->call, goal, mode, mesh_resume_request_or_refuse_on_error, &e);
     return e;
 }
 
@@ -108,7 +109,7 @@ bool mesh_is_join_token(struct span token)
     return span_starts(token, SPAN(JOIN_PREFIX));
 }
 
-const char *mesh_check_join_token(struct mesh_call *c, struct txn *t)
+const char *mesh_check_and_consume_join_token(struct mesh_call *c, struct txn *t)
 {
     struct node *n = c->node;
     struct span key = hashed(keys_prefix(KEYS_MESH_JOIN), c->ask->token, &n->turn);

@@ -11,7 +11,7 @@ void mesh_load_ca(struct node *n)
     struct mesh *m = n->state.mesh;
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_MESH_ROOT), 0);
     if (v && !m->has_authority)
-        registry_resend_to_subscribers(n, SPAN("*"), SPAN("*"));
+        registry_resend_service_to_subscribers(n, SPAN("*"), SPAN("*"));
     arena_reset(&m->memory);
     m->level = n->machine.level;
     m->has_authority =
@@ -65,17 +65,17 @@ static enum err crypt_key(struct node *n, bool seals, struct span certificate, s
     return e;
 }
 
-enum err mesh_decrypt_key(struct node *n, struct span certificate, struct span sealed,
-                          struct arena *arena, struct span *key)
+enum err mesh_decrypt_private_key(struct node *n, struct span certificate,
+                                  struct span encrypted_key, struct arena *arena, struct span *key)
 {
-    return crypt_key(n, false, certificate, sealed, arena, key);
+    return crypt_key(n, false, certificate, encrypted_key, arena, key);
 }
 
 static enum err sign_revocations(struct ca_change *x, struct ca_signer *s)
 {
     const struct ca_state *a = &x->authority;
     struct span key;
-    enum err e = mesh_decrypt_key(x->node, s->issuer, s->issuer_key, x->arena, &key);
+    enum err e = mesh_decrypt_private_key(x->node, s->issuer, s->issuer_key, x->arena, &key);
     if (e == ERR_OK)
         s->revocations =
             x509_create_crl(s->issuer, key, a->revoked, a->n_revoked, a->version + 1, x->arena);
@@ -96,9 +96,9 @@ enum err mesh_create_intermediate_ca(struct node *n, struct span domain, struct 
                                      struct span root_key, struct arena *arena,
                                      struct ca_signer *signer)
 {
-    enum err e = root_key.len
-                     ? ERR_OK
-                     : mesh_decrypt_key(n, signer->root, signer->root_key, arena, &root_key);
+    enum err e = root_key.len ? ERR_OK
+                              : mesh_decrypt_private_key(n, signer->root, signer->root_key, arena,
+                                                         &root_key);
     if (e != ERR_OK)
         return e;
     struct span key = x509_generate_key(arena);
@@ -401,7 +401,7 @@ void mesh_tick_ca_rotation(struct node *n)
 static bool verify_key(struct node *n, struct span certificate, struct span sealed, size_t *opened)
 {
     struct span key;
-    if (sealed.len && mesh_decrypt_key(n, certificate, sealed, &n->turn, &key) != ERR_OK)
+    if (sealed.len && mesh_decrypt_private_key(n, certificate, sealed, &n->turn, &key) != ERR_OK)
         return false;
     if (sealed.len)
         cipher_wipe((void *)(uintptr_t)key.data, key.len);
@@ -421,10 +421,10 @@ static bool verify_shared_ca(struct node *n, struct span name, struct span value
     return good;
 }
 
-bool mesh_can_decrypt_ca(struct node *n, struct span record)
+bool mesh_can_decrypt_ca_private_keys(struct node *n, struct span stored_ca)
 {
     size_t opened = 0;
-    return verify_shared_ca(n, SPAN_NONE, record, &opened);
+    return verify_shared_ca(n, SPAN_NONE, stored_ca, &opened);
 }
 
 static bool verify_regional_ca(struct node *n, struct span name, struct span value, size_t *opened)

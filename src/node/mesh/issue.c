@@ -51,7 +51,7 @@ static const char *check_permission(struct mesh_call *c)
 {
     struct span key = mesh_format_name(arena_text(&c->arena, keys_prefix(KEYS_IDENTITY)),
                                        c->ask->name, &c->arena);
-    if (mesh_may_write_key(&c->request, key))
+    if (mesh_may_write_store_key(&c->request, key))
         return NULL;
     return arena_format(&c->arena,
                         "this certificate needs a join token, or the right to write the key %s",
@@ -68,7 +68,7 @@ static enum err authorize_issue(struct mesh_call *c, struct txn *t)
     if (a->chain.len)
         c->detail = check_renewal(c);
     else if (a->token.len)
-        c->detail = mesh_is_join_token(a->token) ? mesh_check_join_token(c, t)
+        c->detail = mesh_is_join_token(a->token) ? mesh_check_and_consume_join_token(c, t)
                                                  : mesh_check_kubernetes_token(c);
     else if (anonymous != ERR_OK)
         return http_refuse(
@@ -130,7 +130,8 @@ static enum err issue(struct mesh_call *c)
                            "the issuing certificate has expired: run `confman mesh renew`");
     if (span_is(name.ns, "default") && mesh_is_host_name(name.service))
         order.dns = arena_format(&c->arena, "%.*s.svc", SPAN_ARG(name.service));
-    enum err e = mesh_decrypt_key(c->node, s.issuer, s.issuer_key, &c->arena, &order.signer_key);
+    enum err e =
+        mesh_decrypt_private_key(c->node, s.issuer, s.issuer_key, &c->arena, &order.signer_key);
     if (e != ERR_OK)
         return e;
     struct span leaf = x509_issue_cert(&order, &c->arena);
@@ -152,7 +153,7 @@ enum err mesh_issue_certificate(struct mesh_call *c)
     struct txn t = { .arena = &c->node->turn };
     enum err e = authorize_issue(c, &t);
     /* The active regions may not trust this cluster's CA, and its revocations are outdated. */
-    const char *inactive = region_inactive_reason(c->node);
+    const char *inactive = region_explain_why_shared_keys_are_unusable(c->node);
     if (e == ERR_OK && inactive)
         e = http_refuse(&c->detail, ERR_REGION_JOINING,
                         arena_format(&c->arena,

@@ -26,13 +26,13 @@ bool mesh_may_read_config(const struct call_request *request, struct span config
     return call_may_access_list_item(request, call_acl_resource_for_key(CALL_READ, key));
 }
 
-bool mesh_may_write_key(const struct call_request *request, struct span key)
+bool mesh_may_write_store_key(const struct call_request *request, struct span key)
 {
     return call_may_access_list_item(request, call_acl_resource_for_key(CALL_PUT, key)) &&
            call_may_access_list_item(request, call_acl_resource_for_key(CALL_DELETE, key));
 }
 
-bool mesh_are_catalogs_loaded(const struct node *n)
+bool mesh_are_all_region_catalogs_loaded(const struct node *n)
 {
     return registry_catalog(n) && !registry_is_loading_remote_catalogs(n);
 }
@@ -68,7 +68,8 @@ bool mesh_is_service_registered(struct node *n, const struct mesh_name *name, st
     for (size_t i = 0; others && i < others->n; i++)
         if (count_in(others->items[i].catalog, *name, tag, false))
             return true;
-    return !mesh_are_catalogs_loaded(n) || count_in(registry_catalog(n), *name, tag, false);
+    return !mesh_are_all_region_catalogs_loaded(n) ||
+           count_in(registry_catalog(n), *name, tag, false);
 }
 
 /* ---- changes ---- */
@@ -99,7 +100,7 @@ static void config_changed(struct node *n, const struct kv_version *v)
     }
     if (kind != MESH_IS_TRAFFIC && kind != MESH_IS_CALLERS)
         return;
-    registry_resend_to_subscribers(n, name.ns, name.service);
+    registry_resend_service_to_subscribers(n, name.ns, name.service);
     if (span_is(name.service, "*"))
         xds_invalidate_services_and_permissions(m->xds);
     else
@@ -173,7 +174,7 @@ static void on_state_installed(struct node *n)
         config_changed(n, found.items[i]);
     mesh_load_ca(n);
     /* Resend all services to their subscribers, because mesh configs may have been removed. */
-    registry_resend_to_subscribers(n, SPAN("*"), SPAN("*"));
+    registry_resend_service_to_subscribers(n, SPAN("*"), SPAN("*"));
     m->seen_version = UINT64_MAX;
 }
 

@@ -18,7 +18,7 @@ void mesh_handle_rest(struct call *call); /* /v1/mesh */
  * the results in `counts`. */
 void mesh_verify_ca_keys(struct node *n, struct secrets_verify_counts *counts);
 /* True if this node can decrypt the private keys in a value of KEYS_MESH_ROOT. */
-bool mesh_can_decrypt_ca(struct node *n, struct span record);
+bool mesh_can_decrypt_ca_private_keys(struct node *n, struct span stored_ca);
 
 void mesh_handle_xds_request(struct call *call, struct span message);
 /* Validates a mesh certificate (PEM) as a credential. Returns its expiry in Unix milliseconds, or 0

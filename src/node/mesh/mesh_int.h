@@ -45,8 +45,8 @@ struct mesh {
     struct arena memory;
     int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* next due time of each periodic task */
 
-    /* The value of xds_session_status_generation when the summary of this member's xDS clients was
-     * last stored. */
+    /* The value of xds_session_status_change_counter when the summary of this member's xDS clients
+     * was last stored. */
     uint64_t seen_version;
     int64_t seen_ms;
     struct map invalid; /* invalid configs, by hash of their key */
@@ -69,8 +69,8 @@ struct span mesh_validate_stored_config(const struct kv_version *v, struct arena
 /* True if the caller is allowed to read the service's instances. */
 bool mesh_may_read_service(const struct call_request *request, struct mesh_name name);
 bool mesh_may_read_config(const struct call_request *request, struct span config);
-bool mesh_may_write_key(const struct call_request *request, struct span key);
-bool mesh_are_catalogs_loaded(
+bool mesh_may_write_store_key(const struct call_request *request, struct span key);
+bool mesh_are_all_region_catalogs_loaded(
     const struct node *n); /* true once all regions' catalogs are loaded */
 /* Counts the healthy instances that calls from this region are routed to. */
 size_t mesh_count_healthy_instances(struct node *n, struct mesh_name name, struct span tag);
@@ -111,13 +111,13 @@ struct mesh_call {
     struct span serial; /* serial number of the issued certificate */
 };
 
-void mesh_resume_or_refuse_request(struct call *call, enum err e);
+void mesh_resume_request_or_refuse_on_error(struct call *call, enum err e);
 void mesh_commit_and_respond(struct mesh_call *c, const struct txn *t);
 
 /* ---- overview.c ---- */
 
 enum err mesh_handle_overview(struct mesh_call *c);
-enum err mesh_explain_authorization(struct mesh_call *c);
+enum err mesh_explain_whether_caller_is_allowed(struct mesh_call *c);
 
 /* ---- authority.c ---- */
 
@@ -125,8 +125,8 @@ void mesh_load_ca(struct node *n);
 void mesh_tick_ca_rotation(struct node *n);
 void mesh_write_ca_status(struct mesh_call *c);
 /* Decrypts the stored private key that belongs to a certificate. */
-enum err mesh_decrypt_key(struct node *n, struct span certificate, struct span sealed,
-                          struct arena *arena, struct span *key);
+enum err mesh_decrypt_private_key(struct node *n, struct span certificate,
+                                  struct span encrypted_key, struct arena *arena, struct span *key);
 /* Generates a new issuing certificate and key in *signer. region is empty for the issuer that all
  * regions share. If root_key is empty, the stored root key is used. Returns ERR_BAD_REQUEST if
  * root_key does not match the root. */
@@ -167,6 +167,6 @@ enum err mesh_delete_service_user(struct mesh_call *c);
 bool mesh_is_join_token(struct span token);
 /* Returns NULL if the request's join token is valid, or else the reason. t receives the write that
  * consumes one use of the token. */
-const char *mesh_check_join_token(struct mesh_call *c, struct txn *t);
+const char *mesh_check_and_consume_join_token(struct mesh_call *c, struct txn *t);
 const char *mesh_check_kubernetes_token(struct mesh_call *c);
 void mesh_delete_expired_join_tokens(struct node *n);

@@ -71,7 +71,7 @@ enum err mesh_handle_overview(struct mesh_call *c)
     return ERR_OK;
 }
 
-enum err mesh_explain_authorization(struct mesh_call *c)
+enum err mesh_explain_whether_caller_is_allowed(struct mesh_call *c)
 {
     const struct mesh_rest_request *a = c->ask;
     const struct kv *kv = c->node->machine.kv;

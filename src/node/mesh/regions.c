@@ -130,7 +130,7 @@ static enum err sign_lists(struct region_update *u)
         struct span key;
         if (i->revocations.len && serials.mark == own->serials_mark)
             continue;
-        enum err e = mesh_decrypt_key(u->node, i->certificate, i->key, u->arena, &key);
+        enum err e = mesh_decrypt_private_key(u->node, i->certificate, i->key, u->arena, &key);
         if (e != ERR_OK)
             return e;
         i->revocations = x509_create_crl(i->certificate, key, serials.items, serials.n,

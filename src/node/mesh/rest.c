@@ -40,7 +40,7 @@ static void run(struct call_request *request)
 {
     static enum err (*const verbs[])(struct mesh_call *) = {
         [MESH_OVERVIEW] = mesh_handle_overview,
-        [MESH_EXPLAIN] = mesh_explain_authorization,
+        [MESH_EXPLAIN] = mesh_explain_whether_caller_is_allowed,
         [MESH_TRUST] = mesh_get_trust_bundle,
         [MESH_CERTIFICATE] = mesh_issue_certificate,
         [MESH_INIT] = mesh_create_ca,
@@ -65,7 +65,7 @@ static void run(struct call_request *request)
         finish(c, e);
 }
 
-void mesh_resume_or_refuse_request(struct call *call, enum err e)
+void mesh_resume_request_or_refuse_on_error(struct call *call, enum err e)
 {
     struct call_request *request = (struct call_request *)call->work;
     if (e == ERR_OK)

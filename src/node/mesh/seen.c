@@ -127,7 +127,7 @@ void mesh_store_summary_of_local_xds_clients(struct node *n)
     struct tree_path path;
     struct summary s;
     struct buf b;
-    if (m->seen_version == xds_session_status_generation(m->xds) ||
+    if (m->seen_version == xds_session_status_change_counter(m->xds) ||
         loop_now_ms(n->loop) < m->seen_ms || replica_cluster(n)->alone ||
         !(replica_is_leader(n) || forward_can_reach_leader(n)))
         return;
@@ -144,7 +144,7 @@ void mesh_store_summary_of_local_xds_clients(struct node *n)
     int64_t pause_ms = (int64_t)b.len / SEEN_BYTES_PER_MS;
     txn_put(&t, key, &b);
     if (same)
-        m->seen_version = xds_session_status_generation(m->xds);
+        m->seen_version = xds_session_status_change_counter(m->xds);
     else if (replica_propose_txn(n, &t) == ERR_OK)
         m->seen_ms = loop_now_ms(n->loop) + pause_ms;
 }
@@ -180,7 +180,7 @@ static void write_line(const struct call_request *request, const struct seen_lin
     jsonw_put_text(w, "service", service);
     for (uint32_t i = 0; i < object->n; i++) {
         jsonw_key(w, object->items[i].name);
-        config_write_json(w, &object->items[i]);
+        config_write_parsed_json(w, &object->items[i]);
     }
     if (l->count)
         jsonw_put_number(w, "count", l->count);

@@ -42,7 +42,7 @@ static bool is_allowed(void *context, struct mesh_name name, bool rules)
         return true;
     if (!rules)
         return mesh_may_read_service(&s->request, name);
-    return mesh_may_write_key(
+    return mesh_may_write_store_key(
         &s->request,
         catalog_build_key(CATALOG_SERVICES, name.ns, name.service, SPAN_NONE, SPAN_NONE, &n->turn));
 }
@@ -91,7 +91,7 @@ static void push(void *context)
                               .context = n };
     int64_t began_us = loop_clock_us();
     if (!cluster_can_serve_reads(n) || end_streams_without_configs(n) ||
-        !mesh_are_catalogs_loaded(n))
+        !mesh_are_all_region_catalogs_loaded(n))
         return; /* the next tick retries */
     if (!m->cursor) {
         m->cursor = m->streams;
@@ -227,5 +227,5 @@ void mesh_streams_reauthorize(struct node *n)
 void mesh_visit_xds_client_status(struct node *n, xds_visit *visit, void *context)
 {
     for (struct mesh_stream *s = n->state.mesh->streams; s; s = s->next)
-        xds_session_for_each_status_item(s->session, visit, context);
+        xds_session_visit_used_services_and_nacks(s->session, visit, context);
 }

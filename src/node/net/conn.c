@@ -73,16 +73,17 @@ static void queue_text(struct net_conn *c, struct span head, struct span tail)
     c->written += (int64_t)r->data.len;
 }
 
-void net_send_chunk_or_ws_message(struct net_conn *c, struct span head, struct span tail)
+void net_send_chunk_or_ws_message(struct net_conn *c, struct span first_part,
+                                  struct span second_part)
 {
     struct transport *t = c->transport;
     if (!t) {
-        queue_text(c, head, tail);
+        queue_text(c, first_part, second_part);
     } else if (t->ws) {
-        ws_send_two(t->ws, head, tail, transport_get_output_buffer(t));
+        ws_send_two(t->ws, first_part, second_part, transport_get_output_buffer(t));
     } else {
-        http1_chunk(head, transport_get_output_buffer(t));
-        http1_chunk(tail, transport_get_output_buffer(t));
+        http1_chunk(first_part, transport_get_output_buffer(t));
+        http1_chunk(second_part, transport_get_output_buffer(t));
     }
 }
 

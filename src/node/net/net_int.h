@@ -146,7 +146,7 @@ static inline struct buf *transport_get_output_buffer(struct transport *t)
 void transport_parse_input(struct transport *t, struct span in);
 /* Parses pipelined input that was buffered until the previous request was answered. */
 void transport_parse_buffered_input(struct transport *t);
-void transport_reset_keepalive(struct transport *t); /* restarts the keepalive timeout */
+void transport_restart_keepalive_timeout(struct transport *t); /* restarts the keepalive timeout */
 void transport_refuse_http1(struct transport *t, enum err e);
 void transport_begin_websocket(struct transport *t, const struct ws_limits *limits);
 

@@ -9,7 +9,7 @@
 static const struct span preface = { (const uint8_t *)"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 24 };
 
 /* Once we have sent a WebSocket close frame, other input does not extend the timeout. */
-void transport_reset_keepalive(struct transport *t)
+void transport_restart_keepalive_timeout(struct transport *t)
 {
     if (t->ws && ws_ending(t->ws))
         return;
@@ -82,7 +82,7 @@ void transport_begin_websocket(struct transport *t, const struct ws_limits *limi
 
 static void feed_ws(struct transport *t, struct span *in)
 {
-    transport_reset_keepalive(t);
+    transport_restart_keepalive_timeout(t);
     enum err e = ws_feed(t->ws, *in, transport_get_output_buffer(t));
     *in = SPAN_NONE;
     if (e != ERR_OK || ws_done(t->ws))
@@ -151,7 +151,7 @@ static const struct h2_events h2_events = {
 
 static void feed_h2(struct transport *t, struct span *in)
 {
-    transport_reset_keepalive(t);
+    transport_restart_keepalive_timeout(t);
     h2_clock(t->h2, t->since_ms);
     enum err e = h2_feed(t->h2, *in);
     *in = SPAN_NONE;

@@ -286,7 +286,7 @@ static bool send_output(struct transport *t, size_t most)
         t->unproven = true;
         /* The peer is reading, so it is alive even if our reads are paused. */
         if (was_full && (t->ws || t->h2))
-            transport_reset_keepalive(t);
+            transport_restart_keepalive_timeout(t);
     }
     net_counter_add(t->on, NET_SENT_BYTES, done);
     drop_sent(t, done);

@@ -15,4 +15,4 @@ void test_copy_disable_production_settings(struct params *p);
 /* Like test_copy_disable_production_settings, but keeps the peer addresses, because this member has
  * just used them to join a cluster. Returns false, and changes nothing, if that cluster is not a
  * test copy or --settings-for-copy is set. */
-bool test_copy_isolate_joined_member(struct params *p);
+bool test_copy_disable_settings_after_join(struct params *p);

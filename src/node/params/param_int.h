@@ -41,8 +41,8 @@ enum err param_set_value(struct params *p, const struct param *param, const char
 void param_set_default(struct params *p, const struct param *param);
 /* Resets a parameter to its default, because its value `null_text` means "not set", as YAML's null
  * does. See keep_literal_path for an exception. */
-void param_reset_to_default(struct params *p, const struct param *param, const char *null_text,
-                            const char *source);
+void param_reset_to_default_for_null(struct params *p, const struct param *param,
+                                     const char *null_text, const char *source);
 
 /* ---- param_file.c ---- */
 

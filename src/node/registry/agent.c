@@ -28,7 +28,7 @@ bool registry_is_loopback(const struct catalog_address *a)
 static bool is_proxy(const struct node *n, const struct catalog_address *a)
 {
     uint8_t bytes[16];
-    networks_encode_address(a, bytes);
+    networks_address_to_16_bytes(a, bytes);
     return networks_contain(&n->state.registry->proxies, bytes);
 }
 

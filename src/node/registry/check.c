@@ -59,7 +59,8 @@ const char *registry_validate_checks(struct node *n, const struct catalog_record
     return why;
 }
 
-void registry_set_health_check_author(struct call *call, struct catalog_check *checks, size_t n)
+void registry_record_who_registered_checks(struct call *call, struct catalog_check *checks,
+                                           size_t n)
 {
     for (struct catalog_check *c = checks; n--; c++) {
         if (!c->target.len)

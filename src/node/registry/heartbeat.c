@@ -45,7 +45,7 @@ void heartbeat_record_from_client(struct node *n, const struct catalog_instance 
     struct registry *d = n->state.registry;
     n->metrics.heartbeats++;
     catalog_on_heartbeat(d->catalog, i, check_index, 0, REGISTRY_VIA_SELF);
-    registry_on_heartbeat(n, i);
+    registry_record_heartbeat_for_merge(n, i);
     if (replica_cluster(n)->alone)
         return;
     catalog_encode_heartbeat(i, check_index, 0, &d->heartbeats);

@@ -75,7 +75,7 @@ void registry_purge_expired_instances_step(struct node *n)
     struct txn t;
     /* Keep tombstones while a member may have unmerged provisional writes. Without its tombstone, a
      * deregistration would be undone by an older provisional registration. */
-    bool keeps_tombstones = registry_may_have_unmerged_writes(n);
+    bool keeps_tombstones = registry_any_member_may_have_unmerged_writes(n);
     /* Keep the revocation records of expired tokens as long as the tombstones. The merge of a
      * provisional write needs those records to tell whether its token was logged out before it
      * expired. */

@@ -177,7 +177,7 @@ static void done(struct job *job)
         j->merges = UINT64_MAX;
     j->busy = false;
     buf_shrink(&j->batch, BLOCK);
-    registry_journal_start_write(j->node);
+    registry_journal_start_disk_write(j->node);
 }
 
 static void make_batch(struct node *n, uint64_t after, struct buf *out)
@@ -195,7 +195,7 @@ static void make_batch(struct node *n, uint64_t after, struct buf *out)
     out->len = padded(end);
 }
 
-void registry_journal_start_write(struct node *n)
+void registry_journal_start_disk_write(struct node *n)
 {
     struct registry_journal *j = journal_of(n);
     const struct provisional_stats *s = provisional_get_stats(registry_get_provisional_writes(n));
@@ -217,7 +217,7 @@ void registry_journal_await_sync(struct node *n, struct journal_wait *w)
 {
     w->number = provisional_get_stats(registry_get_provisional_writes(n))->newest;
     link_wait(&journal_of(n)->waits, w);
-    registry_journal_start_write(n);
+    registry_journal_start_disk_write(n);
 }
 
 void registry_journal_stop(struct node *n)

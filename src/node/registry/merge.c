@@ -57,7 +57,7 @@ static void propose(struct node *n, const struct provisional_merge *m)
 }
 
 /* Authorizes against this member's state, which includes every revocation that was acknowledged
- * before the write was accepted (provisional_limit_next_merge). */
+ * before the write was accepted (provisional_limit_merge_to_existing_writes). */
 static enum err authorize(void *context, const struct provisional_access *a)
 {
     struct node *n = context;
@@ -151,7 +151,7 @@ void registry_journal_merge_tick(struct node *n)
     } else if (m->phase == MERGE_IDLE && !m->proposals && !registry_has_no_provisional_writes(n)) {
         m->phase = MERGE_AWAITS_INDEX;
         m->waiter.ops = &ops;
-        provisional_limit_next_merge(registry_get_provisional_writes(n));
+        provisional_limit_merge_to_existing_writes(registry_get_provisional_writes(n));
         forward_await_read_index(n, &m->waiter, 0);
     }
 }

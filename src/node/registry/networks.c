@@ -3,7 +3,7 @@
 #include <stdio.h>
 #include <string.h>
 
-void networks_encode_address(const struct catalog_address *a, uint8_t out[16])
+void networks_address_to_16_bytes(const struct catalog_address *a, uint8_t out[16])
 {
     size_t front = a->host == CATALOG_IPV4 ? 12 : 0;
     memcpy(out, "\0\0\0\0\0\0\0\0\0\0\xff\xff", 12);
@@ -15,7 +15,7 @@ bool networks_parse_address(const char *text, uint8_t out[16])
     struct catalog_address a;
     bool good = catalog_parse_address(span_text(text), &a);
     if (good)
-        networks_encode_address(&a, out);
+        networks_address_to_16_bytes(&a, out);
     return good;
 }
 
@@ -28,7 +28,7 @@ static bool parse_network(struct span text, struct networks *out)
     if (out->n == NETWORKS_MAX || !catalog_parse_address(span_of(text.data, len), &a))
         return false;
     int front = a.host == CATALOG_IPV4 ? 96 : 0; /* length of the IPv4-mapped prefix */
-    networks_encode_address(&a, out->items[out->n].bytes);
+    networks_address_to_16_bytes(&a, out->items[out->n].bytes);
     for (size_t i = len + 1; i < text.len; i++) {
         if (text.data[i] < '0' || text.data[i] > '9' || bits > 128)
             return false;

@@ -20,6 +20,6 @@ struct networks {
 bool networks_parse_cidr_list(const char *text, struct networks *out, char *why);
 bool networks_contain(const struct networks *n, const uint8_t address[16]);
 /* Converts an address to the 16-byte form. */
-void networks_encode_address(const struct catalog_address *a, uint8_t out[16]);
+void networks_address_to_16_bytes(const struct catalog_address *a, uint8_t out[16]);
 /* Parses an IP address without a port into the 16-byte form. Returns false if it is invalid. */
 bool networks_parse_address(const char *text, uint8_t out[16]);

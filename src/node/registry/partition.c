@@ -23,7 +23,7 @@ bool registry_allows_provisional_writes(const struct node *n)
     return !replica_cluster(n)->alone && n->machine.level >= MACHINE_LEVEL_PROVISIONAL;
 }
 
-bool registry_is_partitioned(const struct node *n)
+bool registry_is_in_provisional_write_mode(const struct node *n)
 {
     int64_t since = replica_cluster(n)->leaderless_ms;
     return since && loop_now_ms(n->loop) - since >= PARTITION_WAIT_MS &&
@@ -232,7 +232,7 @@ void registry_record_ttl_update_time_for_merge(struct node *n, const struct cata
     send_ages(n);
 }
 
-bool registry_may_have_unmerged_writes(struct node *n)
+bool registry_any_member_may_have_unmerged_writes(struct node *n)
 {
     struct partition *p = state(n);
     int64_t now = loop_lasting_ms();
@@ -252,7 +252,7 @@ bool registry_may_have_unmerged_writes(struct node *n)
 
 /* ---- health by this member's own probes ---- */
 
-void registry_on_heartbeat(struct node *n, const struct catalog_instance *i)
+void registry_record_heartbeat_for_merge(struct node *n, const struct catalog_instance *i)
 {
     state(n)->good += !replica_leader_id(n);
     if (!registry_has_no_provisional_writes(n))
@@ -267,7 +267,7 @@ bool registry_try_handle_probe_result_locally(struct node *n, const struct catal
          uncommitted = kv_is_standalone_version(i->record);
     if (good && !report->look && uncommitted)
         provisional_on_heartbeat(registry_get_provisional_writes(n), i);
-    if (!registry_is_partitioned(n))
+    if (!registry_is_in_provisional_write_mode(n))
         return uncommitted;
     *(good ? &p->good : &p->bad) += 1;
     /* Trust a failed probe only while at most half of the probes fail. Beyond that, this member's
@@ -293,7 +293,7 @@ static void tick(void *context)
                                 replica_leader_id(n) != 0);
     registry_notify_of_provisional_changes(n);
     p->journal.failed = false;
-    registry_journal_start_write(n);
+    registry_journal_start_disk_write(n);
     if (replica_leader_id(n)) {
         p->good = p->bad = 0;
         registry_journal_merge_tick(n);

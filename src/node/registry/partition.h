@@ -37,7 +37,7 @@ struct registry_journal {
 };
 
 bool registry_journal_read(struct node *n); /* logs the reason and returns false on failure */
-void registry_journal_start_write(struct node *n);
+void registry_journal_start_disk_write(struct node *n);
 /* Calls w->stored once all provisional writes accepted so far are on disk. */
 void registry_journal_await_sync(struct node *n, struct journal_wait *w);
 void registry_journal_cancel_wait(struct journal_wait *w);
@@ -123,4 +123,4 @@ void registry_record_ttl_update_time_for_merge(struct node *n, const struct cata
                                                const struct catalog_key_parts *key_parts,
                                                int64_t accepted_ms);
 /* True if a member may still have provisional writes to merge. The leader calls it each second. */
-bool registry_may_have_unmerged_writes(struct node *n);
+bool registry_any_member_may_have_unmerged_writes(struct node *n);

@@ -34,7 +34,7 @@ bool registry_member_to_catalog_node(struct node *n, size_t member_index, struct
 
 /* Sends the matching services to their subscribers again in full, including mesh settings. "*"
  * matches any name. */
-void registry_resend_to_subscribers(struct node *n, struct span ns, struct span service);
+void registry_resend_service_to_subscribers(struct node *n, struct span ns, struct span service);
 
 /* ---- permissions ---- */
 
@@ -90,7 +90,8 @@ struct span registry_get_caller_host_ip(struct call *call, const struct http_req
 /* Records in each active health check who registered it: an administrator, or else the caller's
  * host. The author determines whether the check's output may include the target's response. The
  * caller must have been authenticated. */
-void registry_set_health_check_author(struct call *call, struct catalog_check *checks, size_t n);
+void registry_record_who_registered_checks(struct call *call, struct catalog_check *checks,
+                                           size_t n);
 
 /* ---- for node/health ---- */
 
@@ -110,8 +111,8 @@ struct catalog *registry_mutable_catalog(struct node *n);
 int64_t registry_clock_excluding_stalls_ms(const struct node *n);
 void registry_advance_clock_excluding_stalls(struct node *n);
 /* True if this member has been without a leader for so long that its writes are provisional. */
-bool registry_is_partitioned(const struct node *n);
-void registry_on_heartbeat(struct node *n, const struct catalog_instance *i);
+bool registry_is_in_provisional_write_mode(const struct node *n);
+void registry_record_heartbeat_for_merge(struct node *n, const struct catalog_instance *i);
 /* Handles the result `report` of an active health check on instance `i`. Returns true if the caller
  * must not report the result to the leader, because this member has no quorum or the instance is
  * only provisionally registered. In that case the caller must not use the pointer `i` again. */

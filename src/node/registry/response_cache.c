@@ -64,19 +64,19 @@ static struct response_cache_entry *find_or_evict(struct response_cache *all, st
 
 struct response_cache_entry *
 response_cache_find_or_create_entry(struct response_cache *cache, struct alloc *alloc,
-                                    struct span key, const uint64_t version[2], bool *old)
+                                    struct span key, const uint64_t data_version[2], bool *old)
 {
     if (cache->bytes > RESPONSE_CACHE_BYTES)
         trim(cache);
     struct response_cache_entry *s = find_or_evict(cache, alloc, key);
     cache->bytes -= size_of(s);
-    *old = !s->used || s->state[0] != version[0] || s->state[1] != version[1];
+    *old = !s->used || s->state[0] != data_version[0] || s->state[1] != data_version[1];
     if (*old) {
         buf_reset(&s->body);
         buf_reset(&s->zipped);
     }
-    s->state[0] = version[0];
-    s->state[1] = version[1];
+    s->state[0] = data_version[0];
+    s->state[1] = data_version[1];
     s->used = ++cache->used;
     return s;
 }
@@ -143,12 +143,13 @@ static void move_buffer(struct buf *from, struct buf *to)
     buf_open(from, from->alloc);
 }
 
-void response_cache_adopt(struct response_cache *cache, struct alloc *alloc, struct span key,
-                          const uint64_t version[2], struct worker_response *r)
+void response_cache_adopt_worker_response(struct response_cache *cache, struct alloc *alloc,
+                                          struct span key, const uint64_t data_version[2],
+                                          struct worker_response *r)
 {
     bool miss;
     struct response_cache_entry *s =
-        response_cache_find_or_create_entry(cache, alloc, key, version, &miss);
+        response_cache_find_or_create_entry(cache, alloc, key, data_version, &miss);
     move_buffer(&r->body, &s->body);
     move_buffer(&r->zipped, &s->zipped);
     cache->bytes += size_of(s);

@@ -30,7 +30,7 @@ struct response_cache {
  * afterwards. */
 struct response_cache_entry *
 response_cache_find_or_create_entry(struct response_cache *cache, struct alloc *alloc,
-                                    struct span key, const uint64_t version[2], bool *miss);
+                                    struct span key, const uint64_t data_version[2], bool *miss);
 /* Finishes a cache entry after its body has been filled in, and compresses the body if that is
  * useful. Returns true if the caller should send entry->zipped instead of entry->body. */
 bool response_cache_finish_and_gzip_entry(struct response_cache *cache,
@@ -51,5 +51,6 @@ void worker_response_gzip(struct worker_response *r);
 void worker_response_close(struct worker_response *r);
 /* Moves the buffers of `r` into the cache, without copying their bytes. Spans of them stay valid
  * until the cache is changed again. */
-void response_cache_adopt(struct response_cache *cache, struct alloc *alloc, struct span key,
-                          const uint64_t version[2], struct worker_response *r);
+void response_cache_adopt_worker_response(struct response_cache *cache, struct alloc *alloc,
+                                          struct span key, const uint64_t data_version[2],
+                                          struct worker_response *r);

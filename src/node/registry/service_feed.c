@@ -286,7 +286,7 @@ void service_feeds_mark_all_changed(struct node *n)
             set_due(feeds_of(n), f);
 }
 
-void registry_resend_to_subscribers(struct node *n, struct span ns, struct span service)
+void registry_resend_service_to_subscribers(struct node *n, struct span ns, struct span service)
 {
     const struct map *m = &feeds_of(n)->by_name;
     for (size_t i = 0; i < m->cap; i++)
@@ -382,7 +382,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     s->n++;
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
     fall_behind(n, u);
-    if (call_share_is_spent(n))
+    if (call_iteration_time_share_is_spent(n))
         begin_pass(n);
     else
         try_to_catch_up(n, u);

@@ -215,7 +215,7 @@ static void write_begin(struct call_request *request)
             return;
         ask.check_id = heartbeat_of(call, i);
     }
-    registry_set_health_check_author(call, s->record.checks, s->record.n_checks);
+    registry_record_who_registered_checks(call, s->record.checks, s->record.n_checks);
     if (s->verb == SERVICE_REGISTER)
         registry_read_modify_write(call, &ask, choose_replacement, reset_ttl_check);
     else

@@ -78,7 +78,7 @@ static enum err plan_one(struct call *call, const struct service_request *s, str
                                        .arena = &call->arena };
     if (!x.catalog)
         return ERR_UNHEALTHY;
-    registry_set_health_check_author(call, s->record.checks, s->record.n_checks);
+    registry_record_who_registered_checks(call, s->record.checks, s->record.n_checks);
     if (s->verb == SERVICE_REGISTER)
         return plan_register(n, &x, s, call->rest->change->dry_run || call->waiter.dry_run, out);
     struct catalog_write w = { .op = s->verb == SERVICE_MAINTAIN ? CATALOG_MAINTAIN

@@ -153,7 +153,8 @@ static void add_to_journal(struct registry_work *w)
                                          .accepted_ms = w->accepted_ms,
                                          .stamp = w->stamp,
                                          .extended = n->machine.level >= MACHINE_LEVEL_CALLERS,
-                                         .credential = credential_encode_reference(w->call) };
+                                         .credential =
+                                             credential_encode_secret_free_reference(w->call) };
     /* Record that there was no quorum, because a short partition can heal before this member
      * notices that it has lost its leader. There is one exception: with a working quorum, a write
      * is also provisional if it must queue behind provisional writes of the same instance. */
@@ -162,7 +163,7 @@ static void add_to_journal(struct registry_work *w)
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
     enum err e =
         provisional_add_write(registry_get_mutable_provisional_writes(n), &w->ask, &origin);
-    if (e == ERR_JOURNAL_FULL && !registry_is_partitioned(n)) {
+    if (e == ERR_JOURNAL_FULL && !registry_is_in_provisional_write_mode(n)) {
         await_journal_room(w);
         return;
     }
@@ -305,7 +306,8 @@ static bool must_be_provisional(const struct registry_work *w)
 {
     struct node *n = w->call->node;
     return may_be_provisional(w) &&
-           (w->call->provisional || w->commit.barrier_skipped || registry_is_partitioned(n) ||
+           (w->call->provisional || w->commit.barrier_skipped ||
+            registry_is_in_provisional_write_mode(n) ||
             (!registry_has_no_provisional_writes(n) &&
              provisional_has_writes_for_instance(registry_get_provisional_writes(n), &w->ask)));
 }
@@ -424,7 +426,8 @@ static bool plan_output(struct registry_work *w, struct txn *out)
  * is not journaled, because the entry would only prolong the merge. */
 static bool needs_journal(const struct registry_work *w, bool repeats_status)
 {
-    bool no_quorum = w->commit.barrier_skipped || registry_is_partitioned(w->call->node);
+    bool no_quorum =
+        w->commit.barrier_skipped || registry_is_in_provisional_write_mode(w->call->node);
     return (!repeats_status || (no_quorum && journals_repeat(w))) && must_be_provisional(w);
 }
 

@@ -44,7 +44,7 @@ void replica_recompute_staleness(struct node *n)
                               n->machine.applied_index);
 }
 
-void replica_request_read_index_for_staleness(struct node *n)
+void replica_request_periodic_read_index(struct node *n)
 {
     struct replica *r = n->state.replica;
     if (forward_can_reach_leader(n) &&

@@ -62,7 +62,7 @@ static void publish_auth_changes(struct node *n, struct auth_changes changes)
         if (r.type == REQUEST_USER_ADD || r.type == REQUEST_USER_DELETE)
             summary = (struct reply){ .type = r.type, .login.user = r.auth.user };
     }
-    subsystems_on_auth_command(n, &summary);
+    subsystems_on_auth_command_applied(n, &summary);
 }
 
 /* Publishes the effects of an applied command. This runs before the next entry is applied, and the
@@ -76,7 +76,7 @@ static void publish_applied(struct node *n, const struct proposal *p, const stru
     if (reply->auth_changes.n)
         publish_auth_changes(n, reply->auth_changes);
     else if (request_of_auth(reply->type) && reply->err == ERR_OK)
-        subsystems_on_auth_command(n, reply);
+        subsystems_on_auth_command_applied(n, reply);
     count_changes(&n->metrics, d->puts, d->n_puts);
     if (p->note)
         p->note->end(n, p->note, reply->err, reply, d);
@@ -208,9 +208,9 @@ void large_delete_abort(struct node *n, enum err e)
     n->state.replica->long_done = NULL;
 }
 
-void large_delete_fail_caller_if_timed_out(struct node *n, int64_t before_ms)
+void large_delete_fail_caller_if_timed_out(struct node *n, int64_t wait_began_before_ms)
 {
-    if (n->state.replica->long_proposal.since_ms < before_ms)
+    if (n->state.replica->long_proposal.since_ms < wait_began_before_ms)
         proposal_time_out(n, &n->state.replica->long_proposal);
 }
 

@@ -35,7 +35,7 @@ bool read_barrier_is_unnecessary(const struct node *n)
            !replica_count_unapplied_entries(n);
 }
 
-void read_barrier_send_read_index(struct node *n)
+void read_barrier_send_read_index_request(struct node *n)
 {
     static const struct waiter_ops ops = { .read = on_read_index };
     struct fences *f = &n->state.replica->fences;

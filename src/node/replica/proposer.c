@@ -120,8 +120,9 @@ static void try_confirm(struct node *n, struct proposal *p)
 static struct request with_reserve_class(struct node *n, const struct request *r)
 {
     struct request copy = *r;
-    copy.reserve = n->machine.level >= MACHINE_LEVEL_RESERVE ? store_space_get_reserve_class(n, r)
-                                                             : (struct request_reserve){ 0 };
+    copy.reserve = n->machine.level >= MACHINE_LEVEL_RESERVE
+                       ? store_space_classify_write_for_reserve(n, r)
+                       : (struct request_reserve){ 0 };
     return copy;
 }
 
@@ -608,7 +609,7 @@ static void request_fences(struct node *n)
         else if (!r->fences.waiter.waiting)
             read_barrier_request(n);
     }
-    read_barrier_send_read_index(n);
+    read_barrier_send_read_index_request(n);
 }
 
 static void disk_run(struct job *job)

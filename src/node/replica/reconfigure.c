@@ -599,7 +599,7 @@ void reconfigure_on_timer(void *context)
     CHECK(context != NULL);
 }
 
-void reconfigure_membership_changes_step(struct node *n)
+void reconfigure_advance_pending_changes(struct node *n)
 {
     size_t kept = 0;
     for (size_t i = 0; i < n->state.replica->reconfigures.n; i++) {

@@ -53,7 +53,7 @@ enum err reconfigure_validate_request(struct node *n, const struct request *r) M
  * says what to do. Returns NULL if e has a different cause. */
 const char *reconfigure_explain_refusal(const struct node *n, const struct request *r, enum err e,
                                         struct arena *arena);
-void reconfigure_membership_changes_step(struct node *n);
+void reconfigure_advance_pending_changes(struct node *n);
 void reconfigure_on_timer(void *context); /* only wakes up the event loop */
 void reconfigure_close(struct node *n);   /* frees all requests without answering them */
 

@@ -71,7 +71,7 @@ uint64_t replica_last_index_at_startup(const struct node *n)
     return n->state.replica->ready_index;
 }
 
-bool replica_auth_enabled_on_disk(const struct node *n)
+bool replica_auth_was_enabled_at_startup(const struct node *n)
 {
     return n->state.replica->auth_asked;
 }
@@ -157,9 +157,9 @@ static bool on_iteration(struct node *n)
     bool more = upkeep_step(n);
     proposer_process_pending(n);
     cluster_version_try_raise(n);
-    replica_request_read_index_for_staleness(n);
+    replica_request_periodic_read_index(n);
     member_health_on_iteration(n);
-    reconfigure_membership_changes_step(n);
+    reconfigure_advance_pending_changes(n);
     cluster_propose_member_details(n);
     peers_flush(n);
     return more;

@@ -150,11 +150,11 @@ enum clock_state replica_clock_state(const struct node *n);
 
 /* ---- startup: the log on disk is applied before any client is served ---- */
 
-/* Call before replica_load_or_join. `segment_bytes` is the size of a log segment. `on_removed` is
- * called each time a peer reports that this member was removed or that its data directory was
- * replaced. */
-void replica_set_segment_size_and_removal_hook(struct node *n, uint32_t segment_bytes,
-                                               void (*on_removed)(struct node *n));
+/* Call before replica_load_or_join. `log_segment_bytes` is the size of a log segment.
+ * `on_member_removed` is called each time a peer reports that this member was removed or that its
+ * data directory was replaced. */
+void replica_set_segment_size_and_removal_hook(struct node *n, uint32_t log_segment_bytes,
+                                               void (*on_member_removed)(struct node *n));
 
 enum replica_start_result {
     REPLICA_STARTED, /* the state is loaded */
@@ -175,7 +175,7 @@ uint64_t replica_last_index_at_startup(const struct node *n);
  * "not ready" during that time. Once true, the result stays true. */
 bool replica_cluster_version_is_settled(const struct node *n);
 /* True if the checkpoint and log that were read at startup leave authentication enabled. */
-bool replica_auth_enabled_on_disk(const struct node *n);
+bool replica_auth_was_enabled_at_startup(const struct node *n);
 
 /* Checks that the author of a forwarded command is still authenticated. The leader calls it,
  * because the follower that accepted the command may have stale state. An error refuses the command

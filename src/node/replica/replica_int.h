@@ -132,7 +132,7 @@ struct fences {
 };
 
 /* Sends a read index request if a read barrier is waiting and none is in flight. */
-void read_barrier_send_read_index(struct node *n);
+void read_barrier_send_read_index_request(struct node *n);
 
 /* The allocator of the log entries that Raft holds. */
 struct log_memory {
@@ -289,7 +289,7 @@ void staleness_tracker_advance(struct staleness_tracker *t, struct raft_known kn
 /* Called when Raft may know a newer commit index. */
 void replica_recompute_staleness(struct node *n);
 /* On a follower: requests a read index if none was requested recently. */
-void replica_request_read_index_for_staleness(struct node *n);
+void replica_request_periodic_read_index(struct node *n);
 void replica_check_for_stall(struct node *n);  /* called every second */
 
 /* ---- space.c ---- */
@@ -308,7 +308,8 @@ bool store_space_is_exhausted(const struct node *n);
 bool store_is_full_of_tombstones(const struct node *n);
 /* Returns the write's class, which decides whether a full store accepts it. Calls
  * space_reserve_classify_write unless the request is already classified. */
-struct request_reserve store_space_get_reserve_class(struct node *n, const struct request *r);
+struct request_reserve store_space_classify_write_for_reserve(struct node *n,
+                                                              const struct request *r);
 /* Returns ERR_NOSPACE if this member has too little space for the write. */
 enum err store_space_admit_write(struct node *n, const struct request *r) MUST_CHECK;
 /* Counts a write against the space reserve if it uses the reserve. Call it after the write is
@@ -335,8 +336,8 @@ void apply_committed_entries(struct node *n);
  * and before the state is replaced. */
 void large_delete_abort(struct node *n, enum err e);
 /* Sends ERR_TIMEOUT to the client of the running large delete, if its wait began earlier than
- * `before_ms`. */
-void large_delete_fail_caller_if_timed_out(struct node *n, int64_t before_ms);
+ * `wait_began_before_ms`. */
+void large_delete_fail_caller_if_timed_out(struct node *n, int64_t wait_began_before_ms);
 void replica_record_txn_metrics(struct metrics *m, const struct kv_txn_result *t);
 
 /* ---- leasing.c ---- */

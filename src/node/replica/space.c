@@ -82,7 +82,8 @@ static int64_t charge_of(const struct node *n, int64_t cost)
     return (cost + LOG_BLOCK) * (times > 1 ? times : 1);
 }
 
-struct request_reserve store_space_get_reserve_class(struct node *n, const struct request *r)
+struct request_reserve store_space_classify_write_for_reserve(struct node *n,
+                                                              const struct request *r)
 {
     return r->reserve.class ? r->reserve : space_reserve_classify_write(n->machine.kv, r, &n->turn);
 }
@@ -90,7 +91,7 @@ struct request_reserve store_space_get_reserve_class(struct node *n, const struc
 static bool fits_reserve(struct node *n, const struct request *r, int64_t cost)
 {
     return space_of(n)->reserve_used_bytes + charge_of(n, cost) <=
-           space_reserve_limit_bytes(store_space_get_reserve_class(n, r).class);
+           space_reserve_limit_bytes(store_space_classify_write_for_reserve(n, r).class);
 }
 
 bool replica_is_over_quota(struct node *n, const struct request *r)
@@ -104,7 +105,7 @@ enum err store_space_admit_write(struct node *n, const struct request *r)
     int64_t cost = request_cost(r);
     if (!cost || !needs_reserve(n, cost))
         return ERR_OK;
-    if (store_space_get_reserve_class(n, r).class)
+    if (store_space_classify_write_for_reserve(n, r).class)
         return fits_reserve(n, r, cost) ? ERR_OK : ERR_NOSPACE;
     /* The NOSPACE alarm is not checked here. The state machine enforces it, after it has checked
      * permissions. */
@@ -127,7 +128,7 @@ static void refill_reserve(struct node *n)
 void store_space_charge_write_to_reserve(struct node *n, const struct request *r)
 {
     int64_t cost = request_cost(r);
-    if (!cost || !needs_reserve(n, cost) || !store_space_get_reserve_class(n, r).class)
+    if (!cost || !needs_reserve(n, cost) || !store_space_classify_write_for_reserve(n, r).class)
         return;
     /* Record the store's size before the first write that uses the space reserve. Use of the
      * reserve is measured from this size, so recording it only at the next periodic check would

@@ -198,11 +198,11 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
     return true;
 }
 
-void replica_set_segment_size_and_removal_hook(struct node *n, uint32_t segment_bytes,
-                                               void (*on_removed)(struct node *n))
+void replica_set_segment_size_and_removal_hook(struct node *n, uint32_t log_segment_bytes,
+                                               void (*on_member_removed)(struct node *n))
 {
-    n->state.replica->segment_bytes = segment_bytes;
-    n->state.replica->on_removed = on_removed;
+    n->state.replica->segment_bytes = log_segment_bytes;
+    n->state.replica->on_removed = on_member_removed;
 }
 
 enum replica_start_result replica_load_or_join(struct node *n)

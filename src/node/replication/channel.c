@@ -69,7 +69,8 @@ static uint8_t newest_version(const struct replication *r)
 static uint8_t oldest_version(const struct replication *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    return regions_are_all_upgraded(r->n->machine.regions) || (next && next->upgraded)
+    return regions_all_confirmed_min_cluster_version(r->n->machine.regions) ||
+                   (next && next->upgraded)
                ? REGION_PROTOCOL_VERSION_UPGRADED
                : REGION_PROTOCOL_VERSION_MIN;
 }
@@ -211,7 +212,7 @@ static bool dispatch_outbound(struct replication *r, struct remote_region *x,
         stream_receiver_on_batch(r, x, &f->batch);
         return true;
     case REGION_FRAME_GONE:
-        stream_receiver_on_records_missing(r, x, f->gone.id);
+        stream_receiver_on_source_lacks_records(r, x, f->gone.id);
         return true;
     case REGION_FRAME_ANSWER:
         region_on_forwarded_response(r, x->channel.id, &f->answer);

@@ -63,7 +63,7 @@ static void count_exposed(struct replication *r, struct unreplicated_writes_quer
                                  d.number };
         struct span writer = region_name_for_writer_id(region_active_table(r), d.origin);
         bool writer_has_it = !span_equal(writer, lost) &&
-                             region_find_by_writer_id(region_active_table(r), d.origin) >= 0;
+                             region_find_index_by_writer_id(region_active_table(r), d.origin) >= 0;
         if (u.next > u.last || writer_has_it)
             continue;
         q->answer.records += u.last - u.next + 1;

@@ -21,7 +21,7 @@ bool region_partition_drill_is_active(const struct replication *r)
 
 /* ---- sending ---- */
 
-uint64_t region_local_staleness_ms(struct node *n)
+uint64_t region_this_member_staleness_ms(struct node *n)
 {
     bool replaying = n->machine.applied_index < replica_last_index_at_startup(n);
     return (uint64_t)(replaying ? REGION_NEVER_MS : replica_staleness_ms(n));
@@ -79,7 +79,7 @@ static void send_vectors(struct replication *r, struct region_channel *c)
         buf_reset(&r->scratch);
         region_vector_encode(region_applied_version_vector(r->n->machine.region, group),
                              &r->scratch);
-        struct region_frame_vector v = { group, region_local_staleness_ms(r->n),
+        struct region_frame_vector v = { group, region_this_member_staleness_ms(r->n),
                                          buf_all(&r->scratch) };
         region_channel_send_frame(r, c, &(struct region_frame){ REGION_FRAME_VECTOR, .vector = v });
     }
@@ -91,7 +91,9 @@ static void send_vectors(struct replication *r, struct region_channel *c)
 static void send_progress_of_others(struct replication *r, struct region_channel *c)
 {
     const struct region_table *t = region_active_table(r);
-    for (size_t i = 0; regions_are_all_upgraded(r->n->machine.regions) && i < t->n_regions; i++) {
+    for (size_t i = 0;
+         regions_all_confirmed_min_cluster_version(r->n->machine.regions) && i < t->n_regions;
+         i++) {
         const struct remote_region *x =
             c->unheard >> i & 1 ? remote_region_find(r, t->regions[i].name) : NULL;
         for (size_t k = 0; remote_region_is_alive(r, x) && k < x->groups.n; k++) {
@@ -132,7 +134,7 @@ void region_heartbeat_send(struct replication *r, struct region_channel *c)
         .clock_ms = loop_wall_ms(n->loop),
         .sent_ms = (uint64_t)region_now_ms(r),
         .echo_ms = c->sent_ms ? c->sent_ms + (uint64_t)(region_now_ms(r) - c->heard_ms) : 0,
-        .age_ms = region_local_staleness_ms(n),
+        .age_ms = region_this_member_staleness_ms(n),
         .epoch = t ? t->epoch : 0,
         .origin = regions_local_writer_id(n->machine.regions),
         .state = r->state,
@@ -298,7 +300,7 @@ void region_heartbeat_on_frame(struct replication *r, struct region_channel *c,
     } else if (x) {
         on_region_heartbeat(r, c, x, h);
         if (timed && c->current && h->beat.len)
-            region_sync_set_peer_heartbeat_time(
+            region_sync_set_peer_heartbeat_freshness(
                 r->sync, x->name, region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
     }
 }
@@ -392,7 +394,7 @@ static void evaluate_gossip(struct replication *r, struct region_channel *c)
     /* The result of the proposal is ignored, because the gossip message is evaluated again every
      * second. */
     if (replica_is_leader(r->n) || !x || !x->channel.current || (!c->remote && c->recovering))
-        region_propose_command_with_cluster_id(r, word, c->federation, NULL);
+        region_propose_command_with_seal_fingerprint(r, word, c->federation, NULL);
 }
 
 void region_send_due_heartbeats(struct replication *r)

@@ -80,7 +80,8 @@ void home_lease_persist_auto_failover_setting(struct replication *r)
     struct txn t = { .arena = &r->n->turn };
     struct buf empty;
     buf_open(&empty, &r->n->alloc);
-    if (!regions_are_all_upgraded(r->n->machine.regions) || automatic == failover_is_recorded(r))
+    if (!regions_all_confirmed_min_cluster_version(r->n->machine.regions) ||
+        automatic == failover_is_recorded(r))
         return;
     for (size_t i = 0; !automatic && i < table->n_regions; i++)
         if (!span_equal(table->regions[i].name, region_own_name(r)) &&
@@ -125,7 +126,7 @@ static bool awaits_rollback_check(struct replication *r)
 
 static bool can_be_fenced(const struct replication *r)
 {
-    return regions_are_all_upgraded(r->n->machine.regions) &&
+    return regions_all_confirmed_min_cluster_version(r->n->machine.regions) &&
            region_active_table(r)->n_regions >= FENCED_REGIONS_MIN &&
            !regions_local_region_removal_reason(r->n->machine.regions);
 }
@@ -228,7 +229,7 @@ void home_lease_request(struct replication *r, struct region_channel *c)
 void home_lease_on_request(struct replication *r, struct region_channel *c,
                            const struct region_frame_lease *f)
 {
-    struct region_frame_grant g = { f->sent_ms, region_local_staleness_ms(r->n) };
+    struct region_frame_grant g = { f->sent_ms, region_this_member_staleness_ms(r->n) };
     if (!c->member && region_channel_is_trusted(r, c) && !region_partition_drill_is_active(r) &&
         !regions_local_region_removal_reason(r->n->machine.regions) && g.age_ms < HOME_LEASE_MS &&
         f->homes == hash_homes(r, span_text(c->name), region_own_name(r)))

@@ -77,7 +77,7 @@ void data_loss_detect_and_queue_alarms(struct replication *r)
 {
     bool forked =
         r->term && regions_writer_id_change_reason(r->n->machine.regions) == REGION_END_FORKED;
-    if (forked && !r->alarms.forked && !standby_is_resuming_after_replacement(r))
+    if (forked && !r->alarms.forked && !standby_awaits_writer_id_after_takeover(r))
         data_loss_queue_alarm(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     r->alarms.forked = forked;
     for (size_t i = 0; i < r->remotes.n; i++) {
@@ -98,7 +98,7 @@ bool region_queue_alarm_if_gossip_undoes_deletes(struct replication *r, struct s
     uint64_t origin = regions_local_writer_id(r->n->machine.regions);
     struct region_table t, next;
     if (!own || !regions_gossip_decode_tables(gossip, &r->n->turn, &t, &next) ||
-        t.epoch <= own->epoch || region_find_by_writer_id(&t, origin) >= 0 ||
+        t.epoch <= own->epoch || region_find_index_by_writer_id(&t, origin) >= 0 ||
         !region_sync_gossip_would_undo_deletes(r->sync, gossip) ||
         kv_get(r->n->machine.kv, key_of(r, LOSS_FORGOTTEN, region_own_name(r)), 0))
         return false;

@@ -92,7 +92,7 @@ static void step_request(struct replication *r, struct global_quorum_request *q)
     bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
     r->n->metrics.region_quorums_failed += failed;
     r->n->metrics.region_quorums_early +=
-        next == REGION_QUORUM_RUN && region_global_quorum_skipped_catch_up(q->quorum);
+        next == REGION_QUORUM_RUN && region_global_quorum_ran_without_catching_up(q->quorum);
     r->refused += failed;
     if (next == REGION_QUORUM_LINGER)
         region_schedule_replication_timer(r, LINGER_MS);

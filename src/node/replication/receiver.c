@@ -88,7 +88,7 @@ static void choose_source(struct replication *r, struct stream_receiver *in)
     const struct region_table *t = region_active_table(r);
     struct region_offer offers[REGIONS_MAX];
     struct remote_region *remotes[REGIONS_MAX];
-    int writer = region_find_by_writer_id(t, in->origin);
+    int writer = region_find_index_by_writer_id(t, in->origin);
     struct region_relay_candidates c = {
         .hubs = r->n->params.region_hubs,
         .self = region_own_name(r),
@@ -194,10 +194,10 @@ static struct stream_receiver *find_subscription(const struct replication *r,
     return NULL;
 }
 
-void stream_receiver_on_records_missing(struct replication *r, struct remote_region *remote,
-                                        uint64_t id)
+void stream_receiver_on_source_lacks_records(struct replication *r, struct remote_region *remote,
+                                             uint64_t subscription_id)
 {
-    struct stream_receiver *in = find_subscription(r, remote, id);
+    struct stream_receiver *in = find_subscription(r, remote, subscription_id);
     if (!in)
         return;
     switch_source(r, in, NULL);
@@ -225,7 +225,7 @@ void stream_receiver_on_batch(struct replication *r, struct remote_region *remot
         slog(SLOG_WARN, "a received record is damaged or too large; catching up by comparison",
              "region=%s record=%llu", remote->channel.name, (unsigned long long)b->first);
     if (!usable || b->chain != in->chain) {
-        stream_receiver_on_records_missing(r, remote, b->id);
+        stream_receiver_on_source_lacks_records(r, remote, b->id);
         return;
     }
     in->granted -= (int64_t)records.len;
@@ -473,7 +473,7 @@ size_t stream_receivers_queued_bytes(const struct replication *r)
     return bytes;
 }
 
-int64_t stream_receivers_max_future_record_time_ms(struct replication *r)
+int64_t stream_receivers_newest_future_timestamp_ms(struct replication *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {

@@ -32,8 +32,9 @@ enum err region_propose_command(struct replication *r, const struct region_comma
                            0);
 }
 
-enum err region_propose_command_with_cluster_id(struct replication *r, struct region_command c,
-                                                uint64_t federation_id, struct waiter *waiter)
+enum err region_propose_command_with_seal_fingerprint(struct replication *r,
+                                                      struct region_command c,
+                                                      uint64_t federation_id, struct waiter *waiter)
 {
     /* Adopting a table that supersedes our writer id would take the region over. */
     if (standby_mode_is_on(r) ||
@@ -63,7 +64,7 @@ static void sync_replied(struct waiter *t, const struct reply *reply)
     struct replication *r = ((struct proposer *)t)->room;
     if (!r->term)
         return;
-    region_sync_on_applied(r->sync);
+    region_sync_on_proposal_finished(r->sync);
     /* Run the next sync step at once only if the command succeeded. A failed command is retried at
      * the next tick. */
     r->sync_due |= reply->err == ERR_OK;
@@ -155,7 +156,8 @@ static void follow_leadership(struct replication *r)
     if (!leads || r->term || r->sync_proposer.waiter.waiting)
         return;
     struct region_command clock = { .kind = REGION_DO_CLOCK };
-    if (region_propose_command_with_cluster_id(r, clock, region_federation_id(r), NULL) != ERR_OK)
+    if (region_propose_command_with_seal_fingerprint(r, clock, region_federation_id(r), NULL) !=
+        ERR_OK)
         return;
     r->term = n->header.term;
     data_loss_detect_and_queue_alarms(r);
@@ -170,7 +172,7 @@ static void tick(struct replication *r)
     r->tick_ms = region_now_ms(r) + TICK_MS;
     r->sync_due = true;
     for (; r->sync_refused; r->sync_refused--)
-        region_sync_on_applied(r->sync);
+        region_sync_on_proposal_finished(r->sync);
     remote_regions_tick(r);
     data_loss_detect_and_queue_alarms(r);
     region_ping_close_unused(r);
@@ -183,7 +185,7 @@ static void tick(struct replication *r)
     stream_receivers_tick(r);
     if (region_now_ms(r) >= r->second_ms) {
         r->second_ms = region_now_ms(r) + NODE_TICK_MS;
-        region_run_maintenance(r);
+        region_run_periodic_maintenance(r);
     }
 }
 
@@ -292,14 +294,14 @@ static void follow_users(struct replication *r)
     size_t count;
     const struct span *users = region_get_users_to_log_out(r->n->machine.region, &count);
     for (size_t i = 0; i < count; i++)
-        subsystems_on_auth_command(
+        subsystems_on_auth_command_applied(
             r->n, &(struct reply){ .type = REQUEST_USER_PASSWORD, .login.user = users[i] });
     struct span deleted = region_last_user_deleted_by_anti_entropy(r->n->machine.region);
     if (deleted.len)
-        subsystems_on_auth_command(
+        subsystems_on_auth_command_applied(
             r->n, &(struct reply){ .type = REQUEST_USER_DELETE, .login.user = deleted });
     if (!count && r->auth_revision != auth_revision(r->n->machine.auth))
-        subsystems_on_auth_command(r->n, &(struct reply){ .type = REQUEST_ROLE_ADD });
+        subsystems_on_auth_command_applied(r->n, &(struct reply){ .type = REQUEST_ROLE_ADD });
     r->auth_revision = auth_revision(r->n->machine.auth);
 }
 
@@ -323,7 +325,7 @@ static void on_applied(struct node *n, const struct reply *reply)
     struct replication *r = n->state.region;
     size_t count;
     const struct region_applied_record *records =
-        region_get_applied_records(n->machine.region, &count);
+        region_get_records_applied_by_last_command(n->machine.region, &count);
     if (reply->type == REQUEST_REGION) {
         follow_state(r);
         follow_users(r);
@@ -469,7 +471,7 @@ static void close_subsystem(struct node *n)
 /* The member stays ready, so that an operator can still reach it to run `region rejoin`. */
 static void write_health(struct node *n, struct buf *out)
 {
-    const char *why = region_inactive_reason(n);
+    const char *why = region_explain_why_shared_keys_are_unusable(n);
     if (why)
         buf_format(out, "region: %s\n", why);
 }

@@ -113,7 +113,7 @@ static void dial(struct replication *r, struct remote_region *x, struct span url
     snprintf(x->url, sizeof(x->url), "%.*s", SPAN_ARG(url));
     if (node_is_copy(r->n) && !c->member)
         snprintf(x->error, sizeof(x->error), "this cluster is a test copy, and calls no region");
-    else if (!region_conn_can_accept_incoming(r->n))
+    else if (!region_conn_has_peer_listener(r->n))
         snprintf(x->error, sizeof(x->error), "this member was started without --listen-peers");
     else if (c->line ? !region_conn_set_address(c->line, x->url)
                      : !(c->line = region_conn_open(r->n, x->url, c)))
@@ -258,12 +258,12 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name)
     return x ? region_now_ms(r) - x->heard_ms : 0;
 }
 
-int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group)
+int64_t region_staleness_ms(const struct node *n, struct span source_region, uint32_t group)
 {
     const struct replication *r = n->state.region;
     const struct region_group_progress *p =
-        remote_region_find_replication_progress(remote_region_find(r, name), group);
-    if (span_equal(name, region_own_name(r)))
+        remote_region_find_replication_progress(remote_region_find(r, source_region), group);
+    if (span_equal(source_region, region_own_name(r)))
         return 0;
     return p && p->complete_ms ? region_now_ms(r) - p->complete_ms : REGION_NEVER_MS;
 }

@@ -33,7 +33,7 @@ enum { REGION_NEVER_MS = INT32_MAX };
 int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
 /* Returns how stale this member's copy of a region's writes to a replication group may be. All
  * writes older than the result have been applied here. */
-int64_t region_staleness_ms(const struct node *n, struct span name, uint32_t group);
+int64_t region_staleness_ms(const struct node *n, struct span source_region, uint32_t group);
 int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if unknown */
 /* Adds to `t` a put that raises the alarm `lost`. The alarm says that this region's override of the
  * flag `flag_key` has ended, because the home region deleted the flag (`flag_deleted`) or switched
@@ -49,7 +49,7 @@ bool region_must_distrust_replicated_users(const struct node *n);
 bool region_is_on_standby(const struct node *n);
 /* Returns why this cluster must not encrypt or sign with shared keys, or NULL if it is allowed to.
  * A cluster that is on standby or was removed may have keys that no active region has. */
-const char *region_inactive_reason(const struct node *n);
+const char *region_explain_why_shared_keys_are_unusable(const struct node *n);
 
 /* True if a server has recently answered at this peer address. The first call starts connecting.
  * Call it every tick to keep the connection attempts going. */
@@ -268,9 +268,10 @@ unreplicated_writes_query_start(struct node *n, struct span region, size_t write
 /* Cancels the inquiry. Its callback will not be called. */
 void unreplicated_writes_query_cancel(struct node *n, struct unreplicated_writes_query *q);
 
-/* Records that the conflict stored under the key `name` is resolved, by writing a marker that is
- * replicated to the other regions. If restoring a backup later brings the conflict back, the marker
- * causes it to be deleted again. Pass false for `has_result` if another region resolved the
- * conflict, so that the resulting value may not have arrived here yet. */
-void region_replicate_conflict_resolution(struct node *n, struct span name,
-                                          const struct region_conflict *c, bool has_result);
+/* Records that the conflict stored under the key `conflict_key` is resolved, by writing a marker
+ * that is replicated to the other regions. If restoring a backup later brings the conflict back,
+ * the marker causes it to be deleted again. Pass false for `has_resulting_value` if another region
+ * resolved the conflict, so that the resulting value may not have arrived here yet. */
+void region_replicate_conflict_resolution(struct node *n, struct span conflict_key,
+                                          const struct region_conflict *c,
+                                          bool has_resulting_value);

@@ -327,8 +327,10 @@ enum err region_propose_command(struct replication *r, const struct region_comma
                                 struct waiter *waiter);
 /* Proposes a region command with this cluster's id and a fingerprint of its seal key added. On
  * standby it returns ERR_REGION_STANDBY. */
-enum err region_propose_command_with_cluster_id(struct replication *r, struct region_command c,
-                                                uint64_t federation_id, struct waiter *waiter);
+enum err region_propose_command_with_seal_fingerprint(struct replication *r,
+                                                      struct region_command c,
+                                                      uint64_t federation_id,
+                                                      struct waiter *waiter);
 
 /* ---- channel.c: the handshake and frame dispatch ---- */
 
@@ -390,7 +392,7 @@ void region_on_version_vector_frame(struct replication *r, struct region_channel
 void region_on_replication_progress_frame(struct replication *r, const struct region_channel *c,
                                           const struct region_frame_progress *f);
 void region_send_due_heartbeats(struct replication *r);
-uint64_t region_local_staleness_ms(struct node *n); /* how old this member's state may be */
+uint64_t region_this_member_staleness_ms(struct node *n); /* how old this member's state may be */
 bool region_partition_drill_is_active(const struct replication *r);
 /* Counts the requests that this member has refused for lack of contact with other regions. */
 uint64_t region_count_requests_refused_by_partition(const struct replication *r);
@@ -452,13 +454,13 @@ void stream_receivers_propose_records(struct replication *r);
 void stream_receivers_on_disconnect(struct replication *r, const struct remote_region *remote);
 void stream_receiver_on_batch(struct replication *r, struct remote_region *remote,
                               const struct region_frame_batch *b);
-void stream_receiver_on_records_missing(struct replication *r, struct remote_region *remote,
-                                        uint64_t id);
+void stream_receiver_on_source_lacks_records(struct replication *r, struct remote_region *remote,
+                                             uint64_t subscription_id);
 void stream_receivers_raise_alarms(struct replication *r);
 size_t stream_receivers_queued_bytes(const struct replication *r);
 /* Returns the newest timestamp of a received record that is not applied because it is too far ahead
  * of our clock, or 0 if there is none. */
-int64_t stream_receivers_max_future_record_time_ms(struct replication *r);
+int64_t stream_receivers_newest_future_timestamp_ms(struct replication *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
@@ -487,7 +489,7 @@ bool standby_gossip_shows_cluster_replaced(const struct replication *r);
 bool standby_cluster_may_have_been_replaced(struct replication *r);
 /* True if this cluster was replaced without losing records of its own, has taken over again, and
  * is waiting for a new writer id. */
-bool standby_is_resuming_after_replacement(struct replication *r);
+bool standby_awaits_writer_id_after_takeover(struct replication *r);
 void standby_on_heartbeat(struct replication *r, struct region_channel *c,
                           const struct region_frame_heartbeat *h);
 void standby_tick(struct replication *r);
@@ -534,9 +536,9 @@ struct remote_region *region_find_nearest_relay_region(const struct replication 
                                                        uint32_t required_group_mask);
 void region_on_forwarded_response(struct replication *r, uint64_t channel,
                                   const struct region_frame_answer *a);
-/* On the leader, proposes to mark the region table as upgraded (regions_are_all_upgraded) once all
- * regions have cluster version 12. */
-void region_propose_version_upgrade(struct replication *r);
+/* On the leader, proposes to mark the region table as upgraded
+ * (regions_all_confirmed_min_cluster_version) once all regions have cluster version 12. */
+void region_propose_table_upgrade_if_all_ready(struct replication *r);
 void region_admin_tasks_step(struct replication *r);
 void region_admin_tasks_close(struct replication *r);
 void unreplicated_writes_queries_step(struct replication *r);
@@ -558,7 +560,7 @@ void region_health_update_with_hysteresis(struct smoothed_health *reported,
 
 /* ---- upkeep.c: work that runs every second ---- */
 
-void region_run_maintenance(struct replication *r);
+void region_run_periodic_maintenance(struct replication *r);
 int64_t region_conflict_count(const struct replication *r);
 /* Returns the rule's home region, or the new home during a handover. */
 struct span region_get_prefix_home(const struct replication *r,
@@ -576,7 +578,7 @@ void region_explain_why_prefix_cannot_be_shared(struct replication *r, struct sp
                                                 enum err e, char *detail);
 /* True if region `name` has the only complete copy of a shared prefix. An explanation is then
  * written to `detail`. */
-bool region_holds_last_replica(struct replication *r, struct span name, char *detail);
+bool region_holds_only_copy_of_a_prefix(struct replication *r, struct span name, char *detail);
 /* Checks the outcome of a repair against the region `only_region`, or against all regions if
  * `only_region` is empty. Returns ERR_OK if data was compared with each of them. Returns
  * ERR_REGION_WAITING if one has a different version of the region table, and ERR_REGION_UNREACHABLE
@@ -589,8 +591,8 @@ void region_format_unreachable_error(struct replication *r, const char *message_
 /* True if the change `c` both adds regions to a prefix's list and removes others. That is unsafe,
  * because the removed regions would delete their copies before the added ones have the data. The
  * explanation is written to `detail`. */
-bool region_change_adds_and_removes_regions(struct replication *r, const struct region_change *c,
-                                            char *detail);
+bool region_change_both_adds_and_removes_regions(struct replication *r,
+                                                 const struct region_change *c, char *detail);
 /* True if the change `c` to the list of regions that store a prefix needs --force. That is the case
  * if the list still has a region that was removed from the federation by force, because the change
  * would drop that region. The explanation is written to `detail`. */

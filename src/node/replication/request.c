@@ -108,8 +108,9 @@ struct remote_region *region_find_nearest_relay_region(const struct replication 
                                                        uint32_t required_group_mask)
 {
     const struct region_table *t = region_active_table(r);
-    int place =
-        regions_are_all_upgraded(r->n->machine.regions) ? region_find_index_by_name(t, target) : -1;
+    int place = regions_all_confirmed_min_cluster_version(r->n->machine.regions)
+                    ? region_find_index_by_name(t, target)
+                    : -1;
     struct remote_region *best = NULL;
     for (size_t i = 0; place >= 0 && i < r->remotes.n; i++) {
         struct remote_region *x = r->remotes.items[i];

@@ -479,11 +479,11 @@ uint64_t spool_last_entry_number(const struct spool *s)
     return b ? b->first + b->count - 1 : 0;
 }
 
-uint64_t spool_next_entry_number(const struct spool *s, uint64_t number)
+uint64_t spool_next_entry_number(const struct spool *s, uint64_t after)
 {
-    for (size_t at = index_of(s, number + 1); at < s->blocks.n; at++)
+    for (size_t at = index_of(s, after + 1); at < s->blocks.n; at++)
         if (s->blocks.items[at].state != BLOCK_LOST)
-            return s->blocks.items[at].first > number ? s->blocks.items[at].first : number + 1;
+            return s->blocks.items[at].first > after ? s->blocks.items[at].first : after + 1;
     return 0;
 }
 
@@ -492,12 +492,13 @@ uint64_t spool_bytes(const struct spool *s)
     return s->bytes;
 }
 
-bool spool_get_oldest_block(const struct spool *s, uint64_t *last, int64_t *wall_ms)
+bool spool_get_oldest_block(const struct spool *s, uint64_t *last_entry_number,
+                            int64_t *appended_ms)
 {
     if (!newest(s))
         return false;
     const struct block *b = &s->blocks.items[s->head];
-    *last = b->first + b->count - 1;
-    *wall_ms = b->wall_ms;
+    *last_entry_number = b->first + b->count - 1;
+    *appended_ms = b->wall_ms;
     return true;
 }

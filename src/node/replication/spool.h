@@ -55,9 +55,10 @@ enum spool_read spool_read(struct spool *s, uint64_t number, struct span *entrie
 void spool_load_block_synchronously(struct spool *s, uint64_t number);
 
 uint64_t spool_last_entry_number(const struct spool *s); /* 0 if the spool is empty */
-/* Returns the first stored number after `number`, or 0. */
-uint64_t spool_next_entry_number(const struct spool *s, uint64_t number);
+/* Returns the first stored number after `after`, or 0. */
+uint64_t spool_next_entry_number(const struct spool *s, uint64_t after);
 uint64_t spool_bytes(const struct spool *s);
 /* Gets the oldest block's last number and append time. Returns false if the spool is empty. */
-bool spool_get_oldest_block(const struct spool *s, uint64_t *last, int64_t *wall_ms);
+bool spool_get_oldest_block(const struct spool *s, uint64_t *last_entry_number,
+                            int64_t *appended_ms);
 void spool_drop_oldest_block(struct spool *s);

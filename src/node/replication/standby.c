@@ -75,7 +75,7 @@ bool region_is_on_standby(const struct node *n)
     return standby_mode_is_on(n->state.region);
 }
 
-const char *region_inactive_reason(const struct node *n)
+const char *region_explain_why_shared_keys_are_unusable(const struct node *n)
 {
     if (transfer_is_loading_snapshot(n) || !region_active_table(n->state.region) || node_is_copy(n))
         return NULL;
@@ -180,12 +180,12 @@ static void store_replacement(struct replication *r)
     (void)!replica_propose_txn(r->n, &t);
 }
 
-bool standby_is_resuming_after_replacement(struct replication *r)
+bool standby_awaits_writer_id_after_takeover(struct replication *r)
 {
     struct replacement stored = stored_replacement(r);
     struct region_table t, next;
     return stored.intact && regions_gossip_decode_tables(stored.gossip, &r->n->turn, &t, &next) &&
-           region_find_by_writer_id(&t, regions_local_writer_id(r->n->machine.regions)) >= 0;
+           region_find_index_by_writer_id(&t, regions_local_writer_id(r->n->machine.regions)) >= 0;
 }
 
 /* ---- rivals ---- */
@@ -377,7 +377,8 @@ void standby_tick(struct replication *r)
     /* A follower normally goes on standby when it applies the stored replacement. If a full store
      * prevents that, it waits until its state is much newer than the table that it has seen. */
     if (standby_gossip_shows_cluster_replaced(r) &&
-        (int64_t)region_local_staleness_ms(r->n) + RIVAL_MS < loop_lasting_ms() - s->superseded_ms)
+        (int64_t)region_this_member_staleness_ms(r->n) + RIVAL_MS <
+            loop_lasting_ms() - s->superseded_ms)
         s->confirmed = true;
     if (!standby_mode_is_on(r))
         return;

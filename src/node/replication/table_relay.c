@@ -23,7 +23,7 @@ static void send_to(struct replication *r, struct remote_region *x,
 void region_relay_gossip_to_unreachable_regions(struct replication *r)
 {
     if (!r->term || region_partition_drill_is_active(r) ||
-        region_local_staleness_ms(r->n) > REGION_AWAY_MS)
+        region_this_member_staleness_ms(r->n) > REGION_AWAY_MS)
         return;
     for (size_t i = 0; i < r->remotes.n; i++) {
         const struct remote_region *x = r->remotes.items[i];
@@ -51,7 +51,7 @@ static void receive(struct replication *r, const struct region_frame_table_relay
     if (!x || remote_region_is_alive(r, x) ||
         !regions_gossip_decode_tables(f->gossip, &r->n->turn, &now, &next) ||
         now.epoch != region_active_table(r)->epoch ||
-        region_find_by_writer_id(&now, regions_local_writer_id(regions)) < 0 ||
+        region_find_index_by_writer_id(&now, regions_local_writer_id(regions)) < 0 ||
         regions_gossip_validate(regions, f->gossip, &r->n->turn, &news) != ERR_OK ||
         region_sync_on_relayed_heartbeat(r->sync, x->name, f->beat, region_now_ms(r)) != ERR_OK)
         return;
@@ -60,7 +60,7 @@ static void receive(struct replication *r, const struct region_frame_table_relay
     x->state = f->state;
     struct region_command gossip = { .kind = REGION_DO_GOSSIP, .bytes = f->gossip };
     if (news) /* If the proposal fails, the next frame brings the same gossip again. */
-        region_propose_command_with_cluster_id(r, gossip, region_federation_id(r), NULL);
+        region_propose_command_with_seal_fingerprint(r, gossip, region_federation_id(r), NULL);
 }
 
 void region_on_relayed_gossip_frame(struct replication *r, const struct region_channel *c,

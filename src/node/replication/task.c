@@ -55,7 +55,7 @@ static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 
 static void drain_begin(struct replication *r, struct region_admin_task_run *t)
 {
-    if (!region_admin_task_fail_if_last_replica(r, t, region_own_name(r)))
+    if (!region_admin_task_fail_if_only_copy_is_in(r, t, region_own_name(r)))
         region_admin_task_propose_command(r, t, REGION_DO_DRAIN, true, drain_wait);
 }
 
@@ -162,13 +162,13 @@ static void rejoin_begin(struct replication *r, struct region_admin_task_run *t)
         return;
     }
     if (t->task.region.len)
-        region_sync_allow_catch_up_from(r->sync, t->task.region);
+        region_sync_allow_catch_up_from_lagging_peer(r->sync, t->task.region);
     if (c) {
         struct region_command word = { .kind = REGION_DO_GOSSIP,
                                        .flag = true,
                                        .bytes = buf_all(&c->word) };
-        t->proposed =
-            region_propose_command_with_cluster_id(r, word, c->federation, &t->proposer.waiter);
+        t->proposed = region_propose_command_with_seal_fingerprint(r, word, c->federation,
+                                                                   &t->proposer.waiter);
     }
     region_admin_task_set_step(r, t, rejoin_propose);
 }
@@ -204,7 +204,7 @@ static void begin_on_standby(struct replication *r, struct region_admin_task_run
 
 static void accept_begin(struct replication *r, struct region_admin_task_run *t)
 {
-    int64_t held_ms = stream_receivers_max_future_record_time_ms(r);
+    int64_t held_ms = stream_receivers_newest_future_timestamp_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
     if (!region_clock_skew_wait_ms(r->n->machine.region, region_hlc(ms),

@@ -48,10 +48,11 @@ task_step task_change_check, task_change_begin, task_change_logged, task_await_a
 void region_admin_task_explain_missing_acks(struct replication *r, struct region_admin_task_run *t);
 /* True if this region is the home of any prefix. */
 bool region_is_home_of_any_prefix(const struct replication *r);
-/* Fails the task and returns true if region `name` holds the only copy of some data, unless the
- * task has --force. */
-bool region_admin_task_fail_if_last_replica(struct replication *r, struct region_admin_task_run *t,
-                                            struct span name);
+/* Fails the task and returns true if region `region_name` holds the only copy of some data, unless
+ * the task has --force. */
+bool region_admin_task_fail_if_only_copy_is_in(struct replication *r,
+                                               struct region_admin_task_run *t,
+                                               struct span region_name);
 
 /* ---- task_drill.c ---- */
 

@@ -64,7 +64,7 @@ void region_explain_why_prefix_cannot_be_shared(struct replication *r, struct sp
     }
 }
 
-bool region_holds_last_replica(struct replication *r, struct span name, char *detail)
+bool region_holds_only_copy_of_a_prefix(struct replication *r, struct span name, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     int at = region_find_index_by_name(table, name);
@@ -116,8 +116,8 @@ bool region_change_needs_force(struct replication *r, const struct region_change
     return false;
 }
 
-bool region_change_adds_and_removes_regions(struct replication *r, const struct region_change *c,
-                                            char *detail)
+bool region_change_both_adds_and_removes_regions(struct replication *r,
+                                                 const struct region_change *c, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     if (!table || !table->upgraded || c->kind != REGION_CHANGE_RULE)
@@ -209,7 +209,7 @@ static enum err check_removal(struct replication *r, struct span name, char *det
         check_all_reachable(r, &(struct region_change){ .kind = REGION_CHANGE_REMOVE }, detail);
     if (e != ERR_OK)
         return e;
-    if (region_holds_last_replica(r, name, detail))
+    if (region_holds_only_copy_of_a_prefix(r, name, detail))
         return ERR_REGION_LAST_COPY;
     for (const struct region_prefix_rule *x = table->rules; x < table->rules + table->n_rules; x++)
         if (x->kind == REGION_HOME && span_equal(region_get_prefix_home(r, x), name))
@@ -222,7 +222,7 @@ static enum err check_rule(struct replication *r, const struct region_change *c,
 {
     if (region_change_needs_force(r, c, detail))
         return ERR_REGION_INSIDE;
-    if (region_change_adds_and_removes_regions(r, c, detail))
+    if (region_change_both_adds_and_removes_regions(r, c, detail))
         return ERR_REGION_LAST_COPY;
     enum err e = here ? check_all_reachable(r, c, detail) : ERR_OK;
     if (e != ERR_OK)
@@ -276,7 +276,8 @@ static enum err check_task(struct replication *r, const struct region_admin_task
     if (task->kind == REGION_TASK_HOME)
         return check_home(r, task, here, detail);
     if (task->kind == REGION_TASK_DRAIN && !task->force)
-        return region_holds_last_replica(r, task->region, detail) ? ERR_REGION_LAST_COPY : ERR_OK;
+        return region_holds_only_copy_of_a_prefix(r, task->region, detail) ? ERR_REGION_LAST_COPY
+                                                                           : ERR_OK;
     if (task->kind == REGION_TASK_DRILL && here)
         return check_all_reachable(r, NULL, detail);
     if (task->kind != REGION_TASK_REPAIR || !task->region.len)

@@ -41,7 +41,7 @@ static enum err propose_change(struct replication *r, const struct region_change
     buf_reset(&r->scratch);
     region_change_encode(c, &r->scratch);
     struct region_command command = { .kind = REGION_DO_CHANGE, .bytes = buf_all(&r->scratch) };
-    return region_propose_command_with_cluster_id(
+    return region_propose_command_with_seal_fingerprint(
         r, command, region_active_table(r) ? region_federation_id(r) : c->id, t);
 }
 
@@ -59,11 +59,12 @@ static bool others_can_upgrade(const struct replication *r, const struct region_
     return true;
 }
 
-void region_propose_version_upgrade(struct replication *r)
+void region_propose_table_upgrade_if_all_ready(struct replication *r)
 {
     const struct regions *regions = r->n->machine.regions;
     const struct region_table *next = regions_proposed_table(regions);
-    if (regions_are_all_upgraded(regions) || r->n->machine.level < MACHINE_LEVEL_REGIONS ||
+    if (regions_all_confirmed_min_cluster_version(regions) ||
+        r->n->machine.level < MACHINE_LEVEL_REGIONS ||
         !regions_local_region_is_first_in_group(regions, 1))
         return;
     bool ready = others_can_upgrade(r, region_active_table(r));
@@ -306,10 +307,11 @@ void task_change_logged(struct replication *r, struct region_admin_task_run *t)
     }
 }
 
-bool region_admin_task_fail_if_last_replica(struct replication *r, struct region_admin_task_run *t,
-                                            struct span name)
+bool region_admin_task_fail_if_only_copy_is_in(struct replication *r,
+                                               struct region_admin_task_run *t,
+                                               struct span region_name)
 {
-    bool refused = !t->task.force && region_holds_last_replica(r, name, t->detail);
+    bool refused = !t->task.force && region_holds_only_copy_of_a_prefix(r, region_name, t->detail);
     if (refused)
         region_admin_task_finish(t, ERR_REGION_LAST_COPY);
     return refused;
@@ -358,10 +360,10 @@ static bool refuse_change(struct replication *r, struct region_admin_task_run *t
         region_admin_task_finish(t, ERR_LEVEL);
     } else if (region_change_needs_force(r, c, t->detail)) {
         region_admin_task_finish(t, ERR_REGION_INSIDE);
-    } else if (region_change_adds_and_removes_regions(r, c, t->detail)) {
+    } else if (region_change_both_adds_and_removes_regions(r, c, t->detail)) {
         region_admin_task_finish(t, ERR_REGION_LAST_COPY);
     }
-    return !t->step || (removes && region_admin_task_fail_if_last_replica(r, t, c->name));
+    return !t->step || (removes && region_admin_task_fail_if_only_copy_is_in(r, t, c->name));
 }
 
 /* True if the change cannot be proposed, because a region that has to confirm it is unreachable.
@@ -458,7 +460,7 @@ void task_change_check(struct replication *r, struct region_admin_task_run *t)
 {
     struct region_change *c = &t->task.change;
     struct tcp_address a;
-    if (c->kind == REGION_CHANGE_FOUND && !region_conn_can_accept_incoming(r->n)) {
+    if (c->kind == REGION_CHANGE_FOUND && !region_conn_has_peer_listener(r->n)) {
         region_admin_task_finish(t, ERR_REGION_NO_ADDRESS);
         return;
     }

@@ -128,7 +128,7 @@ static void trust_update(struct replication *r)
     follow_stored(r);
     /* Replication progress shows that the users and roles are current only if this member is not
      * lagging and this region has not lost any of its own writes. */
-    if (place.home.len && region_local_staleness_ms(r->n) <= REGION_AWAY_MS &&
+    if (place.home.len && region_this_member_staleness_ms(r->n) <= REGION_AWAY_MS &&
         !may_lack_own_writes(r) && !regions_local_region_is_joining_group(m->regions, place.group))
         follow_replication(r, place);
 }

@@ -189,10 +189,10 @@ static bool has_resolution(struct node *n, const struct region_conflict *c, stru
  *
  * The marker holds the timestamp of the winning write, because a conflict's ID identifies only the
  * losing write. If that write later loses to a different winner, the marker must not hide the new
- * conflict. If `has_result` is set, the marker also holds the timestamp of the key's current
- * write. */
-void region_replicate_conflict_resolution(struct node *n, struct span name,
-                                          const struct region_conflict *c, bool has_result)
+ * conflict. If `has_resulting_value` is set, the marker also holds the timestamp of the key's
+ * current write. */
+void region_replicate_conflict_resolution(struct node *n, struct span conflict_key,
+                                          const struct region_conflict *c, bool has_resulting_value)
 {
     struct txn t = { .arena = &n->turn };
     struct buf value;
@@ -202,9 +202,9 @@ void region_replicate_conflict_resolution(struct node *n, struct span name,
         return;
     buf_open(&value, &n->alloc);
     buf_u64(&value, c->won.hlc);
-    if (is_key && has_result)
+    if (is_key && has_resulting_value)
         buf_u64(&value, region_get_key_replication_metadata(n->machine.region, c->key).hlc);
-    txn_put(&t, resolved_key(n, name), &value);
+    txn_put(&t, resolved_key(n, conflict_key), &value);
     /* Ignore errors. Without the marker, the conflict merely reappears if a backup is restored. */
     (void)!replica_propose_txn(n, &t);
 }
@@ -271,7 +271,7 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
     txn_require_unchanged(&t, n->machine.kv, c.key);
     /* Pass 0 as the current time, so that the revocation is restored even if it seems to have
      * expired. Our clock may be ahead. */
-    if (region_denylist_value_is_stricter(c.value, now ? kv_value(now) : SPAN_NONE, 0))
+    if (region_denylist_value_revokes_more(c.value, now ? kv_value(now) : SPAN_NONE, 0))
         t.ops[t.n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = c.key, .value = c.value } };
     txn_delete(&t, kv_key(v), SPAN_NONE);
@@ -316,11 +316,11 @@ static void leader_upkeep(struct replication *r, const struct region_table *t)
     uint64_t proof = secrets_seal_key_fingerprint(r->n, t->federation);
     struct region_command clock = { .kind = REGION_DO_CLOCK };
     if (proof != r->proof &&
-        region_propose_command_with_cluster_id(r, clock, t->federation, NULL) == ERR_OK)
+        region_propose_command_with_seal_fingerprint(r, clock, t->federation, NULL) == ERR_OK)
         r->proof = proof;
     if (r->state == REGION_REPORTED_UP || r->state == REGION_REPORTED_JOINING)
         take_over_lost_homes(r, t);
-    region_propose_version_upgrade(r);
+    region_propose_table_upgrade_if_all_ready(r);
     home_lease_persist_auto_failover_setting(r);
     replicated_users_persist_last_sync_time(r);
     r->n->metrics.region_conflicts_dropped +=
@@ -330,7 +330,7 @@ static void leader_upkeep(struct replication *r, const struct region_table *t)
     scrub_conflicts(r);
 }
 
-void region_run_maintenance(struct replication *r)
+void region_run_periodic_maintenance(struct replication *r)
 {
     struct node *n = r->n;
     struct outbox_limits bounds = { loop_wall_ms(n->loop), n->params.region_log_hours * HOUR_MS,

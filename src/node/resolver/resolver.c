@@ -127,24 +127,24 @@ static void drop(struct resolver *r, struct entry *e)
     mem_free(r->alloc, e, sizeof(*e) + strlen(e->name) + 1);
 }
 
-enum resolver_status resolver_find_address(struct resolver *r, enum resolver_user user,
-                                           struct span name, struct catalog_address *out)
+enum resolver_status resolver_find_address(struct resolver *r, enum resolver_user used_by,
+                                           struct span host_name, struct catalog_address *out)
 {
-    if (catalog_parse_address(span_is(name, "localhost") ? SPAN("127.0.0.1") : name, out))
+    if (catalog_parse_address(span_is(host_name, "localhost") ? SPAN("127.0.0.1") : host_name, out))
         return RESOLVER_FOUND;
-    struct entry *e = map_get(&r->by_name, hash_bytes(name, 0));
-    if (!name.len || name.len >= sizeof(r->question.host) || memchr(name.data, 0, name.len) ||
-        (e && !span_is(name, e->name)))
+    struct entry *e = map_get(&r->by_name, hash_bytes(host_name, 0));
+    if (!host_name.len || host_name.len >= sizeof(r->question.host) ||
+        memchr(host_name.data, 0, host_name.len) || (e && !span_is(host_name, e->name)))
         return RESOLVER_FAILED;
-    if (!e || !(e->users >> user & 1)) {
-        if (r->users[user].n_names == RESOLVER_NAMES_MAX)
+    if (!e || !(e->users >> used_by & 1)) {
+        if (r->users[used_by].n_names == RESOLVER_NAMES_MAX)
             return RESOLVER_FULL;
-        r->users[user].n_names++;
+        r->users[used_by].n_names++;
     }
     if (!e)
-        e = add(r, name);
-    e->users |= 1U << user;
-    e->recent |= 1U << user;
+        e = add(r, host_name);
+    e->users |= 1U << used_by;
+    e->recent |= 1U << used_by;
     *out = e->address;
     return e->status;
 }

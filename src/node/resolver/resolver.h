@@ -45,8 +45,8 @@ void resolver_close(struct resolver *r); /* waits for the running lookup */
 
 /* Sets *out to the numerically lowest address of a host name, IPv4 before IPv6, so that all members
  * pick the same address. An IP address and "localhost" need no lookup. */
-enum resolver_status resolver_find_address(struct resolver *r, enum resolver_user user,
-                                           struct span name, struct catalog_address *out);
+enum resolver_status resolver_find_address(struct resolver *r, enum resolver_user used_by,
+                                           struct span host_name, struct catalog_address *out);
 /* Sets a subsystem's callback; NULL removes it. It is called when a result has changed or a new
  * RESOLVER_PERIOD_MS period has begun. The subsystem should then call resolver_find_address for its
  * names again, but not from within the callback. */

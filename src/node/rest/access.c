@@ -113,7 +113,7 @@ static void respond_to_oidc_login(struct call *call)
         oidc_finish_browser_login(call, a->token);
         return;
     }
-    oidc_register_session(call, a->token);
+    oidc_register_session_for_renewal(call, a->token);
     a->name = principal_name(call->caller.who);
     respond(call, &f);
 }

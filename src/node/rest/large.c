@@ -151,7 +151,8 @@ static bool finish_job(struct large *x)
 static bool is_outdated(struct call *call, struct large_plan *plan)
 {
     struct node *n = call->node;
-    if (batch_plan_is_outdated(call->rest->change, n->machine.kv, plan->revision, &n->turn)) {
+    if (batch_change_set_overlaps_concurrent_writes(call->rest->change, n->machine.kv,
+                                                    plan->revision, &n->turn)) {
         plan->outdated++;
         return true;
     }

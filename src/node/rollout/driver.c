@@ -52,7 +52,8 @@ const char *rollout_build_state_transition_request(struct node *n, const struct 
     const struct config_callbacks *world = config_make_user_callbacks(n, r->author, arena);
     *out =
         (struct request){ .type = REQUEST_TXN, .author = author, .auth_revision = REQUEST_BY_NODE };
-    const char *why = rollout_build_step_txn(r, next, world, n->machine.kv, arena, &out->txn);
+    const char *why =
+        rollout_build_state_transition_txn(r, next, world, n->machine.kv, arena, &out->txn);
     enum err e = why ? ERR_OK : request_check(out, arena);
     if (!why && e == ERR_OK)
         e = replica_dry_run(n, out);
@@ -63,7 +64,7 @@ const char *rollout_build_state_transition_request(struct node *n, const struct 
     if (next->phase != ROLLOUT_UNDONE)
         return e == ERR_OK ? why : err_native_text(e);
     if (e == ERR_NOSPACE || e == ERR_QUOTA_EXCEEDED)
-        rollout_build_discard_txn(r, arena, &out->txn);
+        rollout_build_txn_to_delete_staged_values(r, arena, &out->txn);
     return NULL;
 }
 

@@ -14,7 +14,7 @@ static struct region_key_placement home_placement(const struct node *n)
 
 static void reject(struct call *call, enum err e)
 {
-    if (routing_reject_on_standby(call, e))
+    if (routing_reject_call_if_on_standby(call, e))
         return;
     call->node->metrics.region_writes_fenced += e == ERR_REGION_FENCED;
     if (e == ERR_REGION_UNREACHABLE)
@@ -65,8 +65,8 @@ static void read_from_home(struct routing_call_state *x, struct span home)
     x->key = SPAN_NONE; /* a call with a key could be forwarded */
     x->target = arena_copy(&x->call->arena, home);
     x->answered = on_home_response;
-    forward_request_to_region(x, &read, auth_enabled(n->machine.auth) ? SPAN("root") : SPAN_NONE,
-                              FORWARD_MS);
+    forward_http_request_to_target_region(
+        x, &read, auth_enabled(n->machine.auth) ? SPAN("root") : SPAN_NONE, FORWARD_MS);
 }
 
 /* ---- in any region ---- */

@@ -554,7 +554,8 @@ static bool has_encryption_keys(struct routing_call_state *x)
          kv_count(n->machine.kv, SPAN(KEYRING_NEW), keys_prefix_end(KEYS_KEYRING_NEW))))
         return false;
     struct span value = value_to_restore(&n->machine, x->restoring, &n->turn);
-    return is_ca ? mesh_can_decrypt_ca(n, value) : secrets_can_decrypt_record(n, key, value);
+    return is_ca ? mesh_can_decrypt_ca_private_keys(n, value)
+                 : secrets_can_decrypt_record(n, key, value);
 }
 
 static void restore(struct call *call, const struct region_conflict *c);
@@ -614,7 +615,7 @@ static void restore(struct call *call, const struct region_conflict *c)
         forward_call_to_region(routing_get_call_state(call), writer, FORWARD_MS,
                                on_restored_at_home);
     } else if (conflict_key_is_keyring(call, c)) {
-        if (conflict_require_mergeable_keyring(call, c))
+        if (conflict_refuse_unless_only_keyring_differs(call, c))
             discard(call, (struct conflict *)call->work);
     } else if (refusal) {
         call_refuse_http(call, ERR_PRECONDITION, refusal);

@@ -45,7 +45,7 @@ bool conflict_key_is_keyring(struct call *call, const struct region_conflict *c)
     if (!store_key_holds_keyring(c->key))
         return c->lost.deleted && store_key_holds_archived_transit_key(c->key);
     return !call->rest->regions->force || c->lost.deleted ||
-           !regions_are_all_upgraded(call->node->machine.regions) ||
+           !regions_all_confirmed_min_cluster_version(call->node->machine.regions) ||
            !(is_of_revoked_key(c) || was_trimmed(call, c, kv_value(now)));
 }
 
@@ -92,7 +92,7 @@ void conflict_archive_replaced_keyring(struct call *call, const struct region_co
         key_archive_remove_deletion_markers(call->node, t, ring_key, c->value);
 }
 
-bool conflict_require_mergeable_keyring(struct call *call, const struct region_conflict *c)
+bool conflict_refuse_unless_only_keyring_differs(struct call *call, const struct region_conflict *c)
 {
     if (loss_of(call, c).only_keys)
         return true;
@@ -114,7 +114,7 @@ bool conflict_archive_encryption_keys(struct call *call, const struct region_con
     struct keyring_entry keep = loss_of(call, c).keep;
     if (!keep.name.len)
         return true;
-    if (!regions_are_all_upgraded(call->node->machine.regions)) {
+    if (!regions_all_confirmed_min_cluster_version(call->node->machine.regions)) {
         call_refuse_http(call, ERR_LEVEL,
                          "this conflict holds encryption keys, which can be merged once all "
                          "regions have cluster version 12");

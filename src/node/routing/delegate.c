@@ -106,7 +106,7 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     struct region_key_placement place =
         region_get_key_placement(call->node->machine.regions, HOME_KEY);
     bool splits = r->type == REQUEST_TXN && call_vault(call) &&
-                  (!call->rest->secret || rest_needs_home_region(call->rest));
+                  (!call->rest->secret || rest_route_accesses_home_region_data(call->rest));
     bool makes_user =
         request_changes_users_or_roles(r->type) && r->auth_revision == REQUEST_BY_NODE;
     bool logs_out = is_logout_in_drained_region(call->node, r);
@@ -127,7 +127,7 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     /* Clear the key that session_record_accessed_key_range has just set. This write may be part of
      * a login, and the client's actual request that follows must be routed by its own key. */
     x->key = SPAN_NONE;
-    forward_request_to_region(x, &request, r->author, FORWARD_MS);
+    forward_http_request_to_target_region(x, &request, r->author, FORWARD_MS);
     return true;
 }
 
@@ -169,7 +169,7 @@ static void seal_by_revision(struct call *call, struct kv_txn *t)
     t->compares = compares;
 }
 
-void routing_run_delegated_write(struct call *call, enum err refusal)
+void routing_run_write_delegated_by_other_region(struct call *call, enum err refusal)
 {
     struct request r;
     enum err e = refusal ? refusal : machine_command_read(call->http.body, &call->arena, &r);

@@ -71,7 +71,7 @@ void routing_reject_with_text(struct call *call, enum err e, const char *text)
         call_refuse_http(call, e, text);
 }
 
-bool routing_reject_on_standby(struct call *call, enum err e)
+bool routing_reject_call_if_on_standby(struct call *call, enum err e)
 {
     if (!region_is_on_standby(call->node))
         return false;

@@ -214,7 +214,7 @@ static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
 {
     const struct rollout_set *active = rollout_active_set(config_get_rollout_index(n));
     return stays_off(kv_value(flag), override, &n->turn) &&
-           !rollout_find_by_changed_key(active, kv_key(flag));
+           !rollout_that_changes_key(active, kv_key(flag));
 }
 
 /* True if a region-local override, which keeps a flag off, can be deleted. That is the case if the
@@ -324,7 +324,7 @@ static void deliver(struct node *n, const struct kv_version *override, struct sp
     struct region_frame_request q = { .user = kv_author(n->machine.kv, override),
                                       .method = SPAN("POST"),
                                       .path = SPAN("/v1/txn"),
-                                      .headers = forward_build_internal_headers(n, &n->turn),
+                                      .headers = forward_build_headers_for_own_request(n, &n->turn),
                                       .body = build_change(n, override, key) };
     d->node = n;
     rollout_override_key_to_flag_key(kv_key(override), &d->flag);

@@ -98,7 +98,7 @@ static void cancel(struct call *call)
 
 static const struct work_ops forwarded = { .gone = cancel };
 
-struct span forward_build_internal_headers(struct node *n, struct arena *arena)
+struct span forward_build_headers_for_own_request(struct node *n, struct arena *arena)
 {
     struct buf headers;
     buf_open(&headers, &n->alloc);
@@ -107,8 +107,9 @@ struct span forward_build_internal_headers(struct node *n, struct arena *arena)
     return arena_take(arena, &headers);
 }
 
-void forward_request_to_region(struct routing_call_state *routing, const struct http_request *r,
-                               struct span user, int64_t timeout_ms)
+void forward_http_request_to_target_region(struct routing_call_state *routing,
+                                           const struct http_request *r, struct span user,
+                                           int64_t timeout_ms)
 {
     struct node *n = routing->call->node;
     struct buf headers;
@@ -214,7 +215,7 @@ void forward_call_to_region(struct routing_call_state *routing, struct span regi
     }
     routing->target = arena_copy(&call->arena, region);
     routing->answered = answered;
-    forward_request_to_region(routing, &r, proven_user(call, &who), timeout_ms);
+    forward_http_request_to_target_region(routing, &r, proven_user(call, &who), timeout_ms);
 }
 
 /* Checks that the credential of a forwarded blocking query has not expired or been revoked. The
@@ -293,7 +294,7 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
     x->blocks = x->reads && wait_ms;
     if (wait_ms)
         call_expect_wait(call);
-    forward_request_to_region(x, &r, proven_user(call, &who), wait_ms + FORWARD_MS);
+    forward_http_request_to_target_region(x, &r, proven_user(call, &who), wait_ms + FORWARD_MS);
 }
 
 void forward_send_response_to_client(struct routing_call_state *routing)
@@ -307,7 +308,7 @@ void forward_send_response_to_client(struct routing_call_state *routing)
                             TEXT(routing->id_key));
     } else if (!a) {
         if (routing->err != ERR_REGION_UNREACHABLE ||
-            !routing_reject_on_standby(call, routing->err))
+            !routing_reject_call_if_on_standby(call, routing->err))
             routing_reject_call(call, routing->err, "region %.*s", TEXT(routing->target));
     } else if (call->rest ? a->status < 200 || a->status > 599 : code < 0 || code > GRPC_CODE_MAX) {
         call_end(call, ERR_HOME_SILENT);
@@ -486,7 +487,7 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
         memcpy(x->id, r->key.data, sizeof(x->id));
     enum err e = admit(x);
     if (span_is(r->method, METHOD_COMMAND))
-        routing_run_delegated_write(call, e);
+        routing_run_write_delegated_by_other_region(call, e);
     else if (span_starts(r->method, SPAN(METHOD_CONSUL)))
         run_consul_call(call, e);
     else

@@ -146,7 +146,7 @@ bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *
 /* Checks that this region's data is recent enough for an xDS stream. If not, rejects the call and
  * returns false. It does not wait for the region to catch up, because xDS clients reconnect by
  * themselves. */
-bool routing_admit_stream_unless_region_stale(struct call *call)
+bool routing_admit_xds_stream_unless_stale(struct call *call)
 {
     if (!demands_consistency(call) || !routing_caller_is_authenticated(call))
         return true;

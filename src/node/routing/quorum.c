@@ -53,7 +53,8 @@ static struct global_quorum_requirement need_of(const struct routing_call_state 
         op = (struct kv_op){ .type = KV_OP_DELETE, .del = r->del };
     else if (r->type == REQUEST_TXN)
         op = (struct kv_op){ .type = KV_OP_TXN, .txn = &r->txn };
-    struct global_quorum_requirement need = region_global_quorum_requirement_for_op(m->region, &op);
+    struct global_quorum_requirement need =
+        region_global_quorum_catch_up_needed_for_op(m->region, &op);
     need.key = arena_copy(&x->call->arena, need.key);
     return need;
 }
@@ -63,7 +64,9 @@ void routing_set_global_quorum_requirement(struct routing_call_state *routing,
 {
     const struct rest_call *c = routing->call->rest;
     if (call_requires_global_quorum(routing->call) && routing->groups)
-        routing->need = need_of(routing, r ? r : rest_needs_home_region(c) ? NULL : &c->request);
+        routing->need = need_of(routing, r                                         ? r
+                                         : rest_route_accesses_home_region_data(c) ? NULL
+                                                                                   : &c->request);
 }
 
 static void release_quorum(struct call *call)
@@ -88,8 +91,8 @@ static bool repeats_lost_write(const struct routing_call_state *x)
     int repeated =
         call->rest ? err_http(ERR_REGION_REPEATED) : RELAY_GRPC_OK + err_grpc(ERR_REGION_REPEATED);
     return x->has_id && x->answer->status == repeated &&
-           region_request_write_may_be_discarded(call->node->machine.region, x->id,
-                                                 &call->node->turn);
+           region_write_may_have_been_discarded(call->node->machine.region, x->id,
+                                                &call->node->turn);
 }
 
 /* True if the call's key has moved out of the replication group `group`, so that a majority of that
@@ -175,7 +178,7 @@ void routing_begin_global_quorum_request(struct routing_call_state *routing)
     /* Reject the request if this cluster is on standby, for example after a restore. The quorum
      * vote would not always reject it: if only this region stores the keys, no other region
      * votes. */
-    if (routing_reject_on_standby(call, ERR_QUORUM_UNREACHABLE))
+    if (routing_reject_call_if_on_standby(call, ERR_QUORUM_UNREACHABLE))
         return;
     if (n->state.federation->n_forwarded >= CALLS_MAX) {
         call_end(call, ERR_TOO_MANY_REQUESTS);

@@ -94,7 +94,7 @@ static int64_t earlier_attempt(const struct routing_call_state *x)
 static bool reject_write_on_standby(const struct routing_call_state *x)
 {
     return x->call->rest && !x->reads && x->key.len &&
-           routing_reject_on_standby(x->call, ERR_REGION_JOINING);
+           routing_reject_call_if_on_standby(x->call, ERR_REGION_JOINING);
 }
 
 static void run_here(struct routing_call_state *x)
@@ -143,7 +143,7 @@ static bool home_settled(struct routing_call_state *x)
 static void on_fenced(struct routing_call_state *x)
 {
     if (flag_override_try_disable_in_local_region(x) ||
-        routing_reject_on_standby(x->call, ERR_REGION_FENCED))
+        routing_reject_call_if_on_standby(x->call, ERR_REGION_FENCED))
         return;
     x->call->node->metrics.region_writes_fenced += !x->reads;
     call_end(x->call, ERR_REGION_FENCED);
@@ -155,7 +155,8 @@ static void on_fenced(struct routing_call_state *x)
 static void on_no_home(struct routing_call_state *x, struct region_key_placement place)
 {
     enum err e = place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING;
-    if (!flag_override_try_disable_in_local_region(x) && !routing_reject_on_standby(x->call, e))
+    if (!flag_override_try_disable_in_local_region(x) &&
+        !routing_reject_call_if_on_standby(x->call, e))
         call_end(x->call, e);
 }
 
@@ -291,7 +292,7 @@ static bool shed(struct call *call)
         region_health_status(n, regions_local_name(n->machine.regions)).health !=
             REGION_IS_DEGRADED)
         return false;
-    if (!rest_degraded_region_rejects_request(call->rest))
+    if (!rest_should_shed_request_in_degraded_region(call->rest))
         return false;
     n->metrics.region_shed++;
     call->retry_ms = SHED_RETRY_MS;
@@ -328,7 +329,7 @@ static void classify_rest(struct routing_call_state *x)
     x->forwardable = !x->reads || wants_home(x->call);
     if (c->confirm_deletions)
         x->confirm_deletions = c->confirm_deletions;
-    if (rest_needs_home_region(c))
+    if (rest_route_accesses_home_region_data(c))
         session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
     else if (rest_is_raw_kv_request(c))
         session_record_keys_accessed_by_request(x, &c->request);
@@ -337,7 +338,8 @@ static void classify_rest(struct routing_call_state *x)
 static bool route_rest(struct call *call, void (*go_on)(struct call *call))
 {
     const struct rest_call *c = call->rest;
-    if (call_has_session_token(call) && (rest_needs_home_region(c) || rest_is_raw_kv_request(c)) &&
+    if (call_has_session_token(call) &&
+        (rest_route_accesses_home_region_data(c) || rest_is_raw_kv_request(c)) &&
         session_reject_token_if_not_federated(call))
         return true;
     if (!call->node->machine.regions)
@@ -382,7 +384,7 @@ static bool on_rest_request(struct call *call, void (*go_on)(struct call *call))
     if (refuse_other_type(call) || routing_defer_rest_read_if_stale(call, go_on))
         return true;
     if (routing_may_need_read_index(call) &&
-        (rest_needs_home_region(call->rest) || rest_is_raw_kv_request(call->rest) ||
+        (rest_route_accesses_home_region_data(call->rest) || rest_is_raw_kv_request(call->rest) ||
          call_requires_global_quorum(call))) {
         struct routing_call_state probe = { .call = call };
         classify_rest(&probe);
@@ -612,7 +614,7 @@ static bool on_propose_shared(struct call *call, struct request *r)
             reject_with_verdict(call, &v);
         return true;
     }
-    if (routing_reject_on_standby(call, ERR_REGION_JOINING))
+    if (routing_reject_call_if_on_standby(call, ERR_REGION_JOINING))
         return true;
     /* If a change takes several writes, only the last one carries the request ID.
      * Otherwise a retry after a partial failure would be rejected as a duplicate. */
@@ -646,8 +648,8 @@ const struct regional_hooks federation_hooks = {
     .message = on_message,
     .local_read = routing_defer_read_if_stale,
     .may_subscribe = routing_admit_subscription_unless_stale,
-    .may_stream = routing_admit_stream_unless_region_stale,
-    .push_token = session_token_for_configs_and_flags,
+    .may_stream = routing_admit_xds_stream_unless_stale,
+    .push_token = session_token_for_current_configs_and_flags,
     .propose = on_propose,
     .moved = on_home_moved,
     .deletes = reject_mass_deletion,

@@ -42,7 +42,7 @@ struct federation {
     VEC(struct routing_call_state *) blocking; /* Consul queries that wait in another region */
     struct incoming *incoming;
     size_t n_incoming, n_forwarded, n_at_barrier;
-    struct buf push_token; /* the cached result of session_token_for_configs_and_flags */
+    struct buf push_token; /* the cached result of session_token_for_current_configs_and_flags */
     int64_t push_token_revision;
     bool caught_up; /* this member has caught up with the leader since it loaded its state */
     /* State for merging conflicts through webhooks; NULL until a prefix has a webhook. */
@@ -149,7 +149,7 @@ void json_response_send(struct call *call, struct json_response *response);
 bool routing_caller_is_authenticated(struct call *call);
 /* If this cluster is on standby (node/replication/standby.c), rejects the call with the error e and
  * a message that says so, and returns true. */
-bool routing_reject_on_standby(struct call *call, enum err e);
+bool routing_reject_call_if_on_standby(struct call *call, enum err e);
 
 /* ---- local_read.c: the functions that take over a call return true if they did ---- */
 
@@ -158,7 +158,7 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct c
 bool routing_defer_watch_if_stale(struct call *call, const struct request *r, struct span message);
 bool routing_admit_subscription_unless_stale(struct call *call); /* false if it rejected the call */
 /* False if it rejected the call. */
-bool routing_admit_stream_unless_region_stale(struct call *call);
+bool routing_admit_xds_stream_unless_stale(struct call *call);
 
 /* ---- barrier.c ---- */
 
@@ -187,7 +187,7 @@ bool session_token_has_newer_region_table(const struct call *call);
 bool session_reject_token_if_not_federated(struct call *call);
 /* Returns a session token that covers this member's current configs and flags. The span is valid
  * until the state changes. */
-struct span session_token_for_configs_and_flags(struct node *n);
+struct span session_token_for_current_configs_and_flags(struct node *n);
 /* Records that the call accesses the replication groups of this key or range. */
 void session_record_accessed_key_range(struct routing_call_state *routing, struct span key,
                                        struct span range_end);
@@ -206,8 +206,9 @@ size_t session_build_response_headers(struct call *call, struct http_header *out
 
 /* Sends a request to routing->target. routing->answered is called later, with routing->answer or
  * routing->err set. */
-void forward_request_to_region(struct routing_call_state *routing, const struct http_request *r,
-                               struct span user, int64_t timeout_ms);
+void forward_http_request_to_target_region(struct routing_call_state *routing,
+                                           const struct http_request *r, struct span user,
+                                           int64_t timeout_ms);
 /* Forwards the client's request to `region`, on behalf of the authenticated caller. Rejects the
  * call if it cannot be forwarded. */
 void forward_call_to_region(struct routing_call_state *routing, struct span region,
@@ -219,7 +220,7 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
 void forward_reauthorize_blocking_queries(struct node *n);
 /* Returns the encoded headers for a request that this member sends on its own behalf, and not for a
  * client. */
-struct span forward_build_internal_headers(struct node *n, struct arena *arena);
+struct span forward_build_headers_for_own_request(struct node *n, struct arena *arena);
 void forward_send_response_to_client(
     struct routing_call_state *routing); /* sends the response or the error to the client */
 void forward_handle_incoming_request(struct node *n, struct region_caller caller, struct span from,
@@ -245,7 +246,7 @@ bool routing_defer_until_caught_up_with_home(struct call *call, void (*resume)(s
 /* ---- delegate.c ---- */
 
 bool routing_try_delegate_write_to_home_region(struct call *call, const struct request *r);
-void routing_run_delegated_write(struct call *call, enum err refusal);
+void routing_run_write_delegated_by_other_region(struct call *call, enum err refusal);
 /* Returns the write as a log command in the call's arena. */
 struct span routing_encode_delegated_write(struct call *call, const struct request *r);
 
@@ -301,7 +302,8 @@ void conflict_archive_replaced_keyring(struct call *call, const struct region_co
                                        struct txn *t);
 /* True if the conflict's losing write differs only by encryption keys, so that archiving those keys
  * restores all that was lost. Otherwise refuses the call and returns false. */
-bool conflict_require_mergeable_keyring(struct call *call, const struct region_conflict *c);
+bool conflict_refuse_unless_only_keyring_differs(struct call *call,
+                                                 const struct region_conflict *c);
 /* Adds to `t` a write that saves the conflict's encryption keys, if any, in the key archive. On
  * failure, refuses the call and returns false. */
 bool conflict_archive_encryption_keys(struct call *call, const struct region_conflict *c,

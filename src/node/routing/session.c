@@ -294,7 +294,7 @@ static bool reject_without_authority(struct routing_call_state *x, bool bounded)
 {
     bool home = x->reads && routing_requested_consistency_level(x->call) == CONSISTENCY_HOME;
     if (x->groups && (home || bounded) &&
-        routing_reject_on_standby(x->call, home ? ERR_REGION_JOINING : ERR_REGION_STALE))
+        routing_reject_call_if_on_standby(x->call, home ? ERR_REGION_JOINING : ERR_REGION_STALE))
         return true;
     if (!home || !home_is_fenced(x))
         return false;
@@ -354,7 +354,7 @@ static struct span token_of(struct routing_call_state *x)
     return session_encode_tokens(&x->session, arena);
 }
 
-struct span session_token_for_configs_and_flags(struct node *n)
+struct span session_token_for_current_configs_and_flags(struct node *n)
 {
     struct federation *f = n->state.federation;
     struct region_key_placement place = region_get_key_placement(n->machine.regions, HOME_KEY);

@@ -150,7 +150,7 @@ static struct span find_author(struct search *s, struct span key, struct secret_
             break;
     }
     const struct kv_version *first = writes[i - 1];
-    bool known = i < n || timeline_write_created_secret_version(kv, first, scratch);
+    bool known = i < n || timeline_did_write_add_secret_version(kv, first, scratch);
     return known ? kv_author(kv, first) : SPAN_NONE;
 }
 

@@ -20,7 +20,8 @@ bool secrets_cluster_is_federated(const struct node *n)
 
 bool key_archive_is_enabled(const struct node *n)
 {
-    return secrets_cluster_is_federated(n) && regions_are_all_upgraded(n->machine.regions);
+    return secrets_cluster_is_federated(n) &&
+           regions_all_confirmed_min_cluster_version(n->machine.regions);
 }
 
 /* True if the cluster has saved copies of encryption keys from a time when it was a region. An

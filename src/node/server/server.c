@@ -61,7 +61,7 @@ void server_shutdown_tick(struct node *n)
 {
     if (!n->state.stopping)
         return;
-    subsystems_on_stopping(n);
+    subsystems_tick_during_shutdown(n);
     give_up_without_leader(n);
 }
 
@@ -70,7 +70,7 @@ static void begin_stop(struct node *n)
     n->state.stopping = true;
     process_notify("STOPPING=1");
     listen_close(n);
-    subsystems_on_stopping(n);
+    subsystems_tick_during_shutdown(n);
     n->state.server->stop_timer.callback = on_stop_timeout;
     n->state.server->stop_timer.context = n;
     loop_timer_set(n->loop, &n->state.server->stop_timer,
@@ -198,7 +198,7 @@ static void isolate_if_joined_copy(struct params *p)
 {
     char why[SLOG_WHY_MAX];
     p->n_warnings = 0; /* these have been logged */
-    if (!test_copy_isolate_joined_member(p))
+    if (!test_copy_disable_settings_after_join(p))
         return;
     CHECK(slog_open(p->log_format, p->log_outputs, why)); /* opens no file */
     log_setting_warnings(p);

@@ -400,8 +400,8 @@ static bool send_difference(struct resolved_views *x, struct resolved_subscriber
     if (fits && (configs->len || v->forced || needs_newer_revision(v, waves))) {
         x->messages++;
         for (size_t i = 0; i < n_sent; i++)
-            resolved_view_audit_item_secrets(&c->read, sent[i], v->subscription->stream->call,
-                                             x->messages);
+            resolved_view_audit_secrets_of_config(&c->read, sent[i], v->subscription->stream->call,
+                                                  x->messages);
         send_view(v, configs);
         v->waves = waves;
         v->forced = false;
@@ -573,7 +573,7 @@ static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *se
     for (size_t i = 0; i < s->n_watchers && set->n && !is; i++) {
         struct span key, end;
         watch_range(s->watchers[i], &key, &end);
-        is = rollout_find_by_changed_key(set, key) != NULL;
+        is = rollout_that_changes_key(set, key) != NULL;
     }
     return is;
 }
@@ -672,7 +672,7 @@ bool subscription_needs_resolved_view(const struct subscription *subscription)
     return subscription->resolved && !ring_is_alone(&subscription->resolved->queue);
 }
 
-bool resolved_views_has_waiting_clients(const struct node *n)
+bool resolved_views_has_delayed_updates(const struct node *n)
 {
     return !ring_is_alone(&views_of(n)->waiting);
 }

@@ -223,11 +223,11 @@ static void audit_secrets(struct resolved_view_reader *r, size_t first, size_t e
     }
 }
 
-void resolved_view_audit_item_secrets(struct resolved_view_reader *r, size_t i, struct call *call,
-                                      uint64_t message)
+void resolved_view_audit_secrets_of_config(struct resolved_view_reader *r, size_t config_index,
+                                           struct call *call, uint64_t message_id)
 {
-    audit_secrets(r, i ? r->configs.items[i - 1].secrets_end : 0, r->configs.items[i].secrets_end,
-                  call, message);
+    audit_secrets(r, config_index ? r->configs.items[config_index - 1].secrets_end : 0,
+                  r->configs.items[config_index].secrets_end, call, message_id);
 }
 
 void resolved_view_audit_all_secrets(struct resolved_view_reader *r, struct call *call)

@@ -59,9 +59,9 @@ struct resolved_hash_keys {
 void resolved_view_reader_open(struct resolved_view_reader *r, const struct resolved_query *query,
                                const struct resolved_hash_keys *keys);
 void resolved_view_reader_close(struct resolved_view_reader *r);
-/* Writes an audit record for each secret that config `i` uses. A secret is recorded only once per
- * `message`. */
-void resolved_view_audit_item_secrets(struct resolved_view_reader *r, size_t i, struct call *call,
-                                      uint64_t message);
+/* Writes an audit record for each secret that config `config_index` uses. A secret is recorded only
+ * once per `message_id`. */
+void resolved_view_audit_secrets_of_config(struct resolved_view_reader *r, size_t config_index,
+                                           struct call *call, uint64_t message_id);
 /* Audits all secrets of a read that is sent as one response. */
 void resolved_view_audit_all_secrets(struct resolved_view_reader *r, struct call *call);

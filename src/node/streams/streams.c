@@ -81,7 +81,7 @@ static void close(struct node *n)
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
-bool stream_key_is_not_in_this_region(const struct node *n, struct span key)
+bool stream_key_is_replicated_elsewhere_only(const struct node *n, struct span key)
 {
     return n->machine.regions &&
            region_get_key_placement(n->machine.regions, key).may == REGION_ABSENT;

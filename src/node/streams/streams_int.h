@@ -84,8 +84,8 @@ void watch_stream_end_if_ahead_of_store(struct node *n);
 bool stream_member_has_caught_up(struct node *n, uint64_t barrier);
 void watch_stream_stop_all(struct node *n); /* ends every stream */
 /* True if the key is replicated between regions, but not to this region. */
-bool stream_key_is_not_in_this_region(const struct node *n, struct span key);
-/* Ends the watches on keys for which stream_key_is_not_in_this_region is true. */
+bool stream_key_is_replicated_elsewhere_only(const struct node *n, struct span key);
+/* Ends the watches on keys for which stream_key_is_replicated_elsewhere_only is true. */
 void watch_stream_end_absent(struct node *n);
 
 /* ---- subscription.c ---- */

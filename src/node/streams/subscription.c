@@ -380,7 +380,7 @@ static void start_changes(struct subscription *u, const struct push_message *m)
     struct subscriptions *p = n->state.streams->subscriptions;
     if (u->known && m->has_reads)
         delivery_reads(p->table, u->known, m->reads);
-    if (call_resume_token_is_from_other_region(
+    if (call_watch_resume_token_is_from_other_region(
             s->call, m->region)) { /* another region's revisions are meaningless here */
         push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
         push_send_notice(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
@@ -640,8 +640,8 @@ static struct span labels_from_registry(struct push_stream *s)
     struct node *n = s->call->node;
     struct rollout_registrants trusted = { stream_get_user(s->call, &s->user), is_administrator,
                                            n };
-    return rollout_labels_from_registry(config_get_rollout_index(n), n->machine.kv, s->labels,
-                                        &trusted, &n->turn);
+    return rollout_extra_client_labels_from_registry(config_get_rollout_index(n), n->machine.kv,
+                                                     s->labels, &trusted, &n->turn);
 }
 
 /* Sends the welcome message, and starts the subscription that the query string requests. */

@@ -44,7 +44,7 @@ static void resend_rollout_values(struct subscription *u)
     struct node *n = u->stream->call->node;
     const struct delivery_scope *s = u->view->scope;
     if (u->relabeled && u->relabeled >= kv_compact_revision(n->machine.kv) &&
-        rollouts_may_affect_scope_since(n, s, u->relabeled)) {
+        rollouts_may_affect_subscription_since(n, s, u->relabeled)) {
         struct rollout_delta w =
             rollout_delta_between_revisions(n, u->relabeled, u->seen, &n->turn);
         w.anew = true;
@@ -62,7 +62,7 @@ static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;
     if (!u->known || runs >= u->seen || runs < kv_compact_revision(n->machine.kv) ||
-        !rollouts_may_affect_scope_since(n, u->view->scope, runs))
+        !rollouts_may_affect_subscription_since(n, u->view->scope, runs))
         return;
     struct rollout_delta w = rollout_delta_between_revisions(n, runs, u->seen, &n->turn);
     if (rollout_encode_changes_for_client(n, &w, u->view->scope, u->stream->labels, &n->turn).len)
@@ -80,7 +80,7 @@ static void fall_behind(struct subscription *u, int64_t revision)
     size_t count = push_list_key_ranges(u->view->scope, &scratch, ranges);
     if (count > 1)
         ranges[0] = push_get_enclosing_range(u->view->scope);
-    u->waves = rollouts_may_affect_scope_since(n, u->view->scope, revision - 1);
+    u->waves = rollouts_may_affect_subscription_since(n, u->view->scope, revision - 1);
     if (u->waves)
         ranges[0] = (struct push_range){ keys_prefix(KEYS_CONFIG), keys_prefix_end(KEYS_ROLLOUT) };
     struct watch_spec spec = { .key = ranges[0].key,
@@ -254,7 +254,7 @@ static bool send_per_subscriber(struct node *n, struct view *v, struct view_chan
 {
     struct rollout_delta w = newest_step(n);
     v->told = w.revision;
-    if (!rollout_delta_affects_scope(&w, v->scope))
+    if (!rollout_delta_affects_subscription_scope(&w, v->scope))
         return false;
     w.changes = h.changes;
     w.n = h.n;
@@ -452,7 +452,7 @@ bool subscription_any_blocked_on_send_queue(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->subscriptions->hub, &stats);
-    return stats.waiting || resolved_views_has_waiting_clients(n);
+    return stats.waiting || resolved_views_has_delayed_updates(n);
 }
 
 bool subscriptions_catch_up_step(struct node *n)

@@ -247,7 +247,8 @@ void push_subscribe_to_delivery_stats(struct push_stream *s, const struct push_m
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
     if (y->known)
         send_summary(u);
-    else if (!y->waiting && !call_share_is_spent(n)) /* Otherwise the next tick polls. */
+    /* Otherwise the next tick polls. */
+    else if (!y->waiting && !call_iteration_time_share_is_spent(n))
         poll_all_members(n, y);
 }
 

@@ -13,8 +13,8 @@ struct waves_encoded_changes {
     struct span text;
 };
 
-bool rollout_delta_affects_scope(const struct rollout_delta *delta,
-                                 const struct delivery_scope *scope)
+bool rollout_delta_affects_subscription_scope(const struct rollout_delta *delta,
+                                              const struct delivery_scope *scope)
 {
     return rest_subscription_in_rollout(scope, delta->after) ||
            (delta->before != delta->after && rest_subscription_in_rollout(scope, delta->before));
@@ -45,8 +45,8 @@ struct span rollout_encode_changes_for_client(struct node *n, struct rollout_del
     return t->text;
 }
 
-bool rollouts_may_affect_scope_since(const struct node *n, const struct delivery_scope *scope,
-                                     int64_t revision)
+bool rollouts_may_affect_subscription_since(const struct node *n,
+                                            const struct delivery_scope *scope, int64_t revision)
 {
     const struct rollout_index *x = config_get_rollout_index(n);
     return scope->kind != DELIVERY_DRAFTS &&
@@ -81,7 +81,7 @@ void rollout_delta_advance_to_next_revision(const struct node *n, struct rollout
                                      .changes = changes,
                                      .n = count };
     for (size_t i = 0; i < count && !touched; i++)
-        touched = rollout_key_may_affect_active_rollouts(delta->before, kv_key(changes[i]->now));
+        touched = rollout_key_write_may_change_active_set(delta->before, kv_key(changes[i]->now));
     if (touched)
         delta->after = rollout_load_set_at_revision(config_get_rollout_index(n), n->machine.kv,
                                                     revision, arena);

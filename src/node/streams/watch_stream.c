@@ -301,8 +301,8 @@ static void send_to_flag_streams(struct node *n, const struct kv_change *changes
 void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *own, size_t n_own)
 {
     struct kv_change *changes;
-    size_t count = rollout_build_flag_change_events(config_get_rollout_index(n), n->machine.kv,
-                                                    &n->apply, &changes);
+    size_t count = rollout_build_events_for_switched_flags(config_get_rollout_index(n),
+                                                           n->machine.kv, &n->apply, &changes);
     send_to_flag_streams(n, changes, count);
     count = 0;
     for (size_t i = 0; i < n_own; i++) {
@@ -457,7 +457,7 @@ static const char *refusal_reason(struct watch_stream *s, const struct request *
     if (e == ERR_OK)
         e = authorize_watch(s, request->auth_revision ? request->author : SPAN_NONE, r->key,
                             r->range_end);
-    if (e == ERR_OK && s->etcd && stream_key_is_not_in_this_region(s->node, r->key))
+    if (e == ERR_OK && s->etcd && stream_key_is_replicated_elsewhere_only(s->node, r->key))
         return err_native_text(ERR_REGION_ABSENT);
     /* An etcd stream carries many watches, so only the new watch is refused. */
     if (e == ERR_OK && s->etcd && call_admit_stream(s->call, request) != ERR_OK)
@@ -741,7 +741,7 @@ static void end_absent_watchers(struct watch_stream *s)
         int64_t id = w->id;
         next = w->link[1];
         watch_range(w, &key, &range_end);
-        if (!stream_key_is_not_in_this_region(n, key))
+        if (!stream_key_is_replicated_elsewhere_only(n, key))
             continue;
         if (!s->etcd) {
             call_end(s->call, ERR_REGION_ABSENT);
@@ -778,7 +778,7 @@ void watch_handle_rest(struct call *call)
     if (!call_authorize_rest(call) || !call_begin_events(call, NULL))
         return;
     /* The resume token is from another region, so the client has to read the full state again. */
-    if (call_resume_token_is_from_other_region(call, call->rest->token_region)) {
+    if (call_watch_resume_token_is_from_other_region(call, call->rest->token_region)) {
         enum rest_watch_form form =
             call_is_websocket(call) ? REST_WEBSOCKET : (enum rest_watch_form)call->rest->form;
         call_send_text(

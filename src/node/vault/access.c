@@ -438,7 +438,8 @@ bool vault_rule_allows(struct vault_work *w, const struct policy_match *rule, js
     return (rule->capabilities & needed) == needed &&
            policy_allows_response_wrapping_ttl(rule, w->request.wrap_ttl_s) &&
            (method == VAULT_LIST || method == VAULT_DEL ||
-            (policy_allows_parameters(rule, given) && !policy_denies_parameters(rule, w->in)));
+            (policy_allows_parameters(rule, given) &&
+             !policy_explicitly_denies_parameter_value(rule, w->in)));
 }
 
 bool vault_is_allowed(struct vault_work *w, json_t *given)

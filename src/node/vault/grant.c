@@ -399,7 +399,7 @@ bool vault_on_token_create(struct vault_work *w)
                               jsonr_get_integer(role, "token_num_uses")),
     };
     inherit(w, role, &h.token);
-    if (client_token_count_parent_tokens(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)
+    if (client_token_count_vault_token_ancestors(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)
         return VAULT_BAD(w, "too many tokens that made one another");
     if (h.text.len)
         vault_warn(w,

@@ -144,7 +144,8 @@ int64_t vault_key_min_encryption_version(const struct vault_key *k)
     return min > k->oldest ? min : k->oldest;
 }
 
-enum err vault_key_check_version(struct vault_work *w, const struct vault_key *k, int64_t version)
+enum err vault_key_check_version_is_available(struct vault_work *w, const struct vault_key *k,
+                                              int64_t version)
 {
     const struct secret_key *v = version_of(k, version);
     uint8_t root[CIPHER_KEY];
@@ -246,8 +247,8 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
            VAULT_BAD(w, "the versions of a key take at most 1 MiB: trim the oldest");
 }
 
-void vault_key_save_id_before_trimming_versions(struct vault_work *w, struct vault_key *k,
-                                                const struct secret_keys *old_versions)
+void vault_key_preserve_id_when_trimming(struct vault_work *w, struct vault_key *k,
+                                         const struct secret_keys *old_versions)
 {
     if (w->node->machine.regions && old_versions->n)
         vault_set_string(
@@ -578,7 +579,7 @@ bool vault_on_key_trim(struct vault_work *w)
                             "min_decryption_version and min_encryption_version");
     if (from > k.latest)
         return VAULT_BAD(w, VAULT_KEY_RETIRED);
-    vault_key_save_id_before_trimming_versions(w, &k, &k.versions);
+    vault_key_preserve_id_when_trimming(w, &k, &k.versions);
     while (k.versions.items[0].number < from)
         k.versions.items++, k.versions.n--;
     vault_set_number(k.settings, "min_available_version", from);

@@ -61,7 +61,8 @@ void vault_key_add_archived_versions(struct vault_work *w, struct vault_key *k,
 int64_t vault_key_min_encryption_version(const struct vault_key *k);
 /* Returns ERR_OK if the key has this version, and the root key that encrypts the version is
  * available. */
-enum err vault_key_check_version(struct vault_work *w, const struct vault_key *k, int64_t version);
+enum err vault_key_check_version_is_available(struct vault_work *w, const struct vault_key *k,
+                                              int64_t version);
 /* Decrypts the key material of a version. Returns NULL on success, or an error message. */
 const char *vault_key_decrypt_material(struct vault_work *w, const struct vault_key *k,
                                        int64_t version, struct vault_key_material *out);
@@ -78,8 +79,8 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k);
  * The id is computed from the first version (key_archive_compute_transit_key_id), so it would
  * otherwise change. Deletion markers name the key by this id. Nothing is stored if the cluster has
  * no region table. */
-void vault_key_save_id_before_trimming_versions(struct vault_work *w, struct vault_key *k,
-                                                const struct secret_keys *old_versions);
+void vault_key_preserve_id_when_trimming(struct vault_work *w, struct vault_key *k,
+                                         const struct secret_keys *old_versions);
 /* Validates the settings of a new key and assigns them to k. */
 bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *settings);
 /* Generates the next version and saves the key. */

@@ -61,7 +61,8 @@ bool vault_on_health(struct vault_work *w)
         return set_health_status(w, "uninitcode", 501);
     if (s.sealed)
         return set_health_status(w, "sealedcode", 503);
-    if (status_is_ready_or_electing(w->node) && !region_inactive_reason(w->node))
+    if (status_is_ready_or_electing(w->node) &&
+        !region_explain_why_shared_keys_are_unusable(w->node))
         return set_health_status(w, "activecode", 200);
     json_object_set_new(out, "standby", json_true());
     json_object_set_new(out, "ha_connection_healthy", json_false());

@@ -228,7 +228,7 @@ static const char *prepare_reads(struct vault_work *w, const struct vault_key *k
         struct key_use u = { .version = version };
         if (check_supported(w, b, kept->type, in, it->by_hmac))
             continue;
-        enum err e = vault_key_check_version(w, kept, version);
+        enum err e = vault_key_check_version_is_available(w, kept, version);
         sealed = sealed || e == ERR_SEALED;
         if (e != ERR_OK || prepare_use(w, kept, in, it->by_hmac, &u))
             continue;
@@ -534,7 +534,7 @@ static bool names_a_version(json_t *items)
 static bool require_active_region(struct vault_work *w)
 {
     enum vault_op op = w->route->op;
-    const char *why = region_inactive_reason(w->node);
+    const char *why = region_explain_why_shared_keys_are_unusable(w->node);
     return !why || op == VAULT_TRANSIT_DECRYPT || op == VAULT_TRANSIT_VERIFY ||
            VAULT_FAIL(w, 503,
                       "%s, so it only decrypts and verifies: use another cluster, or see confman "

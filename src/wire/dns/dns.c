@@ -197,17 +197,17 @@ void dns_split_name(struct span name, struct dns_name *out)
         out->at[out->n++] = (uint8_t)at;
 }
 
-bool dns_append_labels(struct span text, uint8_t *out, size_t max, size_t *len)
+bool dns_append_labels(struct span dotted_name, uint8_t *out, size_t max, size_t *len)
 {
-    while (text.len) {
-        const uint8_t *dot = memchr(text.data, '.', text.len);
-        size_t n = dot ? (size_t)(dot - text.data) : text.len;
-        if (n == 0 || n > DNS_LABEL_MAX || max - *len < n + 1 || (dot && n + 1 == text.len))
+    while (dotted_name.len) {
+        const uint8_t *dot = memchr(dotted_name.data, '.', dotted_name.len);
+        size_t n = dot ? (size_t)(dot - dotted_name.data) : dotted_name.len;
+        if (n == 0 || n > DNS_LABEL_MAX || max - *len < n + 1 || (dot && n + 1 == dotted_name.len))
             return false;
         out[*len] = (uint8_t)n;
-        memcpy(out + *len + 1, text.data, n);
+        memcpy(out + *len + 1, dotted_name.data, n);
         *len += n + 1;
-        text = span_from(text, dot ? n + 1 : n);
+        dotted_name = span_from(dotted_name, dot ? n + 1 : n);
     }
     return true;
 }
@@ -313,13 +313,13 @@ size_t dns_put_record(struct dns_response *a, struct dns_ref owner, enum dns_typ
     return offset_of(a, p);
 }
 
-size_t dns_put_name_record(struct dns_response *a, struct dns_ref owner, enum dns_type type,
-                           struct dns_ref name)
+size_t dns_put_ns_cname_or_ptr_record(struct dns_response *a, struct dns_ref owner,
+                                      enum dns_type type, struct dns_ref target)
 {
-    uint8_t *p = put_record(a, owner, type, ref_bytes(name));
+    uint8_t *p = put_record(a, owner, type, ref_bytes(target));
     if (!p)
         return 0;
-    put_ref(p, name);
+    put_ref(p, target);
     return offset_of(a, p);
 }
 
@@ -561,7 +561,7 @@ enum dns_code dns_copy_recursor_reply(struct dns_response *a, struct span reply)
 }
 
 void dns_copy_addresses_from_recursor_reply(struct dns_response *a, struct span reply,
-                                            size_t name_at, uint32_t limit)
+                                            size_t name_offset, uint32_t max_addresses)
 {
     struct record r = { .end = question_end(reply) };
     uint8_t name[DNS_NAME_MAX], owner[DNS_NAME_MAX];
@@ -569,17 +569,17 @@ void dns_copy_addresses_from_recursor_reply(struct dns_response *a, struct span 
     uint16_t type = a->question->type;
     uint32_t addresses = 0;
     for (unsigned n = count_of(reply, DNS_ANSWERS); n > 0 && next_record(reply, &r); n--) {
-        if (a->cut || !len || (limit && addresses == limit))
+        if (a->cut || !len || (max_addresses && addresses == max_addresses))
             return;
         if (r.class != DNS_IN || expand_name(reply, r.at, owner) != len ||
             memcmp(owner, name, len) != 0)
             continue;
-        struct dns_ref ref = dns_ref_to_name(name_at, span_of(owner, len));
+        struct dns_ref ref = dns_ref_to_name(name_offset, span_of(owner, len));
         struct span data = span_of(reply.data + r.data_at, r.end - r.data_at);
         a->ttl_s = r.ttl_s;
         if (r.type == DNS_CNAME) {
             len = expand_name(reply, r.data_at, name);
-            name_at = dns_put_record(a, ref, DNS_CNAME, span_of(name, len));
+            name_offset = dns_put_record(a, ref, DNS_CNAME, span_of(name, len));
         } else if (r.type == type && data.len == (type == DNS_A ? 4 : 16)) {
             dns_put_record(a, ref, (enum dns_type)type, data);
             addresses++;

@@ -87,7 +87,7 @@ static inline struct span dns_name_label_at(const struct dns_name *n, size_t i)
 
 /* Appends a dotted name such as "web.service" in wire format, without the root. "" appends nothing.
  * Returns false if a label is empty or too long, or if the name does not fit. */
-bool dns_append_labels(struct span text, uint8_t *out, size_t max, size_t *len);
+bool dns_append_labels(struct span dotted_name, uint8_t *out, size_t max, size_t *len);
 
 /* ---- responses ---- */
 
@@ -134,8 +134,8 @@ void dns_begin_section(struct dns_response *a, enum dns_section section);
 size_t dns_put_record(struct dns_response *a, struct dns_ref owner, enum dns_type type,
                       struct span data);
 /* Appends an NS, CNAME or PTR record. */
-size_t dns_put_name_record(struct dns_response *a, struct dns_ref owner, enum dns_type type,
-                           struct dns_ref name);
+size_t dns_put_ns_cname_or_ptr_record(struct dns_response *a, struct dns_ref owner,
+                                      enum dns_type type, struct dns_ref target);
 struct dns_srv {
     uint16_t priority, weight, port;
 };
@@ -181,8 +181,8 @@ enum dns_reply dns_classify_reply(struct span query, struct span reply);
  * question. Returns the reply's response code. */
 enum dns_code dns_copy_recursor_reply(struct dns_response *a, struct span reply);
 /* Copies records from a recursor's reply, which must already be validated, to our response: the
- * chain of CNAMEs, and up to `limit` of the addresses at its end (0 means all). The chain starts at
- * the name that the recursor was asked for. `name_at` is the offset of that name in our
- * response. */
+ * chain of CNAMEs, and up to `max_addresses` of the addresses at its end (0 means all). The chain
+ * starts at the name that the recursor was asked for. `name_offset` is the offset of that name in
+ * our response. */
 void dns_copy_addresses_from_recursor_reply(struct dns_response *a, struct span reply,
-                                            size_t name_at, uint32_t limit);
+                                            size_t name_offset, uint32_t max_addresses);

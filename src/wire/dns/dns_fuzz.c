@@ -21,7 +21,7 @@ static void answer(const struct dns_question *q, uint8_t wish, size_t most)
         if (srv)
             dns_put_record(&a, dns_ref_to_name(srv + DNS_SRV_TARGET, whole), DNS_A, SPAN("1234"));
         dns_put_txt_record(&a, DNS_QUESTION_NAME, span_of(words, (size_t)i * 3));
-        dns_put_name_record(&a, zone, DNS_CNAME, DNS_QUESTION_NAME);
+        dns_put_ns_cname_or_ptr_record(&a, zone, DNS_CNAME, DNS_QUESTION_NAME);
     }
     dns_begin_section(&a, DNS_AUTHORITIES);
     dns_put_soa(&a, zone, &soa);

@@ -161,7 +161,7 @@ TEST(dns_writes_each_record)
     EXPECT(dns_put_txt_record(&a, DNS_QUESTION_NAME, SPAN("k=v")) &&
            dns_put_txt_record(&a, DNS_QUESTION_NAME, SPAN_NONE));
     dns_begin_section(&a, DNS_AUTHORITIES);
-    EXPECT(dns_put_name_record(&a, zone, DNS_NS, server));
+    EXPECT(dns_put_ns_cname_or_ptr_record(&a, zone, DNS_NS, server));
     struct dns_soa soa = { server, { SPAN("\1p"), 0 }, 70000, 3600, 600, 86400, 0 };
     EXPECT(dns_put_soa(&a, zone, &soa));
     dns_begin_section(&a, DNS_ADDITIONALS);

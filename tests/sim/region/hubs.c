@@ -19,7 +19,7 @@ struct subscription *hubs_subscription(int i, uint32_t group, uint64_t origin)
 static void choose(int i, struct subscription *s, struct region_offer *offers, uint64_t last)
 {
     const struct region_table *t = regions_current_table(site_table(i));
-    int writer = region_find_by_writer_id(t, s->origin);
+    int writer = region_find_index_by_writer_id(t, s->origin);
     for (int j = 0; j < SITES; j++)
         offers[j].has =
             region_vector_get(region_applied_version_vector(site_state(j), s->group), s->origin);

@@ -127,7 +127,7 @@ struct world {
     const uint8_t *request; /* the id of the next transaction */
     const char *hubs;       /* NULL: every region sends every other one all that it has */
     int64_t now_ms;
-    bool old_table; /* federate leaves regions_are_all_upgraded false */
+    bool old_table; /* federate leaves regions_all_confirmed_min_cluster_version false */
     bool typed;     /* federate shares a prefix of each type */
     bool jitter;    /* logs and streams move at a random pace */
     bool branched;  /* records were lost or given up: the step-by-step oracle no longer applies */

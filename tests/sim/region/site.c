@@ -75,7 +75,8 @@ static void fill_outbox(int i)
 {
     struct site *site = &world.sites[i];
     size_t n;
-    const struct region_applied_record *w = region_get_applied_records(site_state(i), &n);
+    const struct region_applied_record *w =
+        region_get_records_applied_by_last_command(site_state(i), &n);
     for (size_t j = 0; site->jumps != region_get_version_vector_reset_count(site_state(i)) &&
                        j < site->disk.n_streams;
          j++) {
@@ -167,7 +168,7 @@ static void commit(int i, size_t most)
         struct message m = s->log.list.items[s->log.at++];
         apply(i, m.bytes);
         if (m.kind == SYNC_COMMAND)
-            region_sync_on_applied(s->sync);
+            region_sync_on_proposal_finished(s->sync);
     }
 }
 

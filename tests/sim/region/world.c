@@ -174,7 +174,7 @@ static void deliver(int from, int to, struct message m)
                            .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_on_heartbeat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
-        region_sync_set_peer_heartbeat_time(s->sync, site_name(from), m.sent_ms);
+        region_sync_set_peer_heartbeat_freshness(s->sync, site_name(from), m.sent_ms);
         world.links[from][to].greeted = true;
         world.links[from][to].heard_ms = world.now_ms;
     } else if (m.kind == POLL) {
@@ -205,7 +205,8 @@ static enum region_admission admit(int to, const struct region_applied_record *w
         w->group, w->origin, w->chain, r, site_wall_ms(to), NULL, s
     };
     enum region_admission idle = region_may_propose_remote_record(s, &a);
-    bool due = region_dry_run_record(s, w->group, w->origin, w->chain, r) == REGION_APPLIED &&
+    bool due = region_predict_outcome_of_applying_record(s, w->group, w->origin, w->chain, r) ==
+                   REGION_APPLIED &&
                !region_clock_skew_wait_ms(s, r->hlc, a.wall_ms);
     a.proposed = last_applied;
     MUST(due == (idle == REGION_PROPOSE) &&

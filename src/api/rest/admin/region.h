@@ -121,7 +121,7 @@ struct span session_encode_tokens(const struct session_tokens *s, struct arena *
 
 /* True if the route accesses data owned by the home region, such as configs, flags, secrets or
  * users. */
-bool rest_needs_home_region(const struct rest_call *c);
+bool rest_route_accesses_home_region_data(const struct rest_call *c);
 /* True if the route accesses plain key-value keys (/v1/keys). c->request then holds those keys. */
 bool rest_is_raw_kv_request(const struct rest_call *c);
 /* True if the member must catch up with the leader before it checks this write's version
@@ -132,7 +132,7 @@ bool rest_conditional_write_needs_read_index(const struct rest_call *c);
 bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *arena);
 /* True if a degraded region rejects this request to shed load. Config lists are not rejected,
  * because applications depend on them; their page size is reduced instead. */
-bool rest_degraded_region_rejects_request(struct rest_call *c);
+bool rest_should_shed_request_in_degraded_region(struct rest_call *c);
 /* True if the request changes state. POSTs that only evaluate or validate do not. */
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http);
 /* Prepares a request for forwarding to the home region. Revision numbers differ between regions, so

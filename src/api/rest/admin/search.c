@@ -149,18 +149,18 @@ struct span search_encode_item(const struct search_item *item, struct arena *are
 }
 
 void search_encode_page(const struct span *items, size_t n, enum search_kind kind,
-                        struct span position, struct arena *arena, struct http_answer *out)
+                        struct span next_page_cursor, struct arena *arena, struct http_answer *out)
 {
     struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < n; i++)
         jsonw_raw(w, items[i]);
     jsonw_array_end(w);
-    if (position.len) {
+    if (next_page_cursor.len) {
         uint8_t first = (uint8_t)kind;
         struct buf b;
         buf_open(&b, arena->alloc);
-        base64_encode(ARENA_JOIN(arena, span_of(&first, 1), position), true, &b);
+        base64_encode(ARENA_JOIN(arena, span_of(&first, 1), next_page_cursor), true, &b);
         jsonw_put_text(w, "next_page_token", arena_take(arena, &b));
     }
     http_finish_json_response(w, 200, arena, out);

@@ -40,7 +40,7 @@ struct search_item {
 };
 
 struct span search_encode_item(const struct search_item *item, struct arena *arena);
-/* Encodes a page of search results from items that are already encoded. If `position` is not empty,
- * the next page begins after it. */
+/* Encodes a page of search results from items that are already encoded. If `next_page_cursor` is
+ * not empty, the next page begins after it. */
 void search_encode_page(const struct span *items, size_t n, enum search_kind kind,
-                        struct span position, struct arena *arena, struct http_answer *out);
+                        struct span next_page_cursor, struct arena *arena, struct http_answer *out);

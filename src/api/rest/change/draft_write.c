@@ -94,7 +94,7 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     approvals_write(w, &c, kv, d, arena);
     events_write(w, d);
     jsonw_name(w, "changes");
-    config_write_json(w, d->changes);
+    config_write_parsed_json(w, d->changes);
     conflicts_write(w, &c, kv, d, arena);
     for (size_t i = 0; i < c.n; i++) /* if_version was asked for then, not now */
         c.items[i].has_version = c.items[i].must_exist = false;

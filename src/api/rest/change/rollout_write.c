@@ -208,7 +208,7 @@ static void copy_member(struct jsonw *w, const struct jdoc *o, const char *name)
     const struct jdoc *v = jdoc_get(o, name);
     if (v) {
         jsonw_name(w, name);
-        config_write_json(w, v);
+        config_write_parsed_json(w, v);
     }
 }
 

@@ -26,11 +26,11 @@ static void op_write(struct jsonw *w, const struct diff_op *o)
     jsonw_put_text(w, "path", o->path);
     if (o->from) {
         jsonw_name(w, "from");
-        config_write_json(w, o->from);
+        config_write_parsed_json(w, o->from);
     }
     if (o->to) {
         jsonw_name(w, "to");
-        config_write_json(w, o->to);
+        config_write_parsed_json(w, o->to);
     }
     jsonw_object_end(w);
 }

@@ -349,7 +349,7 @@ static void write_nested(struct writer *w)
         export_write_yaml_object(&root, w->out);
     } else {
         jsonw_open(&json, w->out);
-        config_write_json(&json, &root);
+        config_write_parsed_json(&json, &root);
         buf_u8(w->out, '\n');
     }
 }

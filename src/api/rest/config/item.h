@@ -72,13 +72,13 @@ uint64_t config_list_cache_key(const struct rest_call *call);
 void config_list_cache_put_etag(const struct rest_call *call, uint64_t cache_key,
                                 const struct config_items *page, uint64_t etag);
 bool config_list_cache_get_etag(const struct rest_call *call, uint64_t cache_key, uint64_t *etag);
-/* config_list_cache_put_body caches a response body under `key`, and config_list_respond_from_cache
- * responds with the cached body. Both need an existing cache entry, so call them only after
- * config_list_cache_get_etag has returned true. */
-void config_list_cache_put_body(const struct rest_call *call, uint64_t key,
+/* config_list_cache_put_body caches a response body under `cache_key`, and
+ * config_list_respond_from_cache responds with the cached body. Both need an existing cache entry,
+ * so call them only after config_list_cache_get_etag has returned true. */
+void config_list_cache_put_body(const struct rest_call *call, uint64_t cache_key,
                                 const struct http_answer *answer);
-bool config_list_respond_from_cache(const struct rest_call *call, uint64_t key, int64_t revision,
-                                    struct arena *arena, struct http_answer *out);
+bool config_list_respond_from_cache(const struct rest_call *call, uint64_t cache_key,
+                                    int64_t revision, struct arena *arena, struct http_answer *out);
 
 /* A page of configs or keys ends once its values have this size, even if it is not full. */
 enum { PAGE_VALUES_BYTES = 16 << 20 };

@@ -57,7 +57,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
     (void)detail;
     c->levels = rest_load_environment_chain(c, kv, arena);
     if (c->levels > 1 &&
-        !environment_ancestry_is_not_compacted(kv, c->revision, arena, c->chain, c->levels))
+        !environment_ancestry_is_readable_at_revision(kv, c->revision, arena, c->chain, c->levels))
         return ERR_COMPACTED;
     const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);
     bool merges = c->levels > 1 || view;

@@ -80,7 +80,7 @@ static struct config_list_body *body_of(const struct rest_call *call, uint64_t k
     return &call->world->list_tags->bodies[key % CONFIG_LIST_BODIES];
 }
 
-void config_list_cache_put_body(const struct rest_call *call, uint64_t key,
+void config_list_cache_put_body(const struct rest_call *call, uint64_t cache_key,
                                 const struct http_answer *answer)
 {
     struct span text = answer->body;
@@ -91,17 +91,17 @@ void config_list_cache_put_body(const struct rest_call *call, uint64_t key,
      * pages with either are not cached. */
     while (text.data[text.len - 1] != ':')
         text.len--;
-    struct config_list_body *body = body_of(call, key);
-    body->key = key;
+    struct config_list_body *body = body_of(call, cache_key);
+    body->key = cache_key;
     buf_reset(&body->text);
     buf_span(&body->text, text);
 }
 
-bool config_list_respond_from_cache(const struct rest_call *call, uint64_t key, int64_t revision,
-                                    struct arena *arena, struct http_answer *out)
+bool config_list_respond_from_cache(const struct rest_call *call, uint64_t cache_key,
+                                    int64_t revision, struct arena *arena, struct http_answer *out)
 {
-    const struct config_list_body *body = body_of(call, key);
-    if (body->key != key)
+    const struct config_list_body *body = body_of(call, cache_key);
+    if (body->key != cache_key)
         return false;
     struct span end = span_text(arena_format(arena, "%lld}", (long long)revision));
     if (body->text.len + end.len > call->answer_bytes_max)
@@ -109,7 +109,8 @@ bool config_list_respond_from_cache(const struct rest_call *call, uint64_t key, 
     *out =
         (struct http_answer){ .status = 200, .body = ARENA_JOIN(arena, buf_all(&body->text), end) };
     http_answer_add_header(out, "content-type", SPAN("application/json"));
-    http_answer_add_header(out, "etag", config_list_format_etag(slot_of(call, key)->tag, arena));
+    http_answer_add_header(out, "etag",
+                           config_list_format_etag(slot_of(call, cache_key)->tag, arena));
     return true;
 }
 

@@ -147,7 +147,7 @@ struct secret_changes push_find_rotated_secrets(const struct subscriber_secret_u
     return (struct secret_changes){ x.revision, arena_take(arena, &json) };
 }
 
-bool push_is_secret_key(struct span key)
+bool push_store_key_has_secret_prefix(struct span key)
 {
     return span_starts(key, keys_prefix(KEYS_SECRET));
 }
