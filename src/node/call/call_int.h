@@ -172,13 +172,16 @@ void conn_stop_all(struct node *n); /* stops accepting new requests */
 
 /* ---- share.c ---- */
 
-/* True if this iteration has spent its share, or earlier calls of the connection are postponed. */
+/* True if the call must wait, because this event loop iteration has used up its time for requests,
+ * or because earlier calls of the same connection are waiting. */
 bool call_must_wait_for_later_iteration(struct call *call);
-/* Calls resume(call, e) at the call's turn, unless the call has ended by then. */
+/* Queues the call behind its connection's other postponed calls. When it is the call's turn, calls
+ * resume(call, e), unless the call has ended by then. */
 void call_postpone(struct call *call, void (*resume)(struct call *call, enum err e), enum err e);
-/* If the timers have spent their share, sets an expired timer again and returns true. */
+/* Call this from a timer's callback. If this event loop iteration has used up its time for timers,
+ * it sets the timer to fire again in 1 ms and returns true. */
 bool call_postpone_timer(struct node *n, struct loop_timer *expired_timer);
-/* Calls call_route_http_request, now or at the call's turn. */
+/* Calls call_route_http_request, now or after the call has been postponed. */
 void call_route_or_postpone(struct call *call, const struct http_request *r);
 bool call_resume_postponed_step(struct node *n); /* returns true if more work is ready */
 void call_reset_iteration_time_share(struct node *n); /* called at the end of each iteration */

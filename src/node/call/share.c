@@ -7,8 +7,8 @@
 #include "node/call/call_int.h"
 
 enum {
-    /* Well above the length of an iteration that has only cheap requests, and above the resolution
-     * of the coarse clock. */
+    /* The time that one iteration may spend on requests. It is much longer than an iteration with
+     * only cheap requests, and longer than the resolution of the coarse clock. */
     SHARE_US = 10000,
     ETCD_CALLS_PER_CLOCK_READ = 32,
 };
@@ -43,8 +43,8 @@ bool call_iteration_time_share_is_spent(struct node *n)
     return s->spent;
 }
 
-/* etcd's requests are the hot path, and its large reads already run in steps (long_range.c). So
- * most of them reuse the result of the last clock read. */
+/* Only every 32nd etcd request reads the clock, and the others reuse the last result. These
+ * requests are the hot path, and large etcd reads already run in short steps (long_range.c). */
 inline bool call_must_wait_for_later_iteration(struct call *call)
 {
     struct node *n = call->node;
