@@ -65,7 +65,7 @@ static void answer_agent_services(struct consul_response_writer *t)
     for (uint32_t i = 0; a && i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
-        consul_parse_instance_record(t, a->instances.items[i], &s);
+        consul_parse_stored_instance_json(t, a->instances.items[i], &s);
         struct list_item_start mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
         consul_write_service(t, &s, true);
@@ -85,7 +85,7 @@ static void answer_agent_checks(struct consul_response_writer *t)
     for (uint32_t i = 0; a && i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
-        consul_parse_instance_record(t, a->instances.items[i], &s);
+        consul_parse_stored_instance_json(t, a->instances.items[i], &s);
         consul_write_instance_checks(t, &s);
     }
     jsonw_object_end(&t->w);
@@ -123,7 +123,7 @@ static void answer_agent_service(struct consul_response_writer *t)
     struct consul_parsed_instance s;
     const struct catalog_instance *i = find_caller_instance(t);
     if (i)
-        consul_parse_instance_record(t, i, &s);
+        consul_parse_stored_instance_json(t, i, &s);
     consul_respond_agent_service_by_id(t, i ? &s : NULL);
 }
 
@@ -131,7 +131,7 @@ static void write_instance_health(struct consul_response_writer *t,
                                   const struct catalog_instance *i)
 {
     struct consul_parsed_instance s;
-    consul_parse_instance_record(t, i, &s);
+    consul_parse_stored_instance_json(t, i, &s);
     jsonw_object(&t->w);
     jsonw_put_text(&t->w, "AggregatedStatus",
                    span_text(catalog_status_text(catalog_instance_status(i))));
@@ -255,7 +255,7 @@ static bool next_instance(struct consul_response_writer *t, struct instance_iter
         const struct catalog_instance *i = e->service->instances.items[e->next++];
         if (!matches_query(t, i))
             continue;
-        consul_parse_instance_record(t, i, out);
+        consul_parse_stored_instance_json(t, i, out);
         return true;
     }
     return false;
@@ -302,7 +302,7 @@ static void write_query_instances(struct consul_response_writer *t,
         *pick = order[--left];
         if (!prepared_query_matches_instance(t->call->query, i, &t->parse))
             continue;
-        consul_parse_instance_record(t, i, &s);
+        consul_parse_stored_instance_json(t, i, &s);
         write_health_entry(t, &s);
         wanted--;
     }
@@ -458,7 +458,7 @@ static bool is_selected(struct consul_response_writer *t, const struct catalog_i
         return false;
     if (!t->call->filter)
         return true;
-    consul_parse_instance_record(t, i, &one);
+    consul_parse_stored_instance_json(t, i, &one);
     struct list_item_start mark = consul_begin_list_item(t);
     write_catalog_service(t, &one, fields);
     bool fit = consul_end_list_item_and_apply_filter(t, mark, false);
@@ -600,7 +600,7 @@ static void answer_catalog_node(struct consul_response_writer *t)
         if (a->instances.items[i]->hidden ||
             !consul_may_read_service(t, a->instances.items[i]->service->key))
             continue;
-        consul_parse_instance_record(t, a->instances.items[i], &s);
+        consul_parse_stored_instance_json(t, a->instances.items[i], &s);
         struct list_item_start mark = consul_begin_list_item(t);
         if (named)
             jsonw_key(&t->w, s.id);
@@ -620,7 +620,7 @@ void consul_write_checks_of_node_and_its_services(struct consul_response_writer 
         if (a->instances.items[i]->hidden ||
             !consul_may_read_service(t, a->instances.items[i]->service->key))
             continue;
-        consul_parse_instance_record(t, a->instances.items[i], &s);
+        consul_parse_stored_instance_json(t, a->instances.items[i], &s);
         consul_write_instance_checks(t, &s);
     }
 }

@@ -225,9 +225,9 @@ static void describe(const struct catalog_instance *i, struct consul_parsed_inst
                                             .modified = catalog_instance_mod_revision(i) };
 }
 
-void consul_parse_instance_record(struct consul_response_writer *t,
-                                  const struct catalog_instance *i,
-                                  struct consul_parsed_instance *out)
+void consul_parse_stored_instance_json(struct consul_response_writer *t,
+                                       const struct catalog_instance *i,
+                                       struct consul_parsed_instance *out)
 {
     grant_steps(t, stored_bytes(i));
     describe(i, out);

@@ -73,9 +73,9 @@ struct list_item_start consul_begin_list_item(const struct consul_response_write
 bool consul_end_list_item_and_apply_filter(struct consul_response_writer *t,
                                            struct list_item_start start, bool is_object_field);
 /* Parses an instance's record into *out. The record is valid until the next call. */
-void consul_parse_instance_record(struct consul_response_writer *t,
-                                  const struct catalog_instance *i,
-                                  struct consul_parsed_instance *out);
+void consul_parse_stored_instance_json(struct consul_response_writer *t,
+                                       const struct catalog_instance *i,
+                                       struct consul_parsed_instance *out);
 void consul_write_meta(struct consul_response_writer *t, const char *field_name,
                        const struct catalog_record *r);
 void consul_write_tagged_addresses(struct consul_response_writer *t, const char *field_name,

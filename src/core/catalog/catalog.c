@@ -484,7 +484,7 @@ void catalog_reindex_instance(struct catalog *c, const struct kv *kv,
     arena_reset(&c->spare);
 }
 
-void catalog_clear_blocking_queries_to_wake(struct catalog *c)
+void catalog_clear_blocking_query_wake_list(struct catalog *c)
 {
     c->touched.n = 0;
     c->turn++;
@@ -516,7 +516,7 @@ void catalog_apply_kv_changes(struct catalog *c, const struct kv *kv,
 {
     struct span lists = SPAN(CATALOG_LISTS);
     struct catalog_key_parts p;
-    catalog_clear_blocking_queries_to_wake(c);
+    catalog_clear_blocking_query_wake_list(c);
     for (size_t i = 0; i < n; i++) {
         struct span key = kv_key(changes[i].now);
         if (span_starts(key, lists))

@@ -293,7 +293,7 @@ size_t catalog_get_blocking_queries_to_wake(const struct catalog *c,
                                             const struct catalog_invalidated_query **out);
 /* Clears the list of changed responses that catalog_get_blocking_queries_to_wake returns. Call it
  * before applying provisional (uncommitted) writes. */
-void catalog_clear_blocking_queries_to_wake(struct catalog *c);
+void catalog_clear_blocking_query_wake_list(struct catalog *c);
 
 /* ---- queries; service and namespace names are unescaped and case-insensitive ---- */
 

@@ -23,7 +23,7 @@ static size_t fill(size_t writes, size_t step, size_t text_bytes, int64_t stamp)
                                    .agent = SPAN("10.0.0.1"),
                                    .id = span_text(id),
                                    .text = span_of(text, text_bytes) };
-        catalog_clear_blocking_queries_to_wake(c);
+        catalog_clear_blocking_query_wake_list(c);
         provisional_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1 });
         if (provisional_add_write(p, &w, &(struct provisional_origin){ .stamp = stamp }) != ERR_OK)
             break;

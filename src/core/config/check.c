@@ -531,7 +531,7 @@ static const struct rollout_set *other_rollouts(struct validator *c)
                 config_lookup_after_txn(c->kv, c->impact.txn, NULL, x->key, 0, &written, &value);
             ends = ends || (written && (puts || kv_get(c->kv, x->key, 0)));
         }
-        /* Keep a rollout that a batch ends: it still runs during the batch's earlier steps. */
+        /* A batch (over KV_OPS_MAX operations) ends a rollout only after its first steps. */
         if (!ends || c->impact.txn->n_success > KV_OPS_MAX)
             others->items[others->n++] = all->items[i];
     }

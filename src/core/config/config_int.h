@@ -193,10 +193,11 @@ void links_for_each_guarded_environment(const struct links *l,
                                         bool (*visit)(void *context, struct span name),
                                         void *context);
 
-/* Calls the callback for each key that refers to `name`, until the callback returns false. Normally
- * only keys in the environment `place` are visited. If `exactly` is set, the visited keys are
- * instead those whose reference explicitly names the environment `place`. For a secret, `place` is
- * its namespace. */
+/* Calls the callback for each key that refers to `name`, until the callback returns false.
+ * `place` selects which of these keys are visited:
+ * - normally, the keys that are stored in the environment `place`;
+ * - with `exactly`, the keys whose reference explicitly names the environment `place`;
+ * - if `name` is a secret, `place` is that secret's namespace. */
 size_t links_for_each_referrer(const struct links *l, enum reference_kind kind, bool exactly,
                                struct span place, struct span name, struct arena *arena,
                                bool (*tell)(void *context, struct span key), void *context);

@@ -199,7 +199,8 @@ static struct span growthbook_pad(struct run *r, struct span s)
     return text ? span_of(text, (size_t)(at - text)) : SPAN_NONE;
 }
 
-/* Arguments: [system, version, operator, version]. Imported flags use this operator. It is our
+/* Compares two versions by the rules of another flag service. The arguments are "launchdarkly" or
+ * "growthbook", a version, a comparison such as ">=", and a second version. Imported flags use this
  * extension, which other flagd evaluators do not support. */
 EAGER(version)
 {

@@ -44,7 +44,7 @@ static struct tree *tree_of(struct region_state *s, const struct non_kv_item *x)
     return x->space == REGION_PART && x->value_len ? &s->parts : &s->extras;
 }
 
-void non_kv_items_open(struct region_state *s)
+void non_kv_items_init(struct region_state *s)
 {
     static const struct tree_type type = { compare, NULL }, parts = { compare_parts, NULL };
     s->parts.type = &parts;
@@ -66,7 +66,7 @@ static void free_extra(struct region_state *s, struct non_kv_item *x)
     mem_free(s->alloc, x, sizeof(*x) + x->key_len + x->author_len + x->value_len);
 }
 
-void non_kv_items_close(struct region_state *s)
+void non_kv_items_free(struct region_state *s)
 {
     for (size_t i = 0; i <= REGION_GROUPS_MAX; i++)
         while (s->groups[i].first)

@@ -303,10 +303,12 @@ size_t region_count_crdt_parts(const struct region_state *s, struct span key);
 
 /* ---- conflicts: local keys below confman/conflict/, oldest first ---- */
 
+/* The winning or losing write of a conflict. If the key had no entry when the write lost, the
+ * winner's hlc, origin and number are 0. */
 struct region_writer {
-    uint64_t hlc;    /* hybrid logical clock timestamp; 0 for the winner if the key has no entry */
-    uint64_t origin; /* the writer's id; 0 for the winner if the key has no entry */
-    uint64_t number; /* the record's sequence number; 0 for the winner if the key has no entry */
+    uint64_t hlc;    /* hybrid logical clock timestamp */
+    uint64_t origin; /* the writer's id */
+    uint64_t number; /* the record's sequence number */
     int64_t time_ms;
     struct span region, author;
     bool deleted; /* the write was a deletion */

@@ -15,7 +15,7 @@ struct region_state *region_state_open(struct alloc *alloc, struct kv *kv, struc
     *table = s->table = regions_open(alloc);
     for (size_t i = 0; i <= REGION_GROUPS_MAX; i++)
         buf_open(&s->groups[i].heads, alloc);
-    non_kv_items_open(s);
+    non_kv_items_init(s);
     map_open(&s->memos, alloc);
     arena_open(&s->out, alloc);
     buf_open(&s->scratch, alloc);
@@ -30,7 +30,7 @@ void region_state_close(struct region_state *s)
         s->pins.items[i]->state = NULL;
         kv_unpin_revision(s->kv);
     }
-    non_kv_items_close(s);
+    non_kv_items_free(s);
     for (size_t i = 0; i < s->rows.n; i++) {
         region_vector_close(&s->rows.items[i].seen, s->alloc);
         region_drop_chain_hashes_up_to(s, &s->rows.items[i], UINT64_MAX);

@@ -274,8 +274,8 @@ void region_entry_store(struct region_state *s, uint32_t group, const struct reg
 
 /* ---- extra.c: replicated items outside the key-value store ---- */
 
-void non_kv_items_open(struct region_state *s);
-void non_kv_items_close(struct region_state *s);
+void non_kv_items_init(struct region_state *s);
+void non_kv_items_free(struct region_state *s);
 struct non_kv_item *non_kv_item_find(const struct region_state *s, uint8_t space, struct span key);
 /* Visits, in order, the tombstones, users or roles whose key starts with the prefix. */
 typedef void non_kv_visit(void *context, struct alloc *alloc, struct non_kv_item *x);

@@ -96,7 +96,7 @@ struct call *call_create_for_forwarded_request(struct node *n, struct forwarded_
                                                struct span user);
 /* Runs call->http, which must be allocated in the call's arena. Fails the call instead if `refusal`
  * is not ERR_OK. */
-void call_run_forwarded_request(struct call *call, enum err refusal);
+void call_run_or_refuse_forwarded_request(struct call *call, enum err refusal);
 
 /* For use by the hooks: call_decode_and_dispatch resumes a suspended gRPC message, and call_finish
  * ends a gRPC call. */

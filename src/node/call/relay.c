@@ -33,7 +33,7 @@ static void run_method(struct call *call)
         call_end(call, e);
 }
 
-void call_run_forwarded_request(struct call *call, enum err refusal)
+void call_run_or_refuse_forwarded_request(struct call *call, enum err refusal)
 {
     bool grpc = span_is(call->http.method, RELAY_GRPC);
     call_take_request_id(call, &call->http);

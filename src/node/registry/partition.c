@@ -57,7 +57,7 @@ struct provisional *registry_get_mutable_provisional_writes(struct node *n)
                                                  (uint8_t)(self - replica_cluster(n)->members + 1));
     registry_advance_clock_excluding_stalls(n);
     catalog_set_replaying_log(n->state.registry->catalog, false);
-    catalog_clear_blocking_queries_to_wake(n->state.registry->catalog);
+    catalog_clear_blocking_query_wake_list(n->state.registry->catalog);
     return registry_get_provisional_writes(n);
 }
 

@@ -133,9 +133,9 @@ static void stored(struct journal_wait *wait, enum err e)
     finish(w, e);
 }
 
-/* Handles a full journal on a member that has not been without a leader for long. The cluster may
- * only be slow, and then the merge will soon make room. If the write has to give up, its earlier
- * proposal may still be committed, so the error is a timeout. */
+/* Waits for room in a full journal. This member has a leader or lost it only recently, so the
+ * cluster may just be slow, and then the merge will soon make room. The write may already have been
+ * proposed and could still be committed, so giving up is reported as a timeout. */
 static void await_journal_room(struct registry_work *w)
 {
     enum { RETRY_MS = 100 };

@@ -151,8 +151,8 @@ static void rejoin_begin(struct replication *r, struct region_admin_task_run *t)
     if (t->task.region.len && !c && end_needless_rejoin(r, t))
         return;
     if (c && r->sync_proposer.waiter.waiting)
-        /* Wait until the pending command of core/region's sync is applied. It may drop tombstones,
-         * and the check below depends on which tombstones are left. */
+        /* Wait until the command that region_sync has proposed is applied. That command may drop
+         * tombstones, and the check below depends on which tombstones are left. */
         return;
     if (c && region_sync_gossip_would_undo_deletes(r->sync, buf_all(&c->word))) {
         EXPLAIN(t, "this region no longer remembers all that it deleted or revoked since the "

@@ -18,7 +18,7 @@ static void on_search_done(void *context, const struct audit_found *f)
     call_answer_http(call, &a);
 }
 
-void audit_search_once_authorized(struct call *call, const struct reply *reply)
+void audit_log_run_search(struct call *call, const struct reply *reply)
 {
     if (reply->err != ERR_OK) {
         call_answer_rest(call, reply);

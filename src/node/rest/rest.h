@@ -30,4 +30,4 @@ void openapi_print_json(void);
 void openapi_print_markdown(void);
 
 /* Searches the audit log, once the caller is authorized. */
-void audit_search_once_authorized(struct call *call, const struct reply *reply);
+void audit_log_run_search(struct call *call, const struct reply *reply);

@@ -491,7 +491,7 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
     else if (span_starts(r->method, SPAN(METHOD_CONSUL)))
         run_consul_call(call, e);
     else
-        call_run_forwarded_request(call, e);
+        call_run_or_refuse_forwarded_request(call, e);
     node_request_loop_iteration(n);
 }
 
