@@ -179,7 +179,7 @@ check complexity
 # 9. Only the request pipeline checks permissions, applies rate limits, and waits for a read index
 # or proposes on behalf of a call. tools/pipeline_exceptions lists the files that still do so.
 grep -E '^src/node/.*\.c$' "$work/src" |
-    grep -vE '_(test|fuzz)\.c$|^src/node/call/(pipeline|authorize|admit)\.c$' |
+    grep -vE '_(test|fuzz)\.c$|^src/node/call/(pipeline|dispatch|authorize|admit)\.c$' |
     xargs awk '
     function found(name,  key) {
         key = FILENAME " " name; used[key] = 1

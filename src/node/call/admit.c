@@ -89,7 +89,7 @@ static bool may_read_part(struct node *n, struct span user, const struct kv_rang
 }
 
 /* Predicts whether a request that is authorized after admission will be denied. */
-static bool will_be_denied(struct node *n, const struct request *r)
+bool admit_will_be_denied(struct node *n, const struct request *r)
 {
     if (names_election(r)) {
         struct span prefix = ARENA_JOIN(&n->turn, r->election.name, SPAN("/"));
@@ -116,7 +116,7 @@ static struct rated_keys keys_to_charge(const struct call *call, const struct re
 {
     struct node *n = call->node;
     struct rated_keys keys = keys_of(n, r);
-    if (!keys.n || !will_be_denied(n, r))
+    if (!keys.n || !admit_will_be_denied(n, r))
         return keys;
     keys.n = 0;
     if ((!call->rest && !call_flagd(call)) || request_writes(r))

@@ -242,6 +242,18 @@ enum err admit_check_rate_limit(struct call *call, struct span user, const struc
  * limits that were already charged for the request `counted`, which may be NULL. */
 enum err admit_more_keys(struct call *call, const struct request *counted,
                          const struct request *r) MUST_CHECK;
+/* True if this member's current permissions deny the request, whose author must be set. */
+bool admit_will_be_denied(struct node *n, const struct request *r);
+
+/* ---- dispatch.c ---- */
+
+/* Buffers a gRPC message if its call has to wait for a read index first, and returns true in that
+ * case. The message is handled after the wait. `is_first_message` marks the call's first message,
+ * which starts the wait. */
+bool call_buffer_message_until_read_index(struct call *call, struct span message,
+                                          bool is_first_message);
+/* Renews a lease for a caller that is already authorized. */
+void call_renew_lease(struct call *call, int64_t lease);
 
 /* ---- filtered_list.c ---- */
 
@@ -252,6 +264,10 @@ void call_filter_list_by_permission(struct call *call, const struct request *r, 
 
 /* ---- pipeline.c ---- */
 
+/* True if this member can handle an unseal request. Unsealing needs no permission, so it does not
+ * wait for the users and roles to catch up after a crash. Waiting could deadlock: catching up needs
+ * a leader, which a sealed member with an expired certificate cannot reach. */
+bool call_can_unseal(const struct node *n);
 /* Retries a write whose compare failed. By now this member has applied the conflicting write, so
  * the retry is planned from newer state. The first retry usually succeeds, so it runs at once.
  * Later ones wait in a retry queue. */
@@ -263,14 +279,13 @@ void call_await_read_index(struct call *call, enum call_consistency consistency,
                            void (*resume)(struct call *call));
 /* True if the client has explicitly requested a consistency level that needs a read index. */
 bool call_consistency_needs_read_index(const struct call *call);
-/* Buffers a gRPC message if its call has to wait for a read index first, and returns true in that
- * case. The message is handled after the wait. `is_first_message` marks the call's first message,
- * which starts the wait. */
-bool call_buffer_message_until_read_index(struct call *call, struct span message,
-                                          bool is_first_message);
 /* Waits for a read index and then calls `resume`. This needs no credential and checks no
  * permission, so that public routes can use it. `resume` must authorize the caller. */
 void call_await_read_index_unauthenticated(struct call *call, void (*resume)(struct call *call));
+/* Fills in and submits a request that only waits for a read index. ops->run must authorize the
+ * caller. */
+void call_submit_barrier(struct call *call, struct call_request *request,
+                         const struct call_ops *ops);
 /* Authorizes the requests that are suspended in call_suspend again, and refuses those that have
  * lost their credential or permissions. */
 void call_reauthorize_suspended_requests(struct node *n);

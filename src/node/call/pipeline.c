@@ -1,5 +1,5 @@
 /* The request pipeline; pipeline.h states its rules. advance() runs the steps for a struct
- * call_request. call_dispatch() runs them for a struct request, a single store operation. */
+ * call_request. dispatch.c runs them for a struct request, a single store operation. */
 #include "api/rest/admin/region.h"
 #include "base/check.h"
 #include "base/hash.h"
@@ -74,10 +74,7 @@ static enum err identify(struct call_request *request, struct request *who)
     return ERR_OK;
 }
 
-/* True if this member can handle an unseal request. Unsealing needs no permission, so it does not
- * wait for the users and roles to catch up after a crash. Waiting could deadlock: catching up needs
- * a leader, which a sealed member with an expired certificate cannot reach. */
-static bool can_unseal(const struct node *n)
+bool call_can_unseal(const struct node *n)
 {
     return cluster_can_serve_reads(n) ||
            (!transfer_is_loading_snapshot(n) && !cluster_lacks_required_auth(n) &&
@@ -88,7 +85,7 @@ static enum err authenticate(struct call_request *request)
 {
     struct call *call = request->call;
     struct request who = { .type = REQUEST_TXN };
-    if (!(request->unseals ? can_unseal(call->node) : cluster_can_serve_reads(call->node)))
+    if (!(request->unseals ? call_can_unseal(call->node) : cluster_can_serve_reads(call->node)))
         return ERR_UNHEALTHY;
     enum err e = request->credential_error ? request->credential_error : identify(request, &who);
     if (e != ERR_OK && !request->credential_optional)
@@ -369,17 +366,6 @@ void call_propose(struct call *call, const struct request *r)
         call_end(call, e);
 }
 
-static void renew(struct call *call, int64_t lease)
-{
-    struct node *n = call->node;
-    if (replica_cluster(n)->alone && replica_is_caught_up_leader(n))
-        leasing_renew_lease(n, &call->waiter, lease);
-    else if (call_lacks_leader(call))
-        call_end(call, ERR_NO_LEADER);
-    else
-        forward_await_read_index(n, &call->waiter, lease);
-}
-
 void call_commit(struct call_request *request, const struct request *r)
 {
     struct call *call = request->call;
@@ -401,7 +387,7 @@ void call_commit(struct call_request *request, const struct request *r)
         e = machine_permits(&call->node->machine, &write);
     request->stage = CALL_COMMITTING;
     if (e == ERR_OK && r->type == REQUEST_LEASE_RENEW)
-        renew(call, r->lease.id);
+        call_renew_lease(call, r->lease.id);
     else if (e == ERR_OK)
         e = propose(call, &write);
     if (e != ERR_OK)
@@ -477,12 +463,6 @@ void call_refuse(struct call_request *request, enum err e)
         request->ops->refused(request, e);
     else
         call_end(call, e);
-}
-
-static bool is_etcd_write(const struct call *call, const struct request *r)
-{
-    return !call->rest && !call->waiter.dry_run && r->type != REQUEST_AUTHENTICATE &&
-           request_writes(r);
 }
 
 /* ---- waiting ---- */
@@ -680,8 +660,8 @@ void call_await_read_index(struct call *call, enum call_consistency consistency,
     call_submit(call, &c->request);
 }
 
-static void submit_barrier(struct call *call, struct call_request *request,
-                           const struct call_ops *ops)
+void call_submit_barrier(struct call *call, struct call_request *request,
+                         const struct call_ops *ops)
 {
     struct request who = { .type = REQUEST_TXN };
     *request = (struct call_request){ .ops = ops, .consistency = CALL_STRICT, .unmetered = true };
@@ -696,305 +676,5 @@ void call_await_read_index_unauthenticated(struct call *call, void (*resume)(str
     static const struct call_ops ops = { .run = caught_up };
     struct catch_up *c = ARENA_NEW(&call->arena, struct catch_up);
     c->resume = resume;
-    submit_barrier(call, &c->request, &ops);
-}
-
-struct held_messages {
-    struct call_request request;
-    struct buf bytes; /* the messages, each with a 32-bit length prefix */
-};
-
-static void free_held_messages(struct call_request *request)
-{
-    buf_close(&((struct held_messages *)request)->bytes);
-}
-
-static void run_held_messages(struct call_request *request)
-{
-    struct call *call = request->call;
-    struct span message,
-        rest = arena_copy(&call->arena, buf_all(&((struct held_messages *)request)->bytes));
-    uint32_t len;
-    call_detach_request_without_response(request);
-    while (!call->ended && span_u32(&rest, &len) && span_take(&rest, len, &message))
-        (call_flagd(call) ? call_flagd_on_request : call_decode_and_dispatch)(call, message);
-    if (call->watch && call_gateway(call) && !call->ended)
-        /* etcd's JSON gateway stopped parsing the request body during the wait. */
-        call_gateway_resume(call);
-}
-
-/* True if the gRPC call must wait for a read index before it starts. This concerns watches, flagd
- * streams, snapshots and Status, which use this member's state directly. They wait if the client's
- * consistency level requires it.
- *
- * Status does not wait for the level "home", because clients may send that with every call only to
- * have their writes forwarded. */
-static bool method_needs_barrier(const struct call *call)
-{
-    enum grpc_kind kind = call->method->kind;
-    if (kind == GRPC_WATCH || kind == GRPC_FLAGD_STREAM || kind == GRPC_SNAPSHOT)
-        return call_consistency_needs_read_index(call);
-    return call->consistency == CONSISTENCY_LINEARIZABLE &&
-           span_is(span_text(call->method->path), "/etcdserverpb.Maintenance/Status");
-}
-
-bool call_buffer_message_until_read_index(struct call *call, struct span message,
-                                          bool is_first_message)
-{
-    static const struct call_ops ops = { .run = run_held_messages, .gone = free_held_messages };
-    struct held_messages *held = (struct held_messages *)call->work;
-    if (is_first_message ? !method_needs_barrier(call)
-                         : call->work->ops != &busy_ops || held->request.ops != &ops)
-        return false;
-    if (is_first_message) {
-        held = ARENA_NEW(&call->arena, struct held_messages);
-        buf_open(&held->bytes, &call->node->alloc);
-    }
-    buf_u32(&held->bytes, (uint32_t)message.len);
-    buf_span(&held->bytes, message);
-    if (is_first_message)
-        submit_barrier(call, &held->request, &ops);
-    else if (held->bytes.len > call->node->state.serve->body_bytes_max)
-        call_refuse(&held->request, ERR_BODY_TOO_LARGE);
-    return true;
-}
-
-/* ---- requests to the key-value store ----
- *
- * etcd's API, and most routes of REST, gRPC, OFREP and flagd, decode to a struct request. It
- * already names its keys and its consistency, and the state machine authorizes it on the state that
- * it reads or changes. These requests are the hot path, so they go through the pipeline's steps
- * without a call_request. etcd's clients rely on the order of the errors. */
-
-static bool is_watch(const struct request *r)
-{
-    return r->type == REQUEST_WATCH_ADD || r->type == REQUEST_WATCH_REMOVE ||
-           r->type == REQUEST_WATCH_PROGRESS;
-}
-
-static bool is_lock(const struct request *r)
-{
-    return r->type >= REQUEST_LOCK && r->type <= REQUEST_RESIGN;
-}
-
-static bool changes_members(const struct request *r)
-{
-    return r->type >= REQUEST_MEMBER_ADD && r->type <= REQUEST_MOVE_LEADER;
-}
-
-static bool reads_state(const struct request *r)
-{
-    return (!request_writes(r) && r->type < REQUEST_LEASE_RENEW) || r->type == REQUEST_LEADER ||
-           r->type == REQUEST_OBSERVE;
-}
-
-/* True if this member is ready for the request. Writes and linearizable reads go through the
- * leader, so they need only the users and roles. Other reads need the complete state. */
-static bool store_is_ready(const struct call *call, const struct request *r)
-{
-    const struct node *n = call->node;
-    /* Unsealing is the only action on the seal route with the type REQUEST_AUTH_STATUS. */
-    if (r->type == REQUEST_AUTH_STATUS && call->rest && call->rest->route == ROUTE_SEAL_ACTION)
-        return can_unseal(n);
-    if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
-        return true;
-    if (cluster_is_catching_up_after_join(n))
-        return false;
-    return r->serializable || is_watch(r) ? cluster_can_serve_reads(n) : cluster_auth_is_loaded(n);
-}
-
-/* Returns an error if authentication must not be disabled, because this member would then stop
- * serving, or refuse to restart on its public address. */
-static enum err check_auth_is_optional(const struct node *n)
-{
-    if (n->params.initial_root_password_file[0])
-        return ERR_AUTH_REQUIRED_BY_FLAG;
-    return n->state.serve->auth_needed ? ERR_OPEN_ADDRESS : ERR_OK;
-}
-
-/* Refuses a local read on a stalled member, whose state may be outdated. The read is allowed if the
- * caller accepts old data, by setting a maximum staleness or etcd's serializable flag. */
-static enum err store_check_stalled(struct call *call, const struct request *r)
-{
-    if (!replica_is_stalled(call->node))
-        return ERR_OK;
-    bool local = (r->type == REQUEST_RANGE || r->type == REQUEST_TXN) && r->serializable &&
-                 !request_writes(r) && !call->bounded && (call->rest || call_flagd(call));
-    return local || r->type == REQUEST_WATCH_ADD ? ERR_UNHEALTHY : ERR_OK;
-}
-
-/* Validates a request to the store. Authorization is usually left to the state machine, when the
- * request is read or applied. It is always done here for anonymous requests, and for writes in a
- * single-server cluster.
- *
- * Errors are reported in etcd's order: invalid keys, then permissions, then all others. */
-static enum err store_authorize(struct call *call, const struct request *r)
-{
-    struct node *n = call->node;
-    bool later = request_writes(r)
-                     ? !replica_cluster(n)->alone && !(r->plain && machine_trusts_door(r))
-                     : reads_state(r);
-    bool keys = r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
-                r->type == REQUEST_TXN;
-    enum err e = keys ? request_check(r, &n->turn) : ERR_OK;
-    if (e == ERR_OK && call->rest)
-        e = rest_validate_author(call->rest, r->author);
-    if (e == ERR_OK && !(later && r->auth_revision))
-        e = machine_permits(&n->machine, r);
-    if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE)
-        e = check_auth_is_optional(n);
-    return e == ERR_OK && !keys ? request_check(r, &n->turn) : e;
-}
-
-/* Waits for a read index, and continues in call_on_read_index. A gRPC message is kept until
- * then. */
-static void store_barrier(struct call *call, struct span message)
-{
-    if (call_lacks_leader(call)) {
-        call_end(call, ERR_NO_LEADER);
-        return;
-    }
-    if (!call->rest) {
-        buf_reset(&call->body);
-        buf_span(&call->body, message);
-    }
-    forward_await_read_index(call->node, &call->waiter, 0);
-}
-
-static void store_read(struct call *call, const struct request *r, struct span message)
-{
-    struct node *n = call->node;
-    bool leader_knows = r->type == REQUEST_LEASE_LOOK && !replica_is_leader(n);
-    if (!leader_knows && (r->serializable || replica_can_skip_read_index(n)))
-        call_read_now(call, r, message);
-    else
-        store_barrier(call, message);
-}
-
-/* Starts a write to the store. A raw write that a guard could cover is checked on this member, so
- * the member first waits for a read index. It has then applied every guard and reference that was
- * committed before the write arrived. */
-static void store_write(struct call *call, const struct request *r, struct span message)
-{
-    struct node *n = call->node;
-    bool needs_current_state =
-        r->plain &&
-        (call->waiter.dry_run || (n->machine.level >= MACHINE_LEVEL_GUARDS &&
-                                  guard_raw_write_touches_config_flag_or_env(n->machine.kv, r)));
-    if (needs_current_state && !replica_can_skip_read_index(n))
-        store_barrier(call, message);
-    else if (call_validate_write(call))
-        call_propose(call, r);
-}
-
-/* Starts a membership change. An ordinary proposal may wait for a read index and then check its
- * credential again, in case it was revoked. A membership change does not take that path, so it
- * waits here if its credential needs the check. */
-static void change_members(struct call *call, const struct request *r, struct span message)
-{
-    if (login_needs_credential_recheck(call)) {
-        store_barrier(call, message);
-        return;
-    }
-    /* Record in the audit log that the membership change was requested. */
-    if (!call->waiter.dry_run)
-        audit_log_request_outcome(call, r, ERR_OK);
-    call_change_members(call, r);
-}
-
-enum err call_rebuild_request_after_wait(struct call *call, struct request *r)
-{
-    struct node *n = call->node;
-    if (call->rest) {
-        const char *detail;
-        enum err e = rest_plan_store_request(call->rest, n->machine.kv, &call->arena, &detail);
-        if (e != ERR_OK)
-            return e;
-        *r = call->rest->request;
-    } else if (call_flagd(call)) {
-        *r = call_flagd(call)->request;
-    } else {
-        enum err e = etcd_decode(call->method, buf_all(&call->body), &n->turn, r);
-        CHECK(e == ERR_OK); /* The same message was decoded successfully before. */
-        r->plain = true;
-    }
-    return login_set_request_author(call, r);
-}
-
-void call_on_read_index(struct call *call, enum err e)
-{
-    struct node *n = call->node;
-    struct request r;
-    if (e == ERR_OK)
-        e = call_rebuild_request_after_wait(call, &r);
-    /* Authorize again, because the caller may have lost its role during the wait. */
-    if (e == ERR_OK && changes_members(&r)) {
-        e = machine_permits(&n->machine, &r);
-        if (e != ERR_OK)
-            audit_log_request_outcome(call, &r, e);
-    }
-    if (e != ERR_OK)
-        call_fail(call, e);
-    else if (changes_members(&r))
-        change_members(call, &r, SPAN_NONE);
-    else if (request_writes(&r))
-        call_propose(call, &r);
-    else if (r.type != REQUEST_LEASE_LOOK || replica_is_leader(n))
-        call_read_now(call, &r, buf_all(&call->body));
-    else if (forward_can_reach_leader(n))
-        forward_get_lease_ttl(n, &call->waiter, r.lease.id);
-    else
-        call_fail(call, ERR_NO_LEADER);
-}
-
-/* True if the client chose the keys and leases of the request itself. */
-static bool is_raw(const struct call *call)
-{
-    return !call->rest || rest_is_raw_kv_request(call->rest);
-}
-
-void call_dispatch(struct call *call, struct request *r, struct span message)
-{
-    struct node *n = call->node;
-    if (r->type == REQUEST_NONE)
-        return;
-    slow_log_set_key(call, r);
-    call->writes |= is_etcd_write(call, r);
-    enum err e = call_apply_read_consistency_level(call, r);
-    if (e == ERR_OK)
-        e = store_is_ready(call, r) ? store_check_stalled(call, r) : ERR_UNHEALTHY;
-    if (e != ERR_OK) {
-        call_end(call, e);
-        return;
-    }
-    e = login_set_request_author(call, r);
-    r->plain = is_raw(call);
-    if (is_watch(r)) {
-        n->subsystems.hooks->watch_request(call->watch, r, e);
-        return;
-    }
-    if (e == ERR_OK)
-        e = store_authorize(call, r);
-    if (e == ERR_OK)
-        e = call->admitted ? admit_more_keys(call, NULL, r) : admit_request(call, r);
-    if (e != ERR_OK) {
-        audit_log_request_outcome(call, r, e);
-        call_end(call, e);
-    } else if (r->type == REQUEST_LEASE_RENEW) {
-        renew(call, r->lease.id);
-    } else if (changes_members(r)) {
-        change_members(call, r, message);
-    } else if (login_request_has_password(r)) {
-        login_start_password_request(call, r);
-    } else if (is_lock(r)) {
-        n->subsystems.hooks->lock(call, r);
-    } else if (request_writes(r)) {
-        store_write(call, r, message);
-    } else if (reads_state(r) || (r->type == REQUEST_MEMBERS && !r->serializable)) {
-        store_read(call, r, message);
-    } else if (r->type == REQUEST_HEALTH) {
-        call_answer_health(call, r);
-    } else {
-        call_answer_locally(call, r);
-    }
+    call_submit_barrier(call, &c->request, &ops);
 }
