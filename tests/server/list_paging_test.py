@@ -1,7 +1,9 @@
 """Every list of the REST API has the same shape and paging with page_size and page_token."""
+import operator
 import unittest
 
 from lib import routes
+from lib.discovery import DiscoveryTest
 from lib.node import Node, confman_only
 from lib.protocols import Exchange
 from lib.samples import add_samples, sample_node
@@ -131,3 +133,60 @@ class ListsLargerThanTheResponseLimit(unittest.TestCase):
     def test_guards(self):
         environments = ["e%029d" % i for i in range(16)]
         self.check_pages("guards", "key", 250, dict(environments=environments))
+
+
+class PagesOfServices(DiscoveryTest):
+    def register(self, node, service, instance, **more):
+        self.must("PUT", "catalog/register", dict(Node=node, Address="10.0.0.1", **more,
+                                                  Service=dict(Service=service, ID=instance)))
+
+    def read_pages(self, path, size):
+        items, token = [], ""
+        while token is not None:
+            page = self.must("GET", f"{path}&page_size={size}&page_token={token}")
+            items += page["items"]
+            token = page.get("next_page_token")
+            self.assertTrue(token is None or len(page["items"]) == size)
+        return items
+
+    def test_pages_are_sorted_by_key_and_not_in_the_order_of_the_catalog(self):
+        for node in ("db", "db-1", "db.1", "db1"):
+            for instance in ("b", 'a"', "é"):
+                self.register(node, "web", instance)
+        for service in ("Zoo", "api", "Web-2", "web 3", "web.4"):
+            self.register("db", service, service)
+        self.assertEqual(self.read_pages("/v1/services?", 2),
+                         ["Web-2", "Zoo", "api", "web", "web 3", "web.4"])
+        for path, key, count in (("/v1/services/web?", "id", 12),
+                                 ("/v1/services/web:explain?", "id", 12),
+                                 ("/v1/services?counts=true", "name", 6)):
+            whole = sorted(self.must("GET", path), key=operator.itemgetter(key))
+            self.assertEqual(len(whole), count)
+            for size in (1, 5, 12):
+                self.assertEqual(self.read_pages(path, size), whole)
+
+    def peak_memory_kib(self):
+        with open("/proc/%d/status" % self.node.process.pid) as f:
+            return next(int(line.split()[1]) for line in f if line.startswith("VmHWM"))
+
+    def test_a_page_or_a_refusal_does_not_build_the_whole_list(self):
+        """The whole list has 100 MB, because it repeats the host's checks for each instance."""
+        self.register("big", "web", "first", Checks=[
+            dict(CheckID="c%d" % i, Name="c", Status="passing", Output="x" * 4000)
+            for i in range(25)])
+        for i in range(1000):
+            self.register("big", "web", "i%d" % i)
+        before = self.peak_memory_kib()
+
+        def explain(**arguments):
+            params = dict(name="explain_service", arguments=dict(arguments, name="web"))
+            return self.must("POST", "/mcp", dict(jsonrpc="2.0", id=1, method="tools/call",
+                                                  params=params))["result"]
+
+        self.assertEqual(len(self.must("GET", "/v1/services/web:explain?page_size=1")["items"]), 1)
+        # Two items fit into a tool's result, although a third shows that another page follows.
+        self.assertEqual(len(explain(page_size=2)["structuredContent"]["items"]), 2)
+        for refused in (explain(), explain(page_size=1000)):
+            self.assertTrue(refused["isError"])
+            self.assertIn("page_size", refused["content"][0]["text"])
+        self.assertLess(self.peak_memory_kib() - before, 40_000)

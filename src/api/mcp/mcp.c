@@ -368,10 +368,11 @@ static void result_write(const struct http_answer *said, struct arena *arena, st
 {
     struct jdoc_fault fault;
     struct jdoc *tree;
-    bool good = said->status < 300, fits = said->body.len <= MCP_ANSWER_MAX;
+    bool good = said->status < 300;
+    bool fits = said->body.len <= MCP_ANSWER_MAX && said->problem != ERR_ANSWER_TOO_LARGE;
     struct span text = fits ? said->body
                             : SPAN("That is more than fits into one answer: ask for less, by a "
-                                   "longer prefix or a smaller limit.");
+                                   "longer prefix or a smaller limit or page_size.");
     buf_text(b, "\"content\":[{\"type\":\"text\",\"text\":");
     jdoc_write_text(text.len ? text : SPAN("done"), b);
     buf_format(b, "}],\"isError\":%s", good && fits ? "false" : "true");

@@ -174,9 +174,35 @@ static struct span key_of(struct span item, const char *fields, struct arena *ar
     return ARENA_JOIN(arena, first, SPAN("\0"), second);
 }
 
-/* Fills `out` with the items of the JSON array that follow the page token, sorted by key, and
- * returns their number. It selects up to page->size + 1 items; the extra one shows that another
- * page follows. */
+static bool follows_token(const struct rest_page *page, struct span key)
+{
+    return !page->has_after || span_compare(key, page->after) > 0;
+}
+
+/* Inserts an item into the sorted array `items`, which keeps the first page->size + 1 items after
+ * the page token. The extra one shows that another page follows. Returns the inserted item, or NULL
+ * if it is not among those. */
+static struct item *insert_item(const struct rest_page *page, struct item *items, size_t *n,
+                                struct item item)
+{
+    size_t at = 0;
+    if (!follows_token(page, item.key) ||
+        (*n > page->size && span_compare(item.key, items[page->size].key) >= 0))
+        return NULL;
+    for (size_t end = *n; at < end;) {
+        size_t middle = (at + end) / 2;
+        if (span_compare(item.key, items[middle].key) < 0)
+            end = middle;
+        else
+            at = middle + 1;
+    }
+    *n += *n <= page->size;
+    memmove(items + at + 1, items + at, (*n - 1 - at) * sizeof(*items));
+    items[at] = item;
+    return &items[at];
+}
+
+/* Passes the items of the JSON array to insert_item, and returns how many `out` then has. */
 static size_t select_items(const struct rest_page *page, struct span array, struct arena *arena,
                            struct item *out)
 {
@@ -184,21 +210,7 @@ static size_t select_items(const struct rest_page *page, struct span array, stru
     for (struct span rest = inside(array, '['); rest.len;) {
         struct item item = { .json = take_value(&rest) };
         item.key = key_of(item.json, page->list->key, arena);
-        if (page->has_after && span_compare(item.key, page->after) <= 0)
-            continue;
-        size_t at = 0;
-        for (size_t end = n; at < end;) {
-            size_t middle = (at + end) / 2;
-            if (span_compare(item.key, out[middle].key) < 0)
-                end = middle;
-            else
-                at = middle + 1;
-        }
-        if (at > page->size)
-            continue;
-        n += n <= page->size;
-        memmove(out + at + 1, out + at, (n - 1 - at) * sizeof(*out));
-        out[at] = item;
+        insert_item(page, out, &n, item);
     }
     return n;
 }
@@ -266,4 +278,54 @@ const struct http_answer *rest_convert_to_paged_response(const struct rest_call 
     *out = *a;
     out->body = arena_take(arena, w->out);
     return out;
+}
+
+/* ---- choosing the items of a page before they are encoded ---- */
+
+struct rest_page_window {
+    const struct rest_page *page;
+    struct arena *arena;
+    struct item *items; /* These have only keys. */
+    size_t n;
+};
+
+struct rest_page_window *rest_page_window_open(const struct rest_call *call, struct arena *arena)
+{
+    if (!call->page)
+        return NULL;
+    struct rest_page_window *window = ARENA_NEW(arena, struct rest_page_window);
+    window->page = call->page;
+    window->arena = arena;
+    window->items = ARENA_ARRAY(arena, struct item, call->page->size + 1);
+    return window;
+}
+
+/* Returns the key as key_of reads it from the response, in which invalid UTF-8 is replaced. */
+static struct span key_in_response(struct span key, struct arena *arena)
+{
+    struct buf b;
+    struct jsonw w;
+    if (utf8_valid(key))
+        return key;
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_text(&w, key);
+    return text_of(arena_take(arena, &b), arena);
+}
+
+void rest_page_window_add(struct rest_page_window *window, struct span key)
+{
+    struct item item = { .key = key_in_response(key, window->arena) };
+    struct item *kept = insert_item(window->page, window->items, &window->n, item);
+    if (kept)
+        kept->key = arena_copy(window->arena, kept->key);
+}
+
+bool rest_page_window_has(const struct rest_page_window *window, struct span key)
+{
+    if (!window)
+        return true;
+    key = key_in_response(key, window->arena);
+    return window->n && follows_token(window->page, key) &&
+           span_compare(key, window->items[window->n - 1].key) <= 0;
 }

@@ -125,10 +125,26 @@ const struct catalog_service *catalog_find_service(const struct catalog *c, stru
     return s && s->instances.n ? s : NULL;
 }
 
+/* Returns the service's name from the first field of the record, where catalog_encode_record writes
+ * it. Returns an empty span if the record has to be parsed instead. */
+static struct span peek_service_name(const struct catalog_instance *i)
+{
+    struct span start = SPAN("{\"name\":\""), key = i->service->key, name;
+    if (!i->record || !i->has_only_service_name || !span_starts(kv_value(i->record), start))
+        return SPAN_NONE;
+    struct span rest = span_from(kv_value(i->record), start.len);
+    bool found = span_take(&rest, key.len, &name) && span_starts(rest, SPAN("\"")) &&
+                 catalog_compare_ignoring_case(name, key) == 0;
+    return found ? name : SPAN_NONE;
+}
+
 struct span catalog_service_name(const struct catalog_service *s, struct arena *arena)
 {
     struct catalog_record r;
     CHECK(s->instances.n);
+    struct span name = peek_service_name(s->instances.items[0]);
+    if (name.len)
+        return name;
     catalog_read_instance_record(s->instances.items[0], arena, &r);
     return r.name.len ? r.name : s->key;
 }

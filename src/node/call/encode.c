@@ -1,5 +1,6 @@
 /* Runs encoders on the core thread or on worker threads. */
 #include "node/call/encode.h"
+#include "api/mcp/mcp.h"
 #include "base/check.h"
 #include "node/call/call_int.h"
 
@@ -151,6 +152,12 @@ void call_run_response_encoder_and_cache_result(struct call *call, struct encode
 size_t call_response_bytes_max(const struct node *n)
 {
     return n->state.serve->answer_bytes_max;
+}
+
+size_t call_rest_body_bytes_max(const struct call *call)
+{
+    size_t most = call->rest->answer_bytes_max;
+    return call_mcp(call) && most > MCP_ANSWER_MAX ? MCP_ANSWER_MAX : most;
 }
 
 void call_stop_encoder_threads(struct node *n)

@@ -25,5 +25,8 @@ void call_run_response_encoder_and_cache_result(struct call *call, struct encode
                                                 void *context);
 /* Returns the size of the largest response that the member sends. An encoder can stop there. */
 size_t call_response_bytes_max(const struct node *n);
+/* Returns the size of the largest response body that a REST call can get. The limit is lower if the
+ * call is that of an MCP tool. */
+size_t call_rest_body_bytes_max(const struct call *call);
 /* Ends the worker threads. All calls must have ended. */
 void call_stop_encoder_threads(struct node *n);

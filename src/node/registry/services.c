@@ -34,12 +34,14 @@ static size_t host_bytes(const struct catalog_list *list)
 }
 
 /* Reserves memory for an "explain" response before it is built. That response repeats a host's
- * checks for each of its instances, so it can be far larger than the stored data. */
+ * checks for each of its instances, so it can be far larger than the stored data. A page is
+ * charged when it is sent, because it has only some of the instances. */
 static enum err charge_explanation(struct call *call, const struct catalog *c)
 {
     const struct service_request *a = call->rest->service;
-    const struct catalog_service *s =
-        a->verb == SERVICE_EXPLAIN ? catalog_find_service(c, a->ns, a->name) : NULL;
+    const struct catalog_service *s = a->verb == SERVICE_EXPLAIN && !call->rest->page
+                                          ? catalog_find_service(c, a->ns, a->name)
+                                          : NULL;
     return s ? call_reserve_response_memory(call,
                                             host_bytes(&s->instances) + host_bytes(&s->hidden))
              : ERR_OK;
@@ -68,7 +70,8 @@ static void respond_from_catalog(struct call_request *request)
     struct call *call = request->call;
     struct service_view view = { .catalog = registry_catalog(call->node),
                                  .may_read = may_read,
-                                 .context = request };
+                                 .context = request,
+                                 .bytes_max = call_rest_body_bytes_max(call) };
     struct http_answer *a = ARENA_NEW(&call->arena, struct http_answer);
     if (!view.catalog || (awaits_other_regions(call->node, call->rest->service) &&
                           !registry_load_remote_catalogs_step(call->node))) {
@@ -81,7 +84,7 @@ static void respond_from_catalog(struct call_request *request)
         call_refuse_http(call, e, NULL);
         return;
     }
-    rest_respond_services(call->rest->service, &view, &call->arena, a);
+    rest_respond_services(call->rest, &view, &call->arena, a);
     call->tells_age = request->consistency != CALL_STRICT;
     if (a->encoder)
         call_run_response_encoder(call, a->encoder, on_encoded, a);

@@ -573,17 +573,22 @@ static void user_write(struct jsonw *w, const struct auth *auth, struct span use
     jsonw_object_end(w);
 }
 
-static void list_write(struct jsonw *w, const struct auth *auth, bool users, struct arena *arena)
+static void list_write(struct jsonw *w, const struct rest_call *call, const struct auth *auth,
+                       bool users, struct arena *arena)
 {
+    struct rest_page_window *window = rest_page_window_open(call, arena);
     struct auth_names names;
     if (users)
         auth_users(auth, arena, &names);
     else
         auth_roles(auth, arena, &names);
+    for (size_t i = 0; window && i < names.n; i++)
+        rest_page_window_add(window, names.items[i]);
     jsonw_object(w);
     jsonw_put_array(w, users ? "users" : "roles");
     for (size_t i = 0; i < names.n; i++)
-        (users ? user_write : role_write)(w, auth, names.items[i], arena);
+        if (rest_page_window_has(window, names.items[i]))
+            (users ? user_write : role_write)(w, auth, names.items[i], arena);
     jsonw_array_end(w);
     jsonw_object_end(w);
 }
@@ -714,7 +719,7 @@ void rest_respond_access(const struct rest_call *call, const struct access_facts
         break;
     case ACCESS_USERS:
     case ACCESS_ROLES:
-        list_write(&w, f->auth, a->verb == ACCESS_USERS, arena);
+        list_write(&w, call, f->auth, a->verb == ACCESS_USERS, arena);
         break;
     case ACCESS_USER:
     case ACCESS_USER_SET:

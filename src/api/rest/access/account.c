@@ -68,12 +68,17 @@ void account_request(const struct access_request *a, struct arena *arena, struct
         out->range.range_end = kv_prefix_end(key, arena);
 }
 
+static struct span name_of(const struct kv_version *v)
+{
+    return span_from(kv_key(v), sizeof(ACCOUNT_ROOT) - 1);
+}
+
 static void write_account(struct jsonw *w, const struct kv_version *v, const struct auth *auth,
                           struct arena *arena)
 {
     struct account a;
     struct auth_names roles = { NULL, 0 };
-    struct span name = span_from(kv_key(v), sizeof(ACCOUNT_ROOT) - 1);
+    struct span name = name_of(v);
     struct span user = account_user(name, arena);
     bool good = account_read(kv_value(v), arena, &a) == ERR_OK;
     bool known = auth_user_roles(auth, user, arena, &roles) == ERR_OK;
@@ -112,10 +117,14 @@ void rest_respond_accounts(const struct rest_call *call, const struct kv_range_r
     if (one) {
         write_account(&w, found->items[0], auth, arena);
     } else {
+        struct rest_page_window *window = rest_page_window_open(call, arena);
+        for (size_t i = 0; window && i < found->n; i++)
+            rest_page_window_add(window, name_of(found->items[i]));
         jsonw_object(&w);
         jsonw_put_array(&w, "service_accounts");
         for (size_t i = 0; i < found->n; i++)
-            write_account(&w, found->items[i], auth, arena);
+            if (rest_page_window_has(window, name_of(found->items[i])))
+                write_account(&w, found->items[i], auth, arena);
         jsonw_array_end(&w);
         jsonw_object_end(&w);
     }

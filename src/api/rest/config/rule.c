@@ -86,6 +86,11 @@ enum err rest_read_rule(const struct http_request *http, struct arena *arena, st
 
 /* ---- answers ---- */
 
+static struct span key_of(const struct rule_kind *kind, const struct kv_version *v)
+{
+    return span_from(kv_key(v), keys_prefix(kind->keys).len);
+}
+
 static void item(struct jsonw *w, const struct rule_kind *kind, const struct kv *kv,
                  const struct kv_version *v, bool whole)
 {
@@ -94,7 +99,7 @@ static void item(struct jsonw *w, const struct rule_kind *kind, const struct kv 
     struct jdoc *any;
     struct jdoc_fault fault;
     jsonw_object(w);
-    jsonw_put_text(w, "key", span_from(kv_key(v), keys_prefix(kind->keys).len));
+    jsonw_put_text(w, "key", key_of(kind, v));
     if (whole) { /* another door may have put anything there */
         arena_open(&arena, w->out->alloc);
         bool good = jdoc_read(kv_value(v), &arena, &any, &fault) == ERR_OK;
@@ -112,8 +117,13 @@ void rest_answer_rules(const struct rest_call *call, const struct kv *kv, const 
 {
     const struct rule_kind *kind = kind_of(call);
     struct jsonw *w = http_begin_json_response(arena);
+    struct rest_page_window *window = rest_page_window_open(call, arena);
+    for (size_t i = 0; window && i < reply->range.n; i++)
+        rest_page_window_add(window, key_of(kind, reply->range.items[i]));
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < reply->range.n; i++) {
+        if (!rest_page_window_has(window, key_of(kind, reply->range.items[i])))
+            continue;
         item(w, kind, kv, reply->range.items[i], kind->brief);
         jsonw_object_end(w);
     }

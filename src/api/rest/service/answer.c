@@ -28,6 +28,13 @@ struct response_writer {
     struct catalog_region from;
     struct jsonw w;
     struct target_list *targets; /* only for SERVICE_TARGETS */
+    /* For a page, the catalog is visited twice. While `selecting` is set, nothing is written and
+     * the keys of the items are added to the window. The window is NULL without paging. */
+    struct rest_page_window *window;
+    bool selecting;
+    struct arena scratch; /* holds the key of one item */
+    size_t item_start, largest_item_bytes;
+    bool too_large; /* The response would exceed view->bytes_max, so nothing more is written. */
 };
 
 /* ---- filtering ---- */
@@ -47,6 +54,26 @@ static bool may_read(const struct response_writer *t, const struct catalog_servi
 {
     struct span ns = catalog_escape_name(t->ask->ns, t->arena);
     return !t->view->may_read || t->view->may_read(t->view->context, ns, s->key);
+}
+
+/* True if the item with this key (list.def) is to be written now. */
+static bool is_on_page(struct response_writer *t, struct span key)
+{
+    if (t->selecting)
+        rest_page_window_add(t->window, key);
+    bool yes = !t->selecting && rest_page_window_has(t->window, key);
+    arena_reset(&t->scratch);
+    return yes;
+}
+
+/* Called after each item. A window has one item more than its page, and that may be the largest. */
+static void check_size(struct response_writer *t)
+{
+    size_t bytes = t->w.out->len;
+    if (t->window && bytes - t->item_start > t->largest_item_bytes)
+        t->largest_item_bytes = bytes - t->item_start;
+    t->item_start = bytes;
+    t->too_large = bytes - t->largest_item_bytes > t->view->bytes_max;
 }
 
 /* ---- instances ---- */
@@ -251,31 +278,36 @@ static void explain(struct response_writer *t, const struct catalog_instance *i)
 
 /* ---- responses ---- */
 
-static void write_instances(struct response_writer *t, const struct catalog_service *s)
+static void write_instance_list(struct response_writer *t, const struct catalog_list *list)
 {
-    bool explains = t->ask->verb == SERVICE_EXPLAIN;
-    for (uint32_t i = 0; s && i < s->instances.n; i++) {
-        const struct catalog_instance *one = s->instances.items[i];
-        struct catalog_record r;
-        if (!matches_query(t->ask, one))
+    for (uint32_t i = 0; i < list->n && !t->too_large; i++) {
+        const struct catalog_instance *one = list->items[i];
+        if (!matches_query(t->ask, one) ||
+            (t->window && !is_on_page(t, id_of(one, t->from.name, &t->scratch))))
             continue;
-        if (explains) {
+        if (t->ask->verb == SERVICE_EXPLAIN) {
             explain(t, one);
-            continue;
+        } else {
+            struct catalog_record r;
+            catalog_read_instance_record(one, t->arena, &r);
+            jsonw_object(&t->w);
+            write_instance(&t->w, one, &r, &t->from, t->arena);
+            jsonw_object_end(&t->w);
         }
-        catalog_read_instance_record(one, t->arena, &r);
-        jsonw_object(&t->w);
-        write_instance(&t->w, one, &r, &t->from, t->arena);
-        jsonw_object_end(&t->w);
+        check_size(t);
     }
-    for (uint32_t i = 0; s && explains && i < s->hidden.n; i++)
-        if (matches_query(t->ask, s->hidden.items[i]))
-            explain(t, s->hidden.items[i]);
 }
 
-static bool has_match(const struct response_writer *t, const struct catalog *c, struct span name)
+static void write_instances(struct response_writer *t, const struct catalog_service *s)
 {
-    const struct catalog_service *s = catalog_find_service(c, t->ask->ns, name);
+    if (s)
+        write_instance_list(t, &s->instances);
+    if (s && t->ask->verb == SERVICE_EXPLAIN)
+        write_instance_list(t, &s->hidden);
+}
+
+static bool has_match(const struct response_writer *t, const struct catalog_service *s)
+{
     for (uint32_t i = 0; s && i < s->instances.n; i++)
         if (matches_query(t->ask, s->instances.items[i]))
             return true;
@@ -288,14 +320,15 @@ static bool listed_before(const struct response_writer *t, struct span name)
 {
     const struct catalog *c = t->view->catalog;
     for (size_t i = 0; span_is(t->ask->region, "*") && c != t->from.catalog; i++) {
-        if (has_match(t, c, name))
+        if (has_match(t, catalog_find_service(c, t->ask->ns, name)))
             return true;
         c = t->view->regions->items[i].catalog;
     }
     return false;
 }
 
-static void write_name(struct response_writer *t, const struct catalog_service *s)
+static void write_counts(struct response_writer *t, const struct catalog_service *s,
+                         struct span name)
 {
     size_t by_health[CATALOG_STATUSES] = { 0 }, n = 0;
     for (uint32_t i = 0; i < s->instances.n; i++) {
@@ -304,14 +337,6 @@ static void write_name(struct response_writer *t, const struct catalog_service *
         by_health[catalog_instance_status(s->instances.items[i])]++;
         n++;
     }
-    if (!n)
-        return;
-    struct span name = catalog_service_name(s, t->arena);
-    if (!t->ask->counts) {
-        if (!listed_before(t, name))
-            jsonw_text(&t->w, name);
-        return;
-    }
     jsonw_object(&t->w);
     jsonw_put_text(&t->w, "name", name);
     jsonw_put_text_if_set(&t->w, "region", t->from.name);
@@ -319,6 +344,24 @@ static void write_name(struct response_writer *t, const struct catalog_service *
     for (int i = 0; i < CATALOG_STATUSES; i++)
         jsonw_put_number(&t->w, catalog_status_text((enum catalog_status)i), (int64_t)by_health[i]);
     jsonw_object_end(&t->w);
+}
+
+static void write_name(struct response_writer *t, const struct catalog_service *s)
+{
+    bool counts = t->ask->counts;
+    if (!has_match(t, s))
+        return;
+    struct span name = catalog_service_name(s, t->arena);
+    if (!counts && listed_before(t, name))
+        return;
+    if (t->window &&
+        !is_on_page(t, counts ? ARENA_JOIN(&t->scratch, name, SPAN("\0"), t->from.name) : name))
+        return;
+    if (counts)
+        write_counts(t, s, name);
+    else
+        jsonw_text(&t->w, name);
+    check_size(t);
 }
 
 /* ---- Prometheus service discovery: one target per instance, with labels for relabeling ---- */
@@ -434,7 +477,7 @@ static void write_services(struct response_writer *t,
         return;
     }
     catalog_iterate_services(t->from.catalog, t->ask->ns, &walk);
-    while ((s = catalog_next_service(&walk)) != NULL)
+    while (!t->too_large && (s = catalog_next_service(&walk)) != NULL)
         if (may_read(t, s))
             write_service(t, s);
 }
@@ -453,12 +496,28 @@ static bool choose_region(struct response_writer *t)
            (all && span_equal(a->region, all->self));
 }
 
-void rest_respond_services(const struct service_request *request, const struct service_view *view,
+/* Visits the region that choose_region has selected, and then the others if all are requested. */
+static void write_regions(struct response_writer *t)
+{
+    const struct catalog_region first = t->from;
+    const struct catalog_regions *all = t->view->regions;
+    size_t others = all && span_is(t->ask->region, "*") ? all->n : 0;
+    for (size_t i = 0; i <= others; i++) {
+        if (i)
+            t->from = all->items[i - 1];
+        write_services(t, t->ask->verb == SERVICE_NAMES     ? write_name
+                          : t->ask->verb == SERVICE_TARGETS ? copy_targets
+                                                            : write_instances);
+    }
+    t->from = first;
+}
+
+void rest_respond_services(const struct rest_call *call, const struct service_view *view,
                            struct arena *arena, struct http_answer *out)
 {
+    const struct service_request *request = call->service;
     struct response_writer t = { .ask = request, .view = view, .arena = arena };
     struct buf b;
-    size_t others = view->regions && span_is(request->region, "*") ? view->regions->n : 0;
     if (!choose_region(&t)) {
         http_build_error(ERR_REGION_UNKNOWN, NULL, arena, out);
         return;
@@ -470,12 +529,19 @@ void rest_respond_services(const struct service_request *request, const struct s
     buf_open(&b, arena->alloc);
     jsonw_open(&t.w, &b);
     jsonw_array(&t.w);
-    for (size_t i = 0; i <= others; i++) {
-        if (i)
-            t.from = view->regions->items[i - 1];
-        write_services(&t, request->verb == SERVICE_NAMES     ? write_name
-                           : request->verb == SERVICE_TARGETS ? copy_targets
-                                                              : write_instances);
+    arena_open(&t.scratch, arena->alloc);
+    t.window = rest_page_window_open(call, arena);
+    if (t.window) {
+        t.selecting = true;
+        write_regions(&t);
+        t.selecting = false;
+    }
+    write_regions(&t);
+    arena_close(&t.scratch);
+    if (t.too_large) {
+        buf_close(&b);
+        http_build_error(ERR_ANSWER_TOO_LARGE, NULL, arena, out);
+        return;
     }
     jsonw_array_end(&t.w);
     http_answer_set_body(out, 200, "application/json", &b, arena);

@@ -82,6 +82,7 @@ struct service_view {
     void *context;
     /* the catalogs of other regions, or NULL if there are none */
     const struct catalog_regions *regions;
+    size_t bytes_max; /* A response is refused as soon as it grows beyond this size. */
 };
 
 /*
@@ -97,7 +98,7 @@ void rest_respond_registration(const struct service_request *request, struct are
                                struct http_answer *out);
 /* Responds to a read-only query of the service catalog. For Prometheus targets, the caller must run
  * out->encoder to get the body. */
-void rest_respond_services(const struct service_request *request, const struct service_view *view,
+void rest_respond_services(const struct rest_call *call, const struct service_view *view,
                            struct arena *arena, struct http_answer *out);
 
 /* An instance as it was last sent to a subscriber. The hash of its JSON detects changes. */
