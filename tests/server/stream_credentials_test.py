@@ -1,5 +1,6 @@
 """Streams, waits and delayed messages end with their credential, however it is revoked."""
 import http.client
+import itertools
 import os
 import queue
 import tempfile
@@ -59,6 +60,32 @@ class SimpleTokens(StreamTest):
         self.must("POST", "/v3/auth/enable", {})
         self.assert_denied(streams)
         ticket.read()   # returns when the server closes the stream
+
+    def test_a_revoked_token_gets_nothing_before_the_next_recheck(self) -> None:
+        """Many watches make a recheck slow, so the server delays the one for the second logout."""
+        self.enable_auth()
+        requests, responses = self.grpc_call("Watch/Watch", self.login("root"))
+        for _ in range(10000):
+            requests.put(pb.WatchRequest(create_request={"key": b"idle"}))
+        self.assertEqual(len(list(itertools.islice(responses, 10000))), 10000)
+        tokens = [self.add_reader(user, "confman/") for user in ("ann", "bob", "cay")]
+        streams = [self.open(path, "Bearer " + token) for token in tokens for path in STREAMS]
+        lock = {"name": b64("lock")}
+        holder = self.must("POST", "/v3/lock/lock", lock)
+        tokens.append(self.login("root"))
+        waiter = self.send("POST", "/v3/lock/lock", lock, tokens[-1])
+        keys = {"key": b64("lock/"), "range_end": b64("lock0")}
+        wait_until(lambda: len(self.must("POST", "/v3/kv/range", keys)["kvs"]) == 2, SECONDS,
+                   "the second contender waits")
+        for token in tokens:
+            self.must("POST", "/v1/logout", {}, token)
+        self.must("POST", "/v3/lock/unlock", {"key": holder["key"]})
+        self.must("PUT", "/v1/config/a", {"value": "after the logout"})
+        self.assertEqual(waiter.result()[0], 401)
+        for stream in streams:
+            events = stream.read()
+            self.assertIn(b"event: denied\n", events)
+            self.assertNotIn(b"after the logout", events)
 
     def test_a_password_from_before_authentication(self) -> None:
         streams = [self.open(path, basic("root")) for path in STREAMS]

@@ -168,6 +168,9 @@ bool login_credential_is_revoked(struct call *call, struct span user);
 /* True if the user must be refused even with a valid credential. Either the user is a disabled
  * service account, or this region's copy of the users and roles is too stale to be trusted. */
 bool login_user_is_blocked(struct node *n, struct span user);
+/* True if a stream of this user has lost its credential, and the recheck that ends it is still
+ * pending. The stream must then get no data, as if its send queue were full. */
+bool login_stream_must_pause(struct call *call, struct span user);
 /* Finds the user of an HTTP request that is refused before authentication, for the audit log. It
  * never waits, so it does not check a password or an OIDC token. */
 void login_identify_refused_caller(struct call *call);

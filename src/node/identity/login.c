@@ -904,7 +904,8 @@ static bool may_revoke(const struct node *n, const struct kv_version *v)
 
 /* Rechecks the credentials of all streams. The cost grows with the number of streams and any
  * logged-in user can trigger it, so it has a time budget: it runs at once if the budget allows, and
- * otherwise on a later tick. */
+ * otherwise on a later tick. Until then, login_stream_must_pause withholds data from the streams
+ * that it will end. */
 static void recheck_streams(struct node *n)
 {
     struct logins *l = &n->state.identity->logins;
@@ -915,6 +916,11 @@ static void recheck_streams(struct node *n)
     subsystems_recheck_permissions(n);
     l->looked_ms = loop_now_ms(n->loop);
     l->look_us = start_us + (loop_clock_us() - start_us) * RECHECK_TIME_DIVISOR;
+}
+
+bool login_stream_must_pause(struct call *call, struct span user)
+{
+    return call->node->state.identity->logins.look && login_credential_is_revoked(call, user);
 }
 
 void login_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count)

@@ -99,7 +99,8 @@ static void push(void *context)
         m->due = false;
     }
     while (m->cursor && loop_clock_us() - began_us < PUSH_SLICE_US) {
-        if (call_queued_bytes(m->cursor->call) < PUSH_QUEUED_MAX)
+        if (call_queued_bytes(m->cursor->call) < PUSH_QUEUED_MAX &&
+            !login_stream_must_pause(m->cursor->call, m->cursor->request.user))
             xds_session_send_updates(m->cursor->session, &world);
         m->cursor = m->cursor->next;
     }

@@ -357,12 +357,20 @@ static void on_acquired(struct contender *l)
     call_answer(call, &reply);
 }
 
+/* Returns why the caller may no longer get the lock or observe the leader, or ERR_OK. */
+static enum err denial_of(const struct contender *l)
+{
+    return l->denied == ERR_OK && login_stream_must_pause(l->call, l->user) ? ERR_AUTH_TOKEN
+                                                                            : l->denied;
+}
+
 static void acquire_or_wait(struct contender *l)
 {
     struct node *n = l->call->node;
     const struct kv_version *own = kv_get(n->machine.kv, buf_all(&l->key), 0);
-    if (l->denied != ERR_OK) {
-        fail_contender(l, l->denied);
+    enum err denied = denial_of(l);
+    if (denied != ERR_OK) {
+        fail_contender(l, denied);
         return;
     }
     if (!own || kv_create_revision(own) != l->create_revision) {
@@ -492,8 +500,9 @@ static void observe(struct contender *l)
     struct call *call = l->call;
     struct node *n = call->node;
     struct request r;
-    enum err e =
-        l->denied != ERR_OK ? l->denied : authorize_prefix_read(call, buf_all(&l->name), &r);
+    enum err e = denial_of(l);
+    if (e == ERR_OK)
+        e = authorize_prefix_read(call, buf_all(&l->name), &r);
     if (e != ERR_OK) {
         call_end(call, e);
         return;

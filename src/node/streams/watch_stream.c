@@ -89,9 +89,11 @@ static void on_call_ended(struct call *call)
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
+/* A stream that has lost its credential has no space, so it gets no events before it is ended. */
 static bool has_queue_space(const struct watch_stream *s)
 {
-    return call_queued_bytes(s->call) < admit_stream_queue_limit(s->node);
+    return call_queued_bytes(s->call) < admit_stream_queue_limit(s->node) &&
+           !login_stream_must_pause(s->call, s->user);
 }
 
 /* ---- sending ---- */
@@ -288,7 +290,7 @@ static void send_to_flag_streams(struct node *n, const struct kv_change *changes
             for (size_t i = 0; i < count; i++)
                 if (affects_flags_below(&changes[i], prefix))
                     b.changes[b.n++] = &changes[i];
-            if (b.n)
+            if (b.n && !login_stream_must_pause(s->call, s->user))
                 send_message(s, &b, NULL);
         }
     }
@@ -362,7 +364,8 @@ static void end_compacted(struct node *n, struct watcher *w)
 static bool has_drained(const struct watcher *w)
 {
     const struct watch_stream *s = w->owner;
-    return call_queued_bytes(s->call) <= admit_stream_queue_limit(s->node) / 2;
+    return call_queued_bytes(s->call) <= admit_stream_queue_limit(s->node) / 2 &&
+           !login_stream_must_pause(s->call, s->user);
 }
 
 /* Once the stream's queue is full, pauses all its watchers so that none reads history in vain. */
