@@ -37,7 +37,7 @@ static bool decode_token(struct span token, struct arena *arena, struct span *ou
     buf_open(&b, arena->alloc);
     bool good = token.len <= TOKEN_BYTES_MAX && base64_decode(token, true, &b) && b.len;
     *out = arena_take(arena, &b);
-    good = good && out->data[0] == '>';
+    good = good && span_starts(*out, SPAN(">"));
     *out = good ? span_from(*out, 1) : SPAN_NONE;
     return good;
 }

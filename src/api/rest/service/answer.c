@@ -319,7 +319,8 @@ static bool has_match(const struct response_writer *t, const struct catalog_serv
 static bool listed_before(const struct response_writer *t, struct span name)
 {
     const struct catalog *c = t->view->catalog;
-    for (size_t i = 0; span_is(t->ask->region, "*") && c != t->from.catalog; i++) {
+    bool lists_all = t->view->regions && span_is(t->ask->region, "*");
+    for (size_t i = 0; lists_all && c != t->from.catalog; i++) {
         if (has_match(t, catalog_find_service(c, t->ask->ns, name)))
             return true;
         c = t->view->regions->items[i].catalog;
