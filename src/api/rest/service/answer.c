@@ -87,7 +87,7 @@ static struct span id_of(const struct catalog_instance *i, struct span region, s
 {
     return catalog_build_key(service_region_id_prefix(region, arena),
                              catalog_agent_namespace(i->agent), i->service->key, i->agent->text,
-                             catalog_instance_id(i), arena);
+                             span_of(i->id, i->id_len), arena);
 }
 
 /* Returns the registered address or, if there is none, the host that registered the instance. */
