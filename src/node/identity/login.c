@@ -235,15 +235,32 @@ static enum err authenticate_jwt(struct call *call, struct span said, bool may_w
 
 /* ---- HTTP Basic authentication (RFC 7617) ---- */
 
+/* Computes a Basic credential's key in the cache `seen`. It differs from the key that the same text
+ * has as a token, because the entries of passwords and of tokens hold different numbers. */
+static void hash_basic_credential(struct node *n, struct span said, uint8_t out[TOKEN_HASH])
+{
+    login_hash_credential(n, said, out);
+    out[0] ^= 1;
+}
+
+const struct proof *login_find_cached_password(struct node *n, struct span said)
+{
+    uint8_t hash[TOKEN_HASH];
+    hash_basic_credential(n, said, hash);
+    const struct proof *p =
+        token_cache_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
+    return p && p->number == auth_password_fingerprint(n->machine.auth, principal_name(p->who))
+               ? p
+               : NULL;
+}
+
 static enum err authenticate_basic(struct call *call, struct span said, bool may_wait)
 {
     struct node *n = call->node;
     struct buf plain;
-    uint8_t hash[TOKEN_HASH];
-    login_hash_credential(n, said, hash);
-    struct proof *p = token_cache_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
-    if (p && p->number == auth_revision(n->machine.auth))
-        return accept_cached(call, said, p, p->number);
+    const struct proof *p = login_find_cached_password(n, said);
+    if (p)
+        return accept_cached(call, said, p, auth_revision(n->machine.auth));
     /* The password may have just been set on another member. */
     if (may_wait && may_lag(n))
         catch_up(call, LOGIN_CATCH_UP_MS);
@@ -273,9 +290,9 @@ void login_on_password_checked(struct call *call, struct span user, enum err e)
     /* The saved credential (`said`) is empty when an API checks the password of a user that it
      * stores itself; such a result must not be cached. */
     if (e == ERR_OK && c->said.len) {
-        login_hash_credential(n, c->said, hash);
-        token_cache_add(&n->state.identity->logins.seen, hash, user, auth_revision(n->machine.auth),
-                        until_ms);
+        hash_basic_credential(n, c->said, hash);
+        token_cache_add(&n->state.identity->logins.seen, hash, user,
+                        auth_password_fingerprint(n->machine.auth, user), until_ms);
         c->who = principal_new(&n->alloc, user);
         c->revision = auth_revision(n->machine.auth);
         login_cache_credential_on_conn(call, c->said, until_ms);

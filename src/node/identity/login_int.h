@@ -24,8 +24,8 @@ struct logins {
     /* etcd-style simple tokens, keyed by the SHA-256 of their random part. Each entry's number is
      * the log index that issued the token. */
     struct tokens simple;
-    /* Recently verified passwords and signed tokens. Each entry's number is the auth revision at
-     * which it was valid. */
+    /* Recently verified passwords and signed tokens. A token's number is the auth revision at
+     * which it was valid, and a password's number is the fingerprint of its stored hash. */
     struct tokens seen;
     /* Recently verified client certificates with which Vault tokens were obtained. */
     struct tokens certificates;
@@ -91,6 +91,10 @@ void login_close(struct node *n);        /* call after all calls have ended */
 /* If the changes may have revoked account keys or tokens, ends the streams that depend on them.
  * This happens at once, or on a later tick if there are too many streams to check that often. */
 void login_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count);
+
+/* Returns the cache entry of a Basic credential, or NULL if it has not been verified recently or if
+ * its user's password has changed since. Changes to roles and to other users do not matter. */
+const struct proof *login_find_cached_password(struct node *n, struct span said);
 
 /* Updates tokens and caches after an auth command was applied. */
 void login_on_auth_applied(struct node *n, const struct reply *reply);

@@ -40,6 +40,7 @@ struct login {
     struct buf token;
     bool nobody; /* the user does not exist or has no password */
     bool given;  /* hash was supplied by an API, not looked up for a user */
+    bool cached; /* The same credential was verified while this login was queued. */
     bool right;
     enum err err;
 };
@@ -148,7 +149,7 @@ static void run_job(struct job *job)
         password_hash(password_of(l), l->cost, l->salt, l->hash);
         return;
     }
-    l->right = l->kind == LOGIN_PROVEN ||
+    l->right = l->kind == LOGIN_PROVEN || l->cached ||
                (password_check(password_of(l), span_text(l->hash)) && !l->nobody);
     if (l->right && l->key)
         sign(l);
@@ -196,6 +197,15 @@ static void look_up_hash(struct login *l)
     l->hash[hash.len] = 0;
 }
 
+static bool is_cached(const struct login *l)
+{
+    struct span said = l->call->caller.said;
+    const struct proof *p = l->kind == LOGIN_BASIC && !l->given && l->call->caller.basic && said.len
+                                ? login_find_cached_password(l->node, said)
+                                : NULL;
+    return p && span_equal(principal_name(p->who), user_of(l));
+}
+
 static void start_job(struct login *l)
 {
     struct node *n = l->node;
@@ -209,6 +219,7 @@ static void start_job(struct login *l)
     l->ttl_ms = n->state.identity->logins.ttl_ms;
     l->cluster = login_issuer_id(n);
     l->password_id = l->key ? credential_password_id(n, user_of(l)) : 0;
+    l->cached = is_cached(l);
     l->err = ERR_OK;
     buf_reset(&l->token);
     if (l->kind == LOGIN_HASH)
@@ -441,7 +452,7 @@ static void on_password_checked(struct login *l)
         }
         e = ERR_AUTH_OLD_REVISION;
     }
-    n->metrics.logins += e == ERR_OK;
+    n->metrics.logins += e == ERR_OK && !l->cached;
     n->metrics.logins_failed += e == ERR_AUTH_FAILED;
     if (e == ERR_AUTH_FAILED)
         l->call->caller.ops->failed(l->call, user_of(l), e);
