@@ -175,6 +175,13 @@ class TokenTest(Case):
             self.root.native("DELETE", "quotas/user/" + user)
             self.assertEqual(grandchild.status("secret/data/app/a"), 200)
 
+    def test_the_list_of_visible_mounts_is_rate_limited(self) -> None:
+        token = self.nobody.login("approle/login", **self.root.approle("lister", policies="app"))
+        self.assertEqual(token.status("sys/internal/ui/mounts"), 200)
+        self.root.native("PUT", "quotas/user/vault:approle:lister", rate=1, burst=1)
+        wait_until(lambda: token.status("sys/internal/ui/mounts") == 429, 30, "it is refused")
+        self.root.native("DELETE", "quotas/user/vault:approle:lister")
+
     def test_other_failed_requests_are_uses_of_the_token(self) -> None:
         for path in "secret/data/other", "secret/data/app/absent", "no/such/route":
             once = self.root.login("token/create", num_uses=1, policies=["app"])

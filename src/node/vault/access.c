@@ -184,6 +184,9 @@ bool vault_authenticate(struct vault_work *w)
          * route is a password login, its result would otherwise be cached under that unrelated
          * credential. */
         w->call->caller.said = SPAN_NONE;
+        /* The list of mounts depends on the token, so it counts against the token's rate limit. */
+        if (w->route->op == VAULT_UI_MOUNTS && w->unproven == ERR_OK && w->caller.key.len)
+            vault_set_caller(w, t);
         return w->call->http.body.len <= LOGIN_UNPROVEN_BYTES_MAX ||
                vault_check_err(w, ERR_BODY_TOO_LARGE);
     }
