@@ -330,9 +330,9 @@ class Flood(unittest.TestCase):
             ask = door.channel.unary_unary(
                 "/etcdserverpb.Auth/Authenticate",
                 request_serializer=pb.AuthenticateRequest.SerializeToString)
-            request = pb.AuthenticateRequest(name="ann", password="no")
             token = door.login("ann", "ann")
-            calls = [ask.future(request, timeout=SECONDS) for _ in range(1200)]
+            calls = [ask.future(pb.AuthenticateRequest(name="ann", password="no%d" % i),
+                                timeout=SECONDS) for i in range(1200)]
             self.assertIsNone(refusal(door.get, b"a", token))   # goes on meanwhile
             full = next(c for c in concurrent.futures.as_completed(
                 [_Done(c) for c in calls], SECONDS)

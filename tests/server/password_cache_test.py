@@ -1,30 +1,49 @@
-"""A password of HTTP Basic authentication is checked once, and again only when it has changed."""
-from lib.discovery import DiscoveryTest, b64
+"""A password is checked once for concurrent logins, and again only when it has changed."""
+import collections
+import resource
+import secrets
+import socket
+import struct
+import tempfile
+
+import pytest
+
+from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.node import wait_until
 from lib.protocols import Exchange
 
+CHECKS = "confman_password_checks_total"
+QUEUE_MAX = 1000
 
-class PasswordCacheTest(DiscoveryTest):
-    # A slow check lets the concurrent requests queue behind the first one.
-    args = ("--login-threads", "1", "--bcrypt-cost", "9")
+
+def statuses(requests):
+    return collections.Counter(request.read().status for request in requests)
+
+
+class PasswordTest(DiscoveryTest):
+    args: tuple[str, ...] = ("--login-threads", "1")
 
     def setUp(self):
         super().setUp()
         self.enable_auth()
         self.add_reader("ann", "confman/")
 
-    def start(self, password="pw", scheme="Basic"):
-        headers = {"Authorization": scheme + " " + b64("ann:" + password)}
-        return Exchange(self.node.port, "GET", "/v1/services", None, headers, 60)
+    def start(self, password="pw", scheme="Basic", user="ann"):
+        headers = {"Authorization": scheme + " " + b64(user + ":" + password)}
+        return Exchange(self.node.port, "GET", "/v1/services", None, headers, SECONDS)
 
     def status(self, *args, **more):
         return self.start(*args, **more).read().status
 
+
+class PasswordCacheTest(PasswordTest):
     def test_changes_to_roles_and_other_users_keep_the_cache(self):
         self.assertEqual(self.status(), 200)
         self.add_reader("bob")
-        checks = self.metric("confman_logins_total")
+        self.must("DELETE", "/v1/users/bob")
+        checks = self.metric(CHECKS)
         self.assertEqual(self.status(), 200)
-        self.assertEqual(self.metric("confman_logins_total"), checks)
+        self.assertEqual(self.metric(CHECKS), checks)
 
     def test_a_new_password_or_a_deletion_counts_at_once(self):
         self.assertEqual(self.status(), 200)
@@ -32,11 +51,91 @@ class PasswordCacheTest(DiscoveryTest):
         self.assertEqual([self.status(), self.status(scheme="Bearer"), self.status("new")],
                          [401, 401, 200])
         self.must("DELETE", "/v1/users/ann")
+        self.assertEqual(self.status("new"), 401)
         self.must("PUT", "/v1/users/ann", {"roles": ["ann"]})
         self.assertEqual(self.status("new"), 401)
+        self.must("POST", "/v1/users/ann?action=password", {"password": "third"})
+        self.assertEqual([self.status("new"), self.status("third")], [401, 200])
 
-    def test_concurrent_requests_share_one_check(self):
-        checks = self.metric("confman_logins_total")
-        requests = [self.start(password) for password in ["pw"] * 10 + ["wrong"]]
-        self.assertEqual([r.read().status for r in requests], [200] * 10 + [401])
-        self.assertEqual(self.metric("confman_logins_total"), checks + 1)
+    def test_a_password_that_changes_while_authentication_is_disabled(self):
+        self.assertEqual([self.status(), self.status(user="root")], [200, 200])
+        self.must("POST", "/v3/auth/disable", {})
+        self.root = None
+        self.must("POST", "/v1/users/ann?action=password", {"password": "new"})
+        self.must("POST", "/v3/auth/enable", {})
+        self.root = self.login("root")
+        checks = self.metric(CHECKS)
+        self.assertEqual([self.status(user="root"), self.status()], [200, 401])
+        self.assertEqual(self.metric(CHECKS), checks + 1)
+
+
+@pytest.mark.check
+class SharedCheckTest(PasswordTest):
+    """The server has one login thread, and the slow check of an unknown user occupies it."""
+
+    def setUp(self):
+        super().setUp()
+        _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+        # The cost applies to checks of unknown users. The stored hashes keep their low cost.
+        self.node.stop()
+        self.node.args += ["--bcrypt-cost", "15"]
+        self.node.start()
+        self.root = self.login("root")
+        self.before = self.metric(CHECKS)
+        self.slow = self.start(user="slow")
+        wait_until(lambda: self.metric(CHECKS) > self.before, SECONDS, "the thread is busy")
+
+    def checks(self):
+        """Counts the checks after the slow one."""
+        self.assertEqual(self.slow.read().status, 401)
+        return self.metric(CHECKS) - self.before - 1
+
+    def await_calls(self, count):
+        """Waits until the server has this many calls, besides the slow one and the scrape."""
+        wait_until(lambda: self.metric("confman_calls") == count + 2, SECONDS, "the calls wait")
+
+    def test_duplicates_do_not_fill_the_queue(self):
+        requests = [self.start() for _ in range(QUEUE_MAX + 100)]
+        self.assertEqual(statuses(requests), {200: len(requests)})
+        self.assertEqual(self.checks(), 1)
+
+    def test_each_wrong_password_counts_whether_or_not_the_user_exists(self):
+        requests = [self.start("wrong", user=user) for user in ["ann", "nobody"] * 3]
+        right = self.start()
+        self.assertEqual((statuses(requests), right.read().status), ({401: 6}, 200))
+        self.assertEqual(self.checks(), 3)
+        self.assertEqual(self.metric("confman_logins_failed_total"), 6 + 1)
+
+    def test_logins_for_tokens_share_the_check(self):
+        basic = self.start()
+        logins = [self.send("POST", "/v1/login", {"user": "ann", "password": "pw"})
+                  for _ in range(5)]
+        for token in [login.result()[1]["token"] for login in logins]:
+            self.assertEqual(self.must("GET", "/v1/me", token=token)["user"], "ann")
+        self.assertEqual((basic.read().status, self.checks()), (200, 1))
+
+    def test_duplicates_outlive_the_request_that_they_wait_for(self):
+        requests = []
+        for user in "slow", "ann", "ann", "ann", "ann":
+            requests.append(self.start(user=user))
+            self.await_calls(len(requests))
+        for request in self.slow, requests[1], requests[3]:
+            # Reset the connection, because a client that only stops sending is still answered.
+            request.connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER,
+                                               struct.pack("ii", 1, 0))
+            request.close()
+        self.await_calls(2)
+        last = self.start(user="root")
+        self.assertEqual([r.read().status for r in (*requests[::2], last)], [401, 200, 200, 200])
+        self.assertEqual(self.metric(CHECKS) - self.before, 3)
+
+
+class SharedCheckWithSignedTokensTest(SharedCheckTest):
+    def setUp(self):
+        key = tempfile.NamedTemporaryFile()
+        self.addCleanup(key.close)
+        key.write(secrets.token_hex(32).encode())
+        key.flush()
+        self.args += ("--auth-token", "jwt,sign-method=HS256,priv-key=" + key.name)
+        super().setUp()

@@ -1,8 +1,8 @@
 /* identity: authenticates callers by token, password, client certificate or OIDC issuer.
  *
  * A verified token or password is cached for a while, both by the node (token.h) and by the
- * connection that last presented it. Checking it again then costs only a byte comparison. Any
- * change to users or roles invalidates these caches.
+ * connection that last presented it. Any change to users or roles invalidates the connections'
+ * entries, which are cheap to refill. The node's entries survive changes to other users and roles.
  *
  * etcd's "simple" tokens (--auth-token simple) survive such changes. They are revoked when their
  * user is deleted, the password changes or auth is disabled (as in etcd's server/auth/store.go).
@@ -34,7 +34,7 @@ struct span principal_name(const struct principal *p); /* returns an empty span 
 void principal_unref(struct principal *p);             /* releases one reference; p may be NULL */
 
 enum {
-    /* Most password checks that may wait for a worker thread; more are rejected. */
+    /* Most distinct password checks that may wait for a worker thread; more are rejected. */
     LOGIN_QUEUE_MAX = 1000,
     /* Most calls that may wait for this node to apply the log entry that issued their token. */
     LOGIN_WAIT_MAX = 1000,
@@ -43,7 +43,7 @@ enum {
     /* Maximum attempts of a password check that is repeated because users or roles have changed. */
     LOGIN_TRIES = 5,
     LOGIN_TRUST_MS = 1000, /* lifetime of a connection's cached credential */
-    LOGIN_SEEN_MS = 60000, /* a verified password or signed token is cached this long */
+    LOGIN_SEEN_MS = 60000, /* cache lifetime of a signed token, or of an unused password */
 };
 
 /* The last valid credential that a connection presented. */

@@ -235,32 +235,18 @@ static enum err authenticate_jwt(struct call *call, struct span said, bool may_w
 
 /* ---- HTTP Basic authentication (RFC 7617) ---- */
 
-/* Computes a Basic credential's key in the cache `seen`. It differs from the key that the same text
- * has as a token, because the entries of passwords and of tokens hold different numbers. */
-static void hash_basic_credential(struct node *n, struct span said, uint8_t out[TOKEN_HASH])
-{
-    login_hash_credential(n, said, out);
-    out[0] ^= 1;
-}
-
-const struct proof *login_find_cached_password(struct node *n, struct span said)
-{
-    uint8_t hash[TOKEN_HASH];
-    hash_basic_credential(n, said, hash);
-    const struct proof *p =
-        token_cache_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
-    return p && p->number == auth_password_fingerprint(n->machine.auth, principal_name(p->who))
-               ? p
-               : NULL;
-}
-
 static enum err authenticate_basic(struct call *call, struct span said, bool may_wait)
 {
     struct node *n = call->node;
     struct buf plain;
-    const struct proof *p = login_find_cached_password(n, said);
-    if (p)
+    uint8_t hash[TOKEN_HASH];
+    int64_t now = loop_now_ms(n->loop);
+    login_hash_credential(n, said, hash);
+    struct proof *p = token_cache_find(&n->state.identity->logins.passwords, hash, now);
+    if (p && p->number == credential_password_id(n, principal_name(p->who))) {
+        p->until_ms = now + LOGIN_SEEN_MS;
         return accept_cached(call, said, p, auth_revision(n->machine.auth));
+    }
     /* The password may have just been set on another member. */
     if (may_wait && may_lag(n))
         catch_up(call, LOGIN_CATCH_UP_MS);
@@ -290,9 +276,10 @@ void login_on_password_checked(struct call *call, struct span user, enum err e)
     /* The saved credential (`said`) is empty when an API checks the password of a user that it
      * stores itself; such a result must not be cached. */
     if (e == ERR_OK && c->said.len) {
-        hash_basic_credential(n, c->said, hash);
-        token_cache_add(&n->state.identity->logins.seen, hash, user,
-                        auth_password_fingerprint(n->machine.auth, user), until_ms);
+        uint64_t id = credential_password_id(n, user);
+        login_hash_credential(n, c->said, hash);
+        if (id)
+            token_cache_add(&n->state.identity->logins.passwords, hash, user, id, until_ms);
         c->who = principal_new(&n->alloc, user);
         c->revision = auth_revision(n->machine.auth);
         login_cache_credential_on_conn(call, c->said, until_ms);
@@ -962,6 +949,7 @@ void login_tick(struct node *n)
     }
     token_cache_remove_expired(&l->simple, now_ms);
     token_cache_remove_expired(&l->seen, now_ms);
+    token_cache_remove_expired(&l->passwords, now_ms);
     token_cache_remove_expired(&l->certificates, now_ms);
     oidc_tick(n);
 }

@@ -24,14 +24,18 @@ struct logins {
     /* etcd-style simple tokens, keyed by the SHA-256 of their random part. Each entry's number is
      * the log index that issued the token. */
     struct tokens simple;
-    /* Recently verified passwords and signed tokens. A token's number is the auth revision at
-     * which it was valid, and a password's number is the fingerprint of its stored hash. */
+    /* Recently verified signed tokens. Each entry's number is the auth revision at which it was
+     * valid. */
     struct tokens seen;
+    /* Verified HTTP Basic credentials. Each entry's number is the user's credential_password_id at
+     * the time of the check. An entry is valid only while the user has that ID, so no change to the
+     * users has to clear this cache. */
+    struct tokens passwords;
     /* Recently verified client certificates with which Vault tokens were obtained. */
     struct tokens certificates;
     struct password_revisions ages; /* invalidates signed tokens after a password change */
     struct login_throttle tries;    /* failed password attempts */
-    /* Salt for the keys of the cache `seen`, so that its password hashes are useless outside this
+    /* Salt for the keys of the caches, so that their password hashes are useless outside this
      * process. */
     uint8_t salt[32];
     uint64_t generation; /* incremented on every auth change, to invalidate connection caches */
@@ -45,6 +49,7 @@ struct logins {
     uint64_t disabled_revision; /* the auth revision at which authentication was last disabled */
     VEC(struct call *) waiting;
     struct login *first, **last; /* queue of password checks and hashes */
+    struct map checks; /* the queued and running password checks, by the start of their digest */
     struct worker *workers;
     size_t threads_max, queued;
 };
@@ -92,13 +97,9 @@ void login_close(struct node *n);        /* call after all calls have ended */
  * This happens at once, or on a later tick if there are too many streams to check that often. */
 void login_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count);
 
-/* Returns the cache entry of a Basic credential, or NULL if it has not been verified recently or if
- * its user's password has changed since. Changes to roles and to other users do not matter. */
-const struct proof *login_find_cached_password(struct node *n, struct span said);
-
 /* Updates tokens and caches after an auth command was applied. */
 void login_on_auth_applied(struct node *n, const struct reply *reply);
-void login_clear_caches(struct node *n); /* drops simple tokens and cached credentials */
+void login_clear_caches(struct node *n); /* drops simple tokens and cached signed tokens */
 /* Checks a write that a follower forwarded. Returns ERR_AUTH_TOKEN if its author was deleted or got
  * a new password after being authenticated. */
 enum err login_check_forwarded_author(struct node *n, const struct request *r);

@@ -58,6 +58,7 @@ bool login_open(struct node *n, char *why)
     char text[PARAM_TEXT_MAX], *rest = text;
     token_cache_open(&l->simple, &n->alloc, TOKENS_MAX);
     token_cache_open(&l->seen, &n->alloc, TOKENS_MAX);
+    token_cache_open(&l->passwords, &n->alloc, TOKENS_MAX);
     token_cache_open(&l->certificates, &n->alloc, TOKENS_MAX);
     password_revisions_open(&l->ages, &n->alloc);
     l->ttl_ms = n->params.auth_token_ttl_s * 1000;

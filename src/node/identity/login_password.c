@@ -15,6 +15,10 @@ enum login_kind { LOGIN_AUTHENTICATE, LOGIN_BASIC, LOGIN_HASH, LOGIN_PROVEN };
 struct login {
     struct job job; /* must be first, because struct job is cast to this struct */
     struct login *next;
+    /* A ring of the logins that check the same password of the same user. Only one of them is
+     * queued or running. The others, its duplicates, wait for its result. */
+    struct login *ring_next, *ring_previous;
+    uint8_t digest[TOKEN_HASH]; /* equal for all logins of a ring */
     struct node *node;
     struct call *call; /* NULL if the call has ended */
     enum login_kind kind;
@@ -40,8 +44,8 @@ struct login {
     struct buf token;
     bool nobody; /* the user does not exist or has no password */
     bool given;  /* hash was supplied by an API, not looked up for a user */
-    bool cached; /* The same credential was verified while this login was queued. */
     bool right;
+    bool verified; /* another login has matched the password with hash; only signing is left */
     enum err err;
 };
 
@@ -53,6 +57,65 @@ static struct span user_of(const struct login *l)
 static struct span password_of(const struct login *l)
 {
     return span_of(l->password, l->password_len);
+}
+
+/* ---- duplicate checks ---- */
+
+static bool needs_password_check(const struct login *l)
+{
+    return (l->kind == LOGIN_AUTHENTICATE || l->kind == LOGIN_BASIC) && !l->verified;
+}
+
+static uint64_t check_key(const struct login *l)
+{
+    uint64_t key;
+    memcpy(&key, l->digest, sizeof(key));
+    return key;
+}
+
+/* The digest ignores whether a confman user exists, so that sharing a check does not reveal it. */
+static void compute_digest(struct login *l)
+{
+    struct buf b;
+    buf_open(&b, &l->node->alloc);
+    buf_u64(&b, l->user_len);
+    buf_span(&b, user_of(l));
+    buf_span(&b, l->given ? span_text(l->hash) : SPAN_NONE);
+    buf_u8(&b, 0);
+    buf_span(&b, password_of(l));
+    login_hash_credential(l->node, buf_all(&b), l->digest);
+    buf_close_wiped(&b);
+}
+
+/* If the same check is already queued or running, makes l its duplicate and returns true. Otherwise
+ * registers l, so that later logins can find it. */
+static bool join_same_check(struct login *l)
+{
+    struct map *checks = &l->node->state.identity->logins.checks;
+    compute_digest(l);
+    struct login *first = map_get(checks, check_key(l));
+    if (!first)
+        map_set(checks, check_key(l), l);
+    if (!first || memcmp(first->digest, l->digest, TOKEN_HASH) != 0)
+        return false;
+    l->ring_next = first;
+    l->ring_previous = first->ring_previous;
+    l->ring_previous->ring_next = first->ring_previous = l;
+    return true;
+}
+
+/* Takes l out of its ring and of the registered checks. Returns the next login of the ring, or NULL
+ * if l was alone. */
+static struct login *leave_ring(struct login *l)
+{
+    struct map *checks = &l->node->state.identity->logins.checks;
+    struct login *next = l->ring_next;
+    if (map_get(checks, check_key(l)) == l)
+        map_remove(checks, check_key(l));
+    next->ring_previous = l->ring_previous;
+    l->ring_previous->ring_next = next;
+    l->ring_next = l->ring_previous = l;
+    return next == l ? NULL : next;
 }
 
 /* ---- worker threads ---- */
@@ -68,6 +131,7 @@ void login_open_workers(struct node *n)
 {
     struct logins *l = &n->state.identity->logins;
     l->last = &l->first;
+    map_open(&l->checks, &n->alloc);
     l->threads_max = threads_wanted(n);
     l->workers =
         thread_pool_open(&n->alloc, n->loop, "confman-login", THREAD_NORMAL, l->threads_max);
@@ -76,7 +140,7 @@ void login_open_workers(struct node *n)
 static void login_free(struct login *l)
 {
     struct alloc *alloc = &l->node->alloc;
-    CHECK(!l->queued && !l->running && !l->call);
+    CHECK(!l->queued && !l->running && !l->call && l->ring_next == l);
     buf_close_wiped(&l->token);
     mem_wipe(l, sizeof(*l));
     mem_free(alloc, l, sizeof(*l));
@@ -95,15 +159,24 @@ static void detach_login(struct login *l)
 void login_cancel_password_check(struct login *l)
 {
     struct logins *all = &l->node->state.identity->logins;
+    /* A running login stays in its ring, because its duplicates need the result. */
+    struct login *duplicate = l->running ? NULL : leave_ring(l);
     for (struct login **at = &all->first; l->queued; at = &(*at)->next) {
         CHECK(*at != NULL);
         if (*at != l)
             continue;
+        if (duplicate) { /* It takes over the place in the queue. */
+            map_set(&all->checks, check_key(duplicate), duplicate);
+            duplicate->queued = true;
+            *at = duplicate;
+            at = &duplicate->next;
+        } else {
+            all->queued--;
+        }
         *at = l->next;
         if (all->last == &l->next)
             all->last = at;
         l->queued = false;
-        all->queued--;
         break;
     }
     detach_login(l);
@@ -118,6 +191,8 @@ void login_close(struct node *n)
     VEC_CLOSE(&l->waiting, &n->alloc);
     token_cache_close(&l->simple);
     token_cache_close(&l->seen);
+    token_cache_close(&l->passwords);
+    map_close(&l->checks);
     token_cache_close(&l->certificates);
     password_revisions_close(&l->ages);
     if (l->key)
@@ -149,7 +224,7 @@ static void run_job(struct job *job)
         password_hash(password_of(l), l->cost, l->salt, l->hash);
         return;
     }
-    l->right = l->kind == LOGIN_PROVEN || l->cached ||
+    l->right = !needs_password_check(l) ||
                (password_check(password_of(l), span_text(l->hash)) && !l->nobody);
     if (l->right && l->key)
         sign(l);
@@ -197,13 +272,14 @@ static void look_up_hash(struct login *l)
     l->hash[hash.len] = 0;
 }
 
-static bool is_cached(const struct login *l)
+/* True if the user still has the hash that was checked. Changes to other users and to roles do not
+ * matter. Also advances the login to the current auth revision. */
+static bool refresh_hash(struct login *l)
 {
-    struct span said = l->call->caller.said;
-    const struct proof *p = l->kind == LOGIN_BASIC && !l->given && l->call->caller.basic && said.len
-                                ? login_find_cached_password(l->node, said)
-                                : NULL;
-    return p && span_equal(principal_name(p->who), user_of(l));
+    char checked[sizeof(l->hash)];
+    memcpy(checked, l->hash, sizeof(checked));
+    look_up_hash(l);
+    return strcmp(checked, l->hash) == 0;
 }
 
 static void start_job(struct login *l)
@@ -219,13 +295,13 @@ static void start_job(struct login *l)
     l->ttl_ms = n->state.identity->logins.ttl_ms;
     l->cluster = login_issuer_id(n);
     l->password_id = l->key ? credential_password_id(n, user_of(l)) : 0;
-    l->cached = is_cached(l);
     l->err = ERR_OK;
     buf_reset(&l->token);
     if (l->kind == LOGIN_HASH)
         login_fill_random(l->salt, sizeof(l->salt));
-    else
-        look_up_hash(l);
+    else if (!refresh_hash(l))
+        l->verified = false;
+    n->metrics.password_checks += needs_password_check(l);
     l->job = (struct job){ .run = run_job, .done = on_job_done };
     thread_submit(n->state.identity->logins.workers, &l->job);
 }
@@ -249,7 +325,9 @@ static void dispatch_queued(struct node *n)
 static void enqueue(struct login *l)
 {
     struct logins *all = &l->node->state.identity->logins;
-    CHECK(!l->queued && !l->running);
+    CHECK(!l->queued && !l->running && l->ring_next == l);
+    if (needs_password_check(l) && join_same_check(l))
+        return;
     l->next = NULL;
     *all->last = l;
     all->last = &l->next;
@@ -316,7 +394,8 @@ static void record_attempt(struct login *l, enum err e)
     login_throttle_record_failure(tries, l->where, now);
 }
 
-/* Returns NULL if the queue is full. */
+/* Returns NULL if the queue is full. Duplicates take no place in it, but are refused too: otherwise
+ * the refusal would tell an uncounted guess from the password of a waiting login. */
 static struct login *login_new(struct call *call, enum login_kind kind, struct span user,
                                struct span password)
 {
@@ -327,6 +406,7 @@ static struct login *login_new(struct call *call, enum login_kind kind, struct s
         return NULL;
     }
     struct login *l = mem_zero(&n->alloc, sizeof(*l));
+    l->ring_next = l->ring_previous = l;
     l->node = n;
     l->call = call;
     l->kind = kind;
@@ -431,20 +511,11 @@ static void finish_basic(struct login *l, enum err e)
     login_on_password_checked(call, user, e);
 }
 
-/* True if the user still has the hash that was checked. Changes to other users and to roles do not
- * matter. Also advances the login to the current auth revision. */
-static bool refresh_hash(struct login *l)
-{
-    char checked[sizeof(l->hash)];
-    memcpy(checked, l->hash, sizeof(checked));
-    look_up_hash(l);
-    return strcmp(checked, l->hash) == 0;
-}
-
 static void on_password_checked(struct login *l)
 {
     struct node *n = l->node;
     enum err e = l->right ? l->err : ERR_AUTH_FAILED;
+    l->verified = false; /* A repeated attempt must check the password again. */
     if (!refresh_hash(l)) {
         if (++l->tries < LOGIN_TRIES) {
             enqueue(l);
@@ -452,7 +523,7 @@ static void on_password_checked(struct login *l)
         }
         e = ERR_AUTH_OLD_REVISION;
     }
-    n->metrics.logins += e == ERR_OK && !l->cached;
+    n->metrics.logins += e == ERR_OK;
     n->metrics.logins_failed += e == ERR_AUTH_FAILED;
     if (e == ERR_AUTH_FAILED)
         l->call->caller.ops->failed(l->call, user_of(l), e);
@@ -471,17 +542,42 @@ static void on_password_checked(struct login *l)
         propose_token(l);
 }
 
-static void on_job_done(struct job *job)
+/* Marks the duplicate as running, so that it is not freed if its call ends before its turn. */
+static void copy_result(const struct login *l, struct login *duplicate)
 {
-    struct login *l = (struct login *)job;
-    struct node *n = l->node;
+    memcpy(duplicate->hash, l->hash, sizeof(l->hash));
+    duplicate->cost = l->cost;
+    duplicate->right = duplicate->verified = l->right;
+    duplicate->err = ERR_OK;
+    duplicate->running = true;
+}
+
+static void finish_job(struct login *l, bool is_duplicate)
+{
+    bool signs = l->kind == LOGIN_AUTHENTICATE && l->node->state.identity->logins.key;
     l->running = false;
     if (!l->call)
         login_free(l);
     else if (l->kind == LOGIN_HASH)
         propose_hash(l);
+    else if (is_duplicate && l->right && signs)
+        enqueue(l);
     else
         on_password_checked(l);
+}
+
+/* Each duplicate is counted, throttled and audited as if it had made the check itself. */
+static void on_job_done(struct job *job)
+{
+    struct login *l = (struct login *)job;
+    struct node *n = l->node;
+    for (bool is_duplicate = false; l; is_duplicate = true) {
+        struct login *next = leave_ring(l);
+        if (next)
+            copy_result(l, next);
+        finish_job(l, is_duplicate);
+        l = next;
+    }
     dispatch_queued(n);
 }
 

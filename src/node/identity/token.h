@@ -37,7 +37,7 @@ struct span principal_name(const struct principal *u); /* returns an empty span 
 struct proof {
     struct proof *older, *newer; /* LRU list */
     struct principal *who;
-    uint64_t number; /* log index for a simple token, otherwise the auth revision */
+    uint64_t number; /* a log index, an auth revision or a password ID; see struct logins */
     int64_t until_ms;
     int64_t shared_until_ms; /* when the other members expire this simple token */
     uint8_t hash[TOKEN_HASH];
