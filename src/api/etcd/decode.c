@@ -359,7 +359,17 @@ static enum err decode_user_add(struct span in, struct arena *arena, struct requ
     out->auth.user = m.name;
     out->auth.password = m.password;
     out->auth.no_password = m.options && m.options->no_password;
-    return e;
+    return e == ERR_OK && m.hashed_password.len ? ERR_NOT_BUILT : e;
+}
+
+/* A ready-made hash is refused. If it were ignored, the user would get the empty password. */
+static enum err decode_user_password(struct span in, struct arena *arena, struct request *out)
+{
+    struct pb_auth_user_change_password_request m;
+    enum err e = pb_auth_user_change_password_request_decode(in, arena, &m);
+    out->auth.user = m.name;
+    out->auth.password = m.password;
+    return e == ERR_OK && m.hashed_password.len ? ERR_NOT_BUILT : e;
 }
 
 /* To look at or delete a user. */
@@ -527,7 +537,7 @@ enum err etcd_decode(const struct grpc_method *method, struct span message, stru
         [REQUEST_MOVE_LEADER] = decode_member_id,
         [REQUEST_AUTHENTICATE] = decode_authenticate,
         [REQUEST_USER_ADD] = decode_user_add,
-        [REQUEST_USER_PASSWORD] = decode_authenticate,
+        [REQUEST_USER_PASSWORD] = decode_user_password,
         [REQUEST_USER_GET] = decode_user_name,
         [REQUEST_USER_DELETE] = decode_user_name,
         [REQUEST_USER_GRANT] = decode_user_role,
