@@ -68,6 +68,24 @@ class PasswordCacheTest(PasswordTest):
         self.assertEqual([self.status(user="root"), self.status()], [200, 401])
         self.assertEqual(self.metric(CHECKS), checks + 1)
 
+    def test_a_ready_made_hash_is_refused(self):
+        hashed = {"hashedPassword": b64("$2a$04$" + "a" * 53)}
+        self.assertEqual(self.call("POST", "/v3/auth/user/changepw", {"name": "ann", **hashed})[0],
+                         501)
+        self.assertEqual(self.call("POST", "/v3/auth/user/add", {"name": "bob", **hashed})[0], 501)
+        self.assertEqual([self.status(""), self.status()], [401, 200])
+
+
+class ThrottledCacheTest(PasswordTest):
+    args = ("--login-failures-max", "3")
+
+    def test_a_blocked_caller_cannot_tell_the_cached_password_from_a_guess(self):
+        self.assertEqual(self.status(), 200)
+        for guess in "ab":
+            self.assertEqual([self.status(guess), self.status()], [401, 200])
+        self.assertEqual([self.status("c"), self.status("d"), self.status()], [401, 429, 429])
+        self.assertEqual(self.status(user="root"), 200)
+
 
 @pytest.mark.check
 class SharedCheckTest(PasswordTest):

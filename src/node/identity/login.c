@@ -235,31 +235,40 @@ static enum err authenticate_jwt(struct call *call, struct span said, bool may_w
 
 /* ---- HTTP Basic authentication (RFC 7617) ---- */
 
-static enum err authenticate_basic(struct call *call, struct span said, bool may_wait)
+static enum err authenticate_password(struct call *call, struct span said, struct span user,
+                                      struct span password, bool may_wait)
 {
     struct node *n = call->node;
-    struct buf plain;
     uint8_t hash[TOKEN_HASH];
     int64_t now = loop_now_ms(n->loop);
     login_hash_credential(n, said, hash);
     struct proof *p = token_cache_find(&n->state.identity->logins.passwords, hash, now);
-    if (p && p->number == credential_password_id(n, principal_name(p->who))) {
+    bool is_cached = p && p->number == credential_password_id(n, principal_name(p->who));
+    /* Without may_wait, the call has already passed the throttle once. */
+    enum err e = may_wait ? login_throttle_basic_credential(call, user, is_cached) : ERR_OK;
+    if (e != ERR_OK)
+        return e;
+    if (is_cached) {
         p->until_ms = now + LOGIN_SEEN_MS;
         return accept_cached(call, said, p, auth_revision(n->machine.auth));
     }
     /* The password may have just been set on another member. */
     if (may_wait && may_lag(n))
         catch_up(call, LOGIN_CATCH_UP_MS);
-    if (call->caller.waits)
-        return ERR_AUTH_FAILED;
-    buf_open(&plain, &n->alloc);
+    return call->caller.waits ? ERR_AUTH_FAILED : login_check_password(call, user, password);
+}
+
+static enum err authenticate_basic(struct call *call, struct span said, bool may_wait)
+{
+    struct buf plain;
+    buf_open(&plain, &call->node->alloc);
     bool ok = base64_decode(said, false, &plain);
     const uint8_t *colon = ok && plain.len ? memchr(plain.data, ':', plain.len) : NULL;
     enum err e = ERR_AUTH_FAILED;
     if (colon) {
         size_t len = (size_t)(colon - plain.data);
-        e = login_check_password(call, span_of(plain.data, len),
-                                 span_of(colon + 1, plain.len - len - 1));
+        e = authenticate_password(call, said, span_of(plain.data, len),
+                                  span_of(colon + 1, plain.len - len - 1), may_wait);
     }
     buf_close_wiped(&plain);
     return e;

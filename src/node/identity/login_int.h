@@ -97,6 +97,11 @@ void login_close(struct node *n);        /* call after all calls have ended */
  * This happens at once, or on a later tick if there are too many streams to check that often. */
 void login_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count);
 
+/* Fails with ERR_LOGIN_TRIES if the user or the caller's address is blocked for wrong passwords. A
+ * cached password is refused too, or a blocked caller could tell a right guess from a wrong one. */
+enum err login_throttle_basic_credential(struct call *call, struct span user,
+                                         bool is_cached) MUST_CHECK;
+
 /* Updates tokens and caches after an auth command was applied. */
 void login_on_auth_applied(struct node *n, const struct reply *reply);
 void login_clear_caches(struct node *n); /* drops simple tokens and cached signed tokens */

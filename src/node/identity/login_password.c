@@ -359,8 +359,9 @@ static uint64_t login_throttle_key(struct call *call, struct span user)
     return key | 1;
 }
 
-/* Returns ERR_LOGIN_TRIES if this user or address has failed too often to try now. */
-static enum err check_throttle(struct call *call, struct login *l)
+/* Returns ERR_LOGIN_TRIES if this user or address has failed too often to try now. Sets the
+ * throttle keys of the user and of the address, unless throttling is off. */
+static enum err check_throttle(struct call *call, struct span user, uint64_t *who, uint64_t *where)
 {
     struct node *n = call->node;
     struct login_throttle *tries = &n->state.identity->logins.tries;
@@ -368,18 +369,30 @@ static enum err check_throttle(struct call *call, struct login *l)
     int64_t now = loop_now_ms(n->loop);
     if (!max)
         return ERR_OK;
-    l->who = login_throttle_key(call, user_of(l));
-    l->where = login_throttle_key(call, SPAN_NONE);
-    int64_t wait = login_throttle_wait_ms(tries, l->who, max, now);
+    *who = login_throttle_key(call, user);
+    *where = login_throttle_key(call, SPAN_NONE);
+    int64_t wait = login_throttle_wait_ms(tries, *who, max, now);
     /* Failures of other users at the address do not lock out a user who has logged in from there
      * before. */
     int64_t of_all =
-        login_throttle_has_recent_success(tries, l->who, now)
+        login_throttle_has_recent_success(tries, *who, now)
             ? 0
-            : login_throttle_wait_ms(tries, l->where, max * THROTTLE_ADDRESS_FACTOR, now);
+            : login_throttle_wait_ms(tries, *where, max * THROTTLE_ADDRESS_FACTOR, now);
     call->retry_ms = wait > of_all ? wait : of_all;
     n->metrics.logins_limited += call->retry_ms > 0;
     return call->retry_ms ? ERR_LOGIN_TRIES : ERR_OK;
+}
+
+enum err login_throttle_basic_credential(struct call *call, struct span user, bool is_cached)
+{
+    struct login_throttle *tries = &call->node->state.identity->logins.tries;
+    int64_t now = loop_now_ms(call->node->loop);
+    uint64_t who = 0, where = 0;
+    enum err e = check_throttle(call, user, &who, &where);
+    /* A success also resets the count of failures, so a busy client must not record every one. */
+    if (e == ERR_OK && is_cached && who && !login_throttle_has_recent_success(tries, who, now))
+        login_throttle_record_success(tries, who, now);
+    return e;
 }
 
 static void record_attempt(struct login *l, enum err e)
@@ -628,7 +641,9 @@ void login_start_password_request(struct call *call, const struct request *r)
     if (e == ERR_OK) {
         l = login_new(call, hashes ? LOGIN_HASH : LOGIN_AUTHENTICATE, r->auth.user,
                       r->auth.password);
-        e = !l ? ERR_LOGINS_FULL : hashes ? ERR_OK : check_throttle(call, l);
+        e = l ? ERR_OK : ERR_LOGINS_FULL;
+        if (l && !hashes)
+            e = check_throttle(call, user_of(l), &l->who, &l->where);
     }
     if (e != ERR_OK) {
         if (l)
@@ -679,7 +694,7 @@ enum err login_check_password_hash(struct call *call, struct span user, struct s
     struct login *l = login_new(call, LOGIN_BASIC, user, password);
     if (!l)
         return ERR_LOGINS_FULL;
-    enum err e = check_throttle(call, l);
+    enum err e = check_throttle(call, user, &l->who, &l->where);
     if (e != ERR_OK) {
         detach_login(l);
         return e;
