@@ -712,10 +712,22 @@ static void on_replied(struct waiter *t, const struct reply *reply)
         deliver_reply(call, &filled);
 }
 
+/* Called when one of the stream's waits is over. After the last one, the JSON gateway reads the
+ * next message, and a gRPC stream ends if its client has half-closed it. */
+static void continue_keep_alive_stream(struct call *call)
+{
+    if (call_gateway(call))
+        call_gateway_resume(call);
+    else if (call->input_over && !call->waiter.waiting)
+        call_end(call, ERR_OK);
+}
+
 static void continue_after_read_index(struct call *call, enum err e)
 {
     if (call->abandoned_reads) {
         call->abandoned_reads--;
+        if (call->method && call->method->kind == GRPC_KEEP_ALIVE)
+            continue_keep_alive_stream(call);
         return;
     }
     enum err refusal = e == ERR_OK ? login_recheck_credential(call) : e;
@@ -763,12 +775,8 @@ static void on_lease_renewed(struct waiter *t, int64_t lease, enum err e, int64_
         return;
     }
     call_answer(call, &reply);
-    if (call->ended)
-        return;
-    if (call_gateway(call))
-        call_gateway_resume(call);
-    else if (call->input_over && !t->waiting)
-        call_end(call, ERR_OK);
+    if (!call->ended)
+        continue_keep_alive_stream(call);
 }
 
 static void on_lease_ttl(struct waiter *t, enum err e, int64_t ttl_ms)

@@ -332,6 +332,13 @@ void call_on_read_index(struct call *call, enum err e)
         call_fail(call, ERR_NO_LEADER);
 }
 
+/* No lease has the ID 0, so the response has the TTL 0, as for any other unknown lease. */
+static void answer_renewal_of_lease_zero(struct call *call, enum err e)
+{
+    call_hold(call); /* The delivery releases this hold. */
+    waiter_deliver_lease_renewal(&call->waiter, 0, e, 0);
+}
+
 void call_renew_lease(struct call *call, int64_t lease)
 {
     struct node *n = call->node;
@@ -339,6 +346,8 @@ void call_renew_lease(struct call *call, int64_t lease)
         leasing_renew_lease(n, &call->waiter, lease);
     else if (call_lacks_leader(call))
         call_end(call, ERR_NO_LEADER);
+    else if (lease == 0) /* forward_await_read_index would take it for a plain read. */
+        call_postpone(call, answer_renewal_of_lease_zero, ERR_OK);
     else
         forward_await_read_index(n, &call->waiter, lease);
 }
