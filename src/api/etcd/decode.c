@@ -362,7 +362,7 @@ static enum err decode_user_add(struct span in, struct arena *arena, struct requ
     return e == ERR_OK && m.hashed_password.len ? ERR_NOT_BUILT : e;
 }
 
-/* A ready-made hash is refused. If it were ignored, the user would get the empty password. */
+/* A ready-made hash is refused. Ignoring it would report success without setting it. */
 static enum err decode_user_password(struct span in, struct arena *arena, struct request *out)
 {
     struct pb_auth_user_change_password_request m;

@@ -236,7 +236,7 @@ static enum err authenticate_jwt(struct call *call, struct span said, bool may_w
 /* ---- HTTP Basic authentication (RFC 7617) ---- */
 
 static enum err authenticate_password(struct call *call, struct span said, struct span user,
-                                      struct span password, bool may_wait)
+                                      struct span password)
 {
     struct node *n = call->node;
     uint8_t hash[TOKEN_HASH];
@@ -244,8 +244,7 @@ static enum err authenticate_password(struct call *call, struct span said, struc
     login_hash_credential(n, said, hash);
     struct proof *p = token_cache_find(&n->state.identity->logins.passwords, hash, now);
     bool is_cached = p && p->number == credential_password_id(n, principal_name(p->who));
-    /* Without may_wait, the call has already passed the throttle once. */
-    enum err e = may_wait ? login_throttle_basic_credential(call, user, is_cached) : ERR_OK;
+    enum err e = login_throttle_basic_credential(call, user, is_cached);
     if (e != ERR_OK)
         return e;
     if (is_cached) {
@@ -253,12 +252,12 @@ static enum err authenticate_password(struct call *call, struct span said, struc
         return accept_cached(call, said, p, auth_revision(n->machine.auth));
     }
     /* The password may have just been set on another member. */
-    if (may_wait && may_lag(n))
+    if (may_lag(n))
         catch_up(call, LOGIN_CATCH_UP_MS);
     return call->caller.waits ? ERR_AUTH_FAILED : login_check_password(call, user, password);
 }
 
-static enum err authenticate_basic(struct call *call, struct span said, bool may_wait)
+static enum err authenticate_basic(struct call *call, struct span said)
 {
     struct buf plain;
     buf_open(&plain, &call->node->alloc);
@@ -268,7 +267,7 @@ static enum err authenticate_basic(struct call *call, struct span said, bool may
     if (colon) {
         size_t len = (size_t)(colon - plain.data);
         e = authenticate_password(call, said, span_of(plain.data, len),
-                                  span_of(colon + 1, plain.len - len - 1), may_wait);
+                                  span_of(colon + 1, plain.len - len - 1));
     }
     buf_close_wiped(&plain);
     return e;
@@ -383,6 +382,7 @@ static enum err authenticate_account_key(struct call *call, struct span said, bo
     return call->caller.waits ? ERR_AUTH_TOKEN : account_authenticate(call, said);
 }
 
+/* may_wait must be true for a Basic credential, because its password check makes the call wait. */
 static enum err authenticate(struct call *call, struct span said, bool may_wait)
 {
     struct caller *c = &call->caller;
@@ -392,7 +392,7 @@ static enum err authenticate(struct call *call, struct span said, bool may_wait)
     if (!c->exchanged && use_conn_cache(call, said))
         return ERR_OK;
     if (c->basic)
-        return authenticate_basic(call, said, may_wait);
+        return authenticate_basic(call, said);
     if (account_token_has_key_prefix(said))
         return authenticate_account_key(call, said, may_wait);
     if (token_is_revoked(call->node, said))
