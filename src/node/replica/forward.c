@@ -566,11 +566,36 @@ void forward_on_peer_lost(struct node *n, uint64_t peer)
     write_turn_on_peer_lost(n, peer);
 }
 
+/* Takes the readers that began to wait before before_ms out of the batches that have no read index
+ * yet, and queues them again. The other readers of these batches keep waiting for the reply. */
+static void requeue_overdue_readers(struct node *n, int64_t before_ms)
+{
+    struct forward *f = &n->state.replica->forward;
+    for (size_t k = f->batches.n; k-- > 0;) {
+        struct read_batch *b = &f->batches.items[k];
+        size_t kept = 0;
+        if (b->known)
+            continue;
+        for (size_t i = 0; i < b->readers.n; i++) {
+            struct reader r = b->readers.items[i];
+            if (r.since_ms < before_ms)
+                VEC_PUSH(&f->gathered, &n->alloc, r);
+            else
+                b->readers.items[kept++] = r;
+        }
+        b->readers.n = kept;
+        if (!kept)
+            requeue_batch(n, k);
+    }
+}
+
 void forward_expire_requests(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
     int64_t before = loop_now_ms(n->loop) - REQUEST_TIMEOUT_MS;
     fail_requests(n, 0, before, ERR_TIMEOUT);
+    /* Overdue readers must fail in this call. The next loop iteration would send them again. */
+    requeue_overdue_readers(n, before);
     size_t kept = 0, count = f->gathered.n;
     for (size_t i = 0; i < count; i++) {
         struct reader r = f->gathered.items[i];
@@ -583,9 +608,4 @@ void forward_expire_requests(struct node *n)
         memmove(f->gathered.items + kept, f->gathered.items + count,
                 (f->gathered.n - count) * sizeof(*f->gathered.items));
     f->gathered.n -= count - kept;
-    for (size_t k = f->batches.n; k-- > 0;) {
-        struct read_batch *b = &f->batches.items[k];
-        if (!b->known && b->readers.n && b->readers.items[0].since_ms < before)
-            requeue_batch(n, k); /* the next tick fails its readers */
-    }
 }

@@ -45,3 +45,38 @@ TEST(forward_ignores_a_reply_to_the_previous_process)
     EXPECT(reply(n, id, 9) == 9);
     stop_follower(n);
 }
+
+struct test_reader {
+    struct waiter waiter;
+    enum err result;
+};
+
+static void on_read(struct waiter *t, enum err e)
+{
+    ((struct test_reader *)(void *)t)->result = e;
+}
+
+static void add_reader(struct node *n, struct read_batch *b, struct test_reader *t, int64_t age_ms)
+{
+    static const struct waiter_ops ops = { .read = on_read };
+    struct reader r = { .waiter = &t->waiter, .since_ms = loop_now_ms(n->loop) - age_ms };
+    *t = (struct test_reader){ .waiter = { .ops = &ops, .waiting = 1 } };
+    VEC_PUSH(&b->readers, &n->alloc, r);
+}
+
+/* Such a reader waited for a leader first, so it is older than its request to that leader. */
+TEST(forward_fails_an_overdue_reader_whose_request_is_recent)
+{
+    struct node *n = start_follower(1);
+    struct forward *f = &n->state.replica->forward;
+    struct test_reader recent, overdue;
+    struct read_batch b = { .id = forward_request_read_index(n) };
+    add_reader(n, &b, &recent, 0);
+    add_reader(n, &b, &overdue, REQUEST_TIMEOUT_MS + 1);
+    VEC_PUSH(&f->batches, &n->alloc, b);
+    forward_expire_requests(n);
+    EXPECT(overdue.waiter.waiting == 0 && overdue.result == ERR_TIMEOUT);
+    EXPECT(recent.waiter.waiting == 1 && f->gathered.n == 0 && f->batches.n == 1);
+    EXPECT(reply(n, b.id, 9) == 9 && f->batches.items[0].known);
+    stop_follower(n);
+}
