@@ -542,6 +542,10 @@ void consul_build_error_response(enum err e, const char *detail, struct arena *a
         { ERR_TIMEOUT, 500, "No cluster leader" },
         { ERR_UNHEALTHY, 500, "No cluster leader" },
     };
+    if (detail && (e == ERR_TIMEOUT || e == ERR_LEADER_FAILED)) {
+        consul_format_response(arena, 500, out, "No cluster leader: %s", detail);
+        return;
+    }
     for (size_t i = 0; i < sizeof(known) / sizeof(known[0]); i++)
         if (known[i].err == e) {
             consul_build_text_response(known[i].status, span_text(known[i].text), out);

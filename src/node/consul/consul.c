@@ -390,6 +390,11 @@ static void refused(struct call_request *request, enum err e)
         q->step(q, NULL);
         return;
     }
+    bool outcome_unknown = q->owner->proposed && (e == ERR_TIMEOUT || e == ERR_LEADER_FAILED);
+    if (outcome_unknown && q->owner->conn && !q->owner->ended) {
+        call_refuse_http(q->owner, e, "the write may still have been applied");
+        return;
+    }
     if (q->call.op != CONSUL_SESSION_DESTROY || e != ERR_LEASE_NOT_FOUND) {
         call_end(q->owner, e);
         return;
