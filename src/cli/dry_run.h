@@ -51,7 +51,7 @@ int dry_run_print(const char *skipped_checks);
 bool cli_needs_confirmation(const struct options *o);
 int cli_prompt_confirmation(const struct options *o);
 /* Asks for confirmation on a terminal before an unrelated file at `path` is overwritten.
- * `has_expected_content` tells from a file's first bytes whether it has the expected content, and
+ * `has_expected_content` checks a file's first bytes for the expected content, and
  * `expected_content` names that content, such as "a backup". Returns EXIT_DONE if the file may be
  * written. The subcommand must set cli_verb.confirms. */
 int cli_confirm_file_overwrite(const struct options *o, const char *path,

@@ -98,7 +98,7 @@ void login_close(struct node *n);        /* call after all calls have ended */
 void login_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count);
 
 /* Fails with ERR_LOGIN_TRIES if the user or the caller's address is blocked for wrong passwords. A
- * cached password is refused too, or a blocked caller could tell a right guess from a wrong one. */
+ * cached password is refused too. Otherwise a blocked caller could keep testing passwords. */
 enum err login_throttle_basic_credential(struct call *call, struct span user,
                                          bool is_cached) MUST_CHECK;
 

@@ -407,8 +407,8 @@ static void record_attempt(struct login *l, enum err e)
     login_throttle_record_failure(tries, l->where, now);
 }
 
-/* Returns NULL if the queue is full. Duplicates take no place in it, but are refused too: otherwise
- * the refusal would tell an uncounted guess from the password of a waiting login. */
+/* Returns NULL if the queue is full. A duplicate of a queued login is refused too. Otherwise an
+ * attacker could test guesses against queued passwords without counting as a failed login. */
 static struct login *login_new(struct call *call, enum login_kind kind, struct span user,
                                struct span password)
 {

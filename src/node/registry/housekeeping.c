@@ -77,7 +77,7 @@ void registry_purge_expired_instances_step(struct node *n)
      * deregistration would be undone by an older provisional registration. */
     bool keeps_tombstones = registry_any_member_may_have_unmerged_writes(n);
     /* Keep the revocation records of expired tokens as long as the tombstones. The merge of a
-     * provisional write needs those records to tell whether its token was logged out before it
+     * provisional write needs those records to check whether its token was revoked before it
      * expired. */
     revocations_keep_expired(n, keeps_tombstones);
     d->lists_due = true;

@@ -133,8 +133,8 @@ static void stored(struct journal_wait *wait, enum err e)
     finish(w, e);
 }
 
-/* Waits for room in a full journal. This member has a leader or lost it only recently, so the
- * cluster may just be slow, and then the merge will soon make room. The write may already have been
+/* Waits for space in a full journal. This member has a leader or lost it only recently, so the
+ * cluster may be slow, in which case the merge soon frees space. The write may already have been
  * proposed and could still be committed, so giving up is reported as a timeout. */
 static void await_journal_room(struct registry_work *w)
 {
