@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 import tempfile
+import time
 
 from lib.cluster import TOKEN, Member, free_port
 from lib.etcd_api import pb
@@ -28,6 +29,14 @@ def request(port, method, path, body=None, headers=None):
         return Answer(a.status, "1.1", {k.lower(): v for k, v in a.getheaders()}, a.read())
 
 
+def wait_for_next_millisecond():
+    """Regions order concurrent writes by their millisecond, and break a tie by a random ID. After
+    this wait, a test's next write is the later one in every region."""
+    started_ms = time.time_ns() // 10 ** 6
+    while time.time_ns() // 10 ** 6 == started_ms:
+        time.sleep(0.0002)
+
+
 class Region:
     """One cluster. Requests go to its member `door`."""
 
@@ -46,7 +55,10 @@ class Region:
 
     def ask(self, method, path, body=None, **headers):
         headers = {k.replace("_", "-"): v for k, v in {**self.headers, **headers}.items() if v}
-        return request(self.door.port, method, "/v1/" + path, body, headers)
+        answer = request(self.door.port, method, "/v1/" + path, body, headers)
+        if method != "GET":
+            wait_for_next_millisecond()
+        return answer
 
     def do(self, method, path, body=None, **headers):
         a = self.ask(method, path, body, **headers)
