@@ -518,6 +518,59 @@ class Signed(unittest.TestCase):
         door.put(b"a", b"1", root)
         self.assertIn(b"events", etcd.readline())
 
+    def test_a_restart_keeps_valid_tokens_valid_and_revoked_tokens_revoked(self):
+        secret = secrets.token_hex(32).encode()
+        key = self.enterContext(tempfile.NamedTemporaryFile(buffering=0))
+        key.write(secret)
+        node = self.enterContext(self.node("HS256", key.name, ttl="1h"))
+
+        def connect():
+            door = Door(node.endpoint)
+            self.addCleanup(door.channel.close)
+            return door
+
+        def restart(door):
+            door.channel.close()
+            node.stop()
+            node.start()
+            return connect()
+        door = connect()
+        door.enable()
+        root, ann, revoked = door.login("root", "root"), door.login("ann", "ann"), {}
+        for name in "logout", "password", "deleted", "recreated":
+            door.user(name, "x", root, "app")
+            revoked[name] = door.login(name, "x")
+        oidc.ask(node, "PUT", "users/sso", {"roles": ["app"]}, root, 200)
+        claims = json.loads(unb64(door.login("ann", "ann").split(".")[1]))
+        del claims["confman_password"]
+        revoked["sso"] = hs256(secret, {"alg": "HS256"}, dict(claims, username="sso"))
+        for token in revoked.values():
+            door.get(b"a", token)
+        oidc.ask(node, "POST", "logout", {}, revoked["logout"], 200)
+        door.password("password", "x", root)
+        for name in "deleted", "recreated", "sso":
+            door.auth("UserDelete", pb.AuthUserDeleteRequest(name=name), root)
+        door.user("recreated", "x", root, "app")
+        oidc.ask(node, "PUT", "users/sso", {"roles": ["app"]}, root, 200)
+        door = restart(door)
+        door.put(b"a", b"1", ann)
+        for name, token in revoked.items():
+            self.assertEqual(refusal(door.get, b"a", token), BAD_TOKEN, name)
+        door.password("ann", "ann", root)
+        self.assertEqual(refusal(door.get, b"a", ann), BAD_TOKEN)
+
+        before = door.login("ann", "ann")
+        door.auth("AuthDisable", pb.AuthDisableRequest(), root)
+        door.auth("AuthEnable", pb.AuthEnableRequest())
+        self.assertEqual(refusal(door.get, b"a", before), BAD_TOKEN)
+        after = door.login("root", "root")
+        door.user("other", "x", after)
+        # This grant changes nothing, but is in the history of changes.
+        door.auth("UserGrantRole", pb.AuthUserGrantRoleRequest(user="ann", role="app"), after)
+        door = restart(door)
+        door.get(b"a", after)
+        self.assertEqual(refusal(door.get, b"a", before), BAD_TOKEN)
+
     def test_only_the_public_key(self):
         with tempfile.TemporaryDirectory() as folder:
             private, public = make_keys(folder, "-algorithm", "ED25519")

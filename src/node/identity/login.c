@@ -189,16 +189,20 @@ static bool is_issued_here(const struct node *n, const struct jwt_claims *claims
  * is therefore checked by its password ID alone, and refused if it has none. */
 static bool find_local_revision(struct node *n, const struct jwt_claims *claims, uint64_t *out)
 {
+    const struct logins *l = &n->state.identity->logins;
     uint64_t now = auth_revision(n->machine.auth);
     bool own = is_issued_here(n, claims);
     /* Outside regions, a cluster that cannot sign leaves passwords to the issuer of its tokens. */
-    bool only_verifies =
-        !key_can_sign(n->state.identity->logins.key) && !regions_local_name(n->machine.regions).len;
+    bool only_verifies = !key_can_sign(l->key) && !regions_local_name(n->machine.regions).len;
     if (!claims->cluster || only_verifies) {
         *out = claims->revision;
         return true;
     }
     *out = own && claims->revision < now ? claims->revision : now;
+    /* The password ID stands in for the changes that this member has no record of. Hashes are
+     * salted, so it differs after a password change or a re-creation of the user. */
+    if (claims->password_id && *out >= l->disabled_revision && *out < l->ages.since)
+        *out = l->ages.since;
     return (own || claims->password_id) &&
            claims->password_id == credential_password_id(n, claims->user);
 }

@@ -46,7 +46,9 @@ struct logins {
     bool look;       /* the credentials of open streams must be rechecked */
     /* While open streams are being rechecked, the user who was deleted or got a new password. */
     struct span changed;
-    uint64_t disabled_revision; /* the auth revision at which authentication was last disabled */
+    /* The auth revision at which authentication was last disabled. It can be too high after a
+     * restart or after loading a checkpoint. */
+    uint64_t disabled_revision;
     VEC(struct call *) waiting;
     struct login *first, **last; /* queue of password checks and hashes */
     struct map checks; /* the queued and running password checks, by the start of their digest */

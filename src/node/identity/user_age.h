@@ -2,16 +2,16 @@
  * token contains the auth revision at which it was issued. Comparing the two lets a token stay
  * valid when only other users or roles change.
  *
- * The table is in memory, and covers only the changes since this member started. A token from
- * before the start is rejected if any user or role changed between its issue and the start. */
+ * The table is in memory, and covers only the changes since this member started. An older token is
+ * checked by its password ID (login.c). If it has none, it is rejected if any user or role changed
+ * between its issue and the start. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
 #include "base/map.h"
 #include "base/span.h"
 
-/* Most users tracked. Beyond this, the table is cleared and all tokens issued before then become
- * invalid. */
+/* Most users tracked. Beyond this, the table is cleared. */
 enum { USER_AGES_MAX = 10000 };
 
 struct password_revisions {
@@ -23,7 +23,7 @@ struct password_revisions {
 
 void password_revisions_open(struct password_revisions *revisions, struct alloc *alloc);
 void password_revisions_close(struct password_revisions *revisions);
-/* Clears the table, which invalidates all tokens issued before this auth revision. */
+/* Clears the table, which then covers only the changes after this auth revision. */
 void password_revisions_reset(struct password_revisions *revisions, uint64_t revision);
 void password_revisions_record_change(struct password_revisions *revisions, struct span user,
                                       uint64_t revision);
