@@ -175,6 +175,35 @@ class TokenTest(Case):
             self.root.native("DELETE", "quotas/user/" + user)
             self.assertEqual(grandchild.status("secret/data/app/a"), 200)
 
+    def limit(self, user: str) -> None:
+        self.root.native("PUT", "quotas/user/" + user, rate=1, burst=1)
+        self.addCleanup(self.root.native, "DELETE", "quotas/user/" + user)
+
+    def test_only_successful_logins_count_against_the_users_rate_limit(self) -> None:
+        self.root.native("PUT", "users/rated", roles=[])
+        self.root.native("POST", "users/rated?action=password", password="pw")
+        self.root.write("auth/userpass/users/bob", password="pw")
+        role = self.root.approle("often", policies="app")
+        for user, path, body, secret in (
+                ("rated", "userpass/login/rated", {"password": "pw"}, "password"),
+                ("vault:userpass-bob:bob", "userpass/login/bob", {"password": "pw"}, "password"),
+                ("vault:approle:often", "approle/login", role, "secret_id")):
+            def log_in(**changes: str) -> int:
+                return int(self.nobody.ask("PUT", "auth/" + path, body | changes)[0])
+            self.limit(user)
+            self.assertEqual([log_in(**{secret: "wrong"}) for _ in range(2)], [400, 400])
+            self.assertEqual(log_in(), 200)
+            wait_until(lambda: log_in() == 429, 30, user + " is rate limited")
+
+    def test_a_rate_limited_login_is_no_use_of_the_secret_id(self) -> None:
+        def limited_login() -> dict[str, str] | None:
+            role = self.root.approle("single", policies="app", secret_id_num_uses=1)
+            return role if self.nobody.ask("PUT", "auth/approle/login", role)[0] == 429 else None
+        self.limit("vault:approle:single")
+        role = wait_until(limited_login, 30, "a login is rate limited")
+        wait_until(lambda: self.nobody.ask("PUT", "auth/approle/login", role)[0] == 200, 30,
+                   "the retry succeeds")
+
     def test_the_list_of_visible_mounts_is_rate_limited(self) -> None:
         token = self.nobody.login("approle/login", **self.root.approle("lister", policies="app"))
         self.assertEqual(token.status("sys/internal/ui/mounts"), 200)

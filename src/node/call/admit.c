@@ -319,6 +319,13 @@ enum err call_admit_stream(struct call *call, const struct request *r)
     return admit_check_rate_limit(call, r->author, keys.items, keys.n);
 }
 
+enum err call_rate_limit_login(struct call_request *request, struct span user)
+{
+    if (!request->auth_enabled || span_equal(request->user, user))
+        return ERR_OK;
+    return admit_check_rate_limit(request->call, user, NULL, 0);
+}
+
 bool call_admit_user(struct node *n, struct span user)
 {
     bool limited = limit_take(n->machine.limit, user, NULL, 0, loop_now_ms(n->loop)) > 0;

@@ -140,6 +140,17 @@ void vault_set_caller(struct vault_work *w, const struct bearer_token *t)
     call_set_request_user_from_login(&w->pipeline);
 }
 
+bool vault_rate_limit_login(struct vault_work *w, const struct bearer_token *t)
+{
+    if (w->login_counted)
+        return true;
+    w->login_counted = true;
+    enum err e = call_rate_limit_login(&w->pipeline, token_user_name(w, t));
+    if (e != ERR_OK)
+        vault_set_caller(w, t); /* The audit record of the refusal names the user. */
+    return vault_check_err(w, e);
+}
+
 /* Rejects the request. A denied read of a secret or transit key is recorded in the audit log. */
 static bool deny(struct vault_work *w, enum err e)
 {

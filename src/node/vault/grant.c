@@ -197,6 +197,9 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     } else {
         assign_policies(w, l, t);
     }
+    /* A dry run counts too, so that a rate-limited login does not use up an AppRole secret ID. */
+    if (!vault_rate_limit_login(w, t))
+        return false;
     if (!l->by_password)
         bind_to_mount(w, t);
     if (!l->dry_run) {

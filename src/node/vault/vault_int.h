@@ -99,6 +99,7 @@ struct vault_work {
     enum err unproven; /* why authentication failed, or ERR_OK */
     bool judged, used;
     bool has_use_limit; /* the route needs a token, and the token has num_uses */
+    bool login_counted; /* the login has counted against its user's rate limit */
     /* True once an authorized request has made an intermediate write; it is then not authorized
      * again. */
     bool begun;
@@ -279,6 +280,8 @@ const char *vault_permission_key(struct vault_work *w, const struct vault_mount 
                                  const struct vault_route *r, const char *name);
 /* Records the holder of t as the caller, for the audit log and as the author of writes. */
 void vault_set_caller(struct vault_work *w, const struct bearer_token *t);
+/* Counts a verified login, once, against the rate limit of the user of its new token t. */
+bool vault_rate_limit_login(struct vault_work *w, const struct bearer_token *t);
 bool vault_is_root(struct vault_work *w, const struct bearer_token *t);
 json_t *vault_get_token_policies(struct vault_work *w, const struct bearer_token *t);
 /* The roles that the token has lost because its user has. Their policies still restrict it. */
