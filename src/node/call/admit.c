@@ -465,11 +465,26 @@ enum err admit_reserve_memory(struct call *call, size_t bytes)
     }
     if (n->state.serve->answer_bytes + bytes > n->state.serve->answer_bytes_max) {
         admit_count_refusal(call);
+        n->state.serve->evict_until_ms = loop_now_ms(n->loop) + NET_STALL_S * 1000;
         return ERR_ANSWERS_FULL;
     }
     n->state.serve->answer_bytes += bytes;
     call->answer_bytes += bytes;
     return ERR_OK;
+}
+
+void admit_check_unread_responses(struct node *n)
+{
+    struct serve *s = n->state.serve;
+    if (!s->answer_bytes)
+        return;
+    bool evict = loop_now_ms(n->loop) < s->evict_until_ms;
+    for (struct conn *c = s->conns; c; c = c->next)
+        if (c->answer_bytes || (c->call && c->call->answer_bytes))
+            net_conn_check_stall(&c->net, evict);
+    for (size_t i = 0; i < s->calls.n; i++)
+        if (s->calls.items[i]->answer_bytes && s->calls.items[i]->stream)
+            net_stream_check_stall(s->calls.items[i]->stream, evict);
 }
 
 /* An overestimate takes budget from other responses, so an estimate may use only a fraction of the

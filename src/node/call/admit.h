@@ -34,6 +34,9 @@ void admit_count_refusal(struct call *call);
 /* Reserves more bytes for a response that is built incrementally or is already encoded. Returns the
  * same errors as admit_response. */
 enum err admit_reserve_memory(struct call *call, size_t bytes) MUST_CHECK;
+/* Called every second. If a response was recently refused for lack of memory, aborts the responses
+ * that hold memory and whose clients have stopped reading. */
+void admit_check_unread_responses(struct node *n);
 /* Returns a response size that is certain to be admitted now. */
 size_t admit_safe_response_size(const struct call *call);
 /* These two estimate the encoded size, in bytes, of key-value pairs and of a reply. */

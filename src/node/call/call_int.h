@@ -79,6 +79,7 @@ struct serve {
     VEC(struct download *) downloads;
     struct backups *backups;               /* NULL if --backup-dir is not set */
     size_t answer_bytes, answer_bytes_max; /* memory of unsent large responses, and its limit */
+    int64_t evict_until_ms;                /* unread responses are aborted until this loop time */
     size_t queue_bytes_max;                /* limit on the memory of all connection queues */
     bool status_is_public;                 /* an address of --listen-metrics is not loopback */
     /* True if authentication must be enabled, because nothing else protects some listener on a

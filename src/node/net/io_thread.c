@@ -92,6 +92,8 @@ static void run_stream_command(const struct net_batch *b, const struct record *r
         /* Add the core thread's estimate of the response's size, not the encoded size. The core
          * thread has counted the estimate, and both threads' byte counts must agree. */
         io_thread_count_bytes_queued_on_stream(s, r->deferred->bytes);
+    } else if (r->kind == ORDER_CHECK_STALL) {
+        net_stream_check_stall(&s->local, r->second_flag);
     } else if (r->kind == ORDER_GRPC_RESPOND) {
         net_grpc_send_headers(&s->local);
     } else if (r->kind == ORDER_GRPC_FINISH) {
@@ -126,6 +128,8 @@ static void run_conn_command(const struct net_batch *b, const struct record *r)
     } else if (r->kind == ORDER_AWAIT_DRAIN) {
         c->written++;
         transport_mark_dirty(c->transport);
+    } else if (r->kind == ORDER_CHECK_STALL) {
+        net_conn_check_stall(c, r->second_flag);
     } else if (r->kind == ORDER_HANG_UP) {
         net_close_after_flush(c);
     } else {

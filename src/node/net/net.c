@@ -150,6 +150,7 @@ void net_collect_metrics(const struct net *net, struct metrics *m, struct gauges
     m->sent_bytes = sum(net, NET_SENT_BYTES);
     m->protocol_errors = sum(net, NET_PROTOCOL_ERRORS);
     m->connections_timed_out = sum(net, NET_TIMED_OUT);
+    m->answers_aborted = sum(net, NET_EVICTED);
     m->network_rest_requests = net->preparsed_count;
     m->network_encoded = net->deferreds;
     m->network_pauses = 0;

@@ -53,6 +53,10 @@ struct net_stream {
     /* One-based position in the network thread's list of streams to close; 0 if not listed. */
     size_t finished_place;
     int64_t written, taken; /* bytes passed to the network thread, and bytes that it has sent */
+    /* The unsent bytes at the last stall check, and the transport's `stall_clock` when the stream
+     * was last seen not to be stalled. */
+    size_t checked_bytes;
+    uint32_t progress_at;
 };
 
 struct net_head {
@@ -191,6 +195,15 @@ void net_close_after_flush(struct net_conn *c);
 void net_abort_conn(struct net_conn *c); /* closes at once; no further request is delivered */
 /* Call after the connection's `gone` callback; then c may be freed. */
 void net_release_closed_conn(struct net_conn *c);
+
+/* ---- timeout.c: clients that do not read ---- */
+
+enum { NET_STALL_S = 10 };
+
+/* Call these once a second to track whether the client reads its output. If `evict` is set and the
+ * client has read nothing for NET_STALL_S, they close the connection or reset the stream. */
+void net_conn_check_stall(struct net_conn *c, bool evict);
+void net_stream_check_stall(struct net_stream *s, bool evict);
 
 /* ---- deferred.c: responses that a connection's network thread encodes ----
  *

@@ -27,6 +27,7 @@ enum net_counter {
     NET_SENT_BYTES,
     NET_PROTOCOL_ERRORS,
     NET_TIMED_OUT,
+    NET_EVICTED, /* connections and streams that a stall check has ended */
     NET_CLOSED, /* closed sockets */
     NET_COUNTERS,
 };
@@ -87,6 +88,12 @@ struct transport {
     /* Data was written that the peer's TCP stack may not have acknowledged yet. While this is set,
      * the socket is checked for an unreachable peer. */
     bool unproven;
+    bool stall_check_pending; /* the next attempt to send advances stall_clock */
+    /* Counts the seconds with a stall check and an attempt to send. Unlike real time, it does not
+     * blame the client for a pause of this thread. */
+    uint32_t stall_clock;
+    /* The stall_clock when the socket, and any of the checked streams, last made progress. */
+    uint32_t socket_progress_at, stream_progress_at;
     /* When the current timeout period began. For HTTP/1.1 that is the accept or the end of the last
      * request; for HTTP/2 and WebSocket, the last input, ping or close frame. */
     int64_t since_ms;

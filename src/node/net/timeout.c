@@ -1,5 +1,5 @@
-/* Timeouts for clients that are slow to send a request, idle, or unreachable. */
-#include "node/net/net_int.h"
+/* Timeouts for clients that are slow to send a request, idle, unreachable, or not reading. */
+#include "node/net/net_thread.h"
 
 static void time_out(struct transport *t)
 {
@@ -90,4 +90,53 @@ void transports_check_timeouts(struct net_loop *l)
     for (struct transport *t = l->transports; t; t = t->next)
         if (!t->gone)
             check_timeouts(t, now);
+}
+
+/* ---- clients that do not read ---- */
+
+static bool is_stalled_since(const struct transport *t, uint32_t progress_at)
+{
+    return t->stall_clock - progress_at >= NET_STALL_S;
+}
+
+void net_conn_check_stall(struct net_conn *c, bool evict)
+{
+    struct transport *t = c->transport;
+    if (c->thread)
+        net_thread_add_command(c, ORDER_CHECK_STALL)->second_flag = evict;
+    if (!t || t->gone)
+        return;
+    /* Try to send, because the kernel reports a socket as writable only when much of its buffer is
+     * free, which takes a slow reader a long time. */
+    t->stall_check_pending = true;
+    transport_mark_dirty(t);
+    if (evict && is_stalled_since(t, t->socket_progress_at)) {
+        net_counter_add(t->on, NET_EVICTED, 1);
+        transport_abort(t);
+    }
+}
+
+void net_stream_check_stall(struct net_stream *s, bool evict)
+{
+    struct transport *t = s->conn->transport;
+    if (!t) {
+        struct record *r = net_thread_add_command(s->conn, ORDER_CHECK_STALL);
+        r->stream = s->id;
+        r->second_flag = evict;
+        return;
+    }
+    net_conn_check_stall(s->conn, evict);
+    /* A stream is not stalled while it waits for the socket, or while the client is reading
+     * another of the checked streams. */
+    size_t unsent = h2_stream_queued(s->h2);
+    if (unsent < s->checked_bytes)
+        t->stream_progress_at = t->stall_clock;
+    if (!unsent || unsent != s->checked_bytes || t->out.len)
+        s->progress_at = t->stall_clock;
+    s->checked_bytes = unsent;
+    if (evict && is_stalled_since(t, s->progress_at) &&
+        is_stalled_since(t, t->stream_progress_at)) {
+        net_counter_add(t->on, NET_EVICTED, 1);
+        h2_reset(s->h2, H2_CANCEL);
+    }
 }

@@ -289,6 +289,10 @@ static bool send_output(struct transport *t, size_t most)
             transport_restart_keepalive_timeout(t);
     }
     net_counter_add(t->on, NET_SENT_BYTES, done);
+    t->stall_clock += t->stall_check_pending;
+    t->stall_check_pending = false;
+    if (done || !full)
+        t->socket_progress_at = t->stall_clock;
     drop_sent(t, done);
     t->on->sent_in_turn += done;
     if (!t->out.len)
