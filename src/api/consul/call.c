@@ -538,11 +538,11 @@ void consul_build_error_response(enum err e, const char *detail, struct arena *a
         { ERR_AUTH_OLD_REVISION, 403, "ACL not found" },
         { ERR_NO_LEADER, 500, "No cluster leader" },
         { ERR_LEADER_CHANGED, 500, "No cluster leader" },
-        { ERR_LEADER_FAILED, 500, "No cluster leader" },
+        { ERR_LEADER_FAILED, 500, "No cluster leader: " CONSUL_OUTCOME_UNKNOWN },
         { ERR_TIMEOUT, 500, "No cluster leader" },
         { ERR_UNHEALTHY, 500, "No cluster leader" },
     };
-    if (detail && (e == ERR_TIMEOUT || e == ERR_LEADER_FAILED)) {
+    if (detail && e == ERR_TIMEOUT) {
         consul_format_response(arena, 500, out, "No cluster leader: %s", detail);
         return;
     }

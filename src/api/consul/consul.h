@@ -247,6 +247,9 @@ __attribute__((format(printf, 4, 5))) void consul_format_response(struct arena *
  * equivalent. */
 void consul_build_error_response(enum err e, const char *detail, struct arena *arena,
                                  struct http_answer *out);
+/* The detail for a write that fails with ERR_TIMEOUT. ERR_LEADER_FAILED always has it, because a
+ * read does not get that error. */
+#define CONSUL_OUTCOME_UNKNOWN "the write may still have been applied"
 void consul_build_empty_response(struct http_answer *out); /* an empty 200 response */
 
 /* True for catalog/services without a filter. Its result changes only with the set of service names

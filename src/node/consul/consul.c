@@ -390,9 +390,8 @@ static void refused(struct call_request *request, enum err e)
         q->step(q, NULL);
         return;
     }
-    bool outcome_unknown = q->owner->proposed && (e == ERR_TIMEOUT || e == ERR_LEADER_FAILED);
-    if (outcome_unknown && q->owner->conn && !q->owner->ended) {
-        call_refuse_http(q->owner, e, "the write may still have been applied");
+    if (e == ERR_TIMEOUT && q->owner->proposed && q->owner->conn && !q->owner->ended) {
+        call_refuse_http(q->owner, e, CONSUL_OUTCOME_UNKNOWN);
         return;
     }
     if (q->call.op != CONSUL_SESSION_DESTROY || e != ERR_LEASE_NOT_FOUND) {

@@ -28,6 +28,9 @@ struct registry_work {
     /* True if a heartbeat is writing only the check's new output. The heartbeat succeeds even if
      * that write fails. */
     bool output_only;
+    /* True if the write can take effect even if the request fails from now on, because it is in the
+     * journal, or was proposed and not rejected. */
+    bool may_take_effect;
 };
 
 /* Describes the write to the request pipeline. The instance's key is passed only to select rate
@@ -108,6 +111,8 @@ static void cancel_waits(struct call_request *request)
     registry_journal_cancel_wait(&w->stored);
 }
 
+/* Reports the result. If a failed write may still take effect, the error is ERR_TIMEOUT, which
+ * every API reports as an unknown outcome. */
 static void finish(struct registry_work *w, enum err e)
 {
     call_detach_request_without_response(w->request);
@@ -118,6 +123,8 @@ static void finish(struct registry_work *w, enum err e)
             registry_allows_provisional_writes(n))
             registry_record_ttl_update_time_for_merge(n, &w->ask, &w->place, w->accepted_ms);
     }
+    if (e != ERR_OK && e != ERR_LEADER_FAILED && w->may_take_effect)
+        e = ERR_TIMEOUT;
     w->done(w->call, e);
 }
 
@@ -170,10 +177,13 @@ static void add_to_journal(struct registry_work *w)
     registry_notify_of_provisional_changes(n);
     audit_log_sensitive_read(w->call, "provisional", names, &w->instance.key, 1, e);
     w->stored.stored = stored;
-    if (e == ERR_OK)
-        registry_journal_await_sync(n, &w->stored);
-    else
+    if (e != ERR_OK) {
         stored(&w->stored, e);
+        return;
+    }
+    /* The entry is merged from memory even if the sync fails or the call is aborted. */
+    w->may_take_effect = w->call->proposed = true;
+    registry_journal_await_sync(n, &w->stored);
 }
 
 /* True if the transaction moves a health check from another instance to this one. Such a write
@@ -315,6 +325,8 @@ static bool must_be_provisional(const struct registry_work *w)
 static void refused(struct call_request *request, enum err e)
 {
     struct registry_work *w = request->context;
+    if (e != ERR_TIMEOUT && e != ERR_LEADER_FAILED)
+        w->may_take_effect = false;
     if (w->output_only)
         finish(w, ERR_OK);
     else if (may_be_provisional(w) && (e == ERR_NO_LEADER || e == ERR_TIMEOUT ||
@@ -374,6 +386,7 @@ static bool on_conflict(struct call_request *request, const struct reply *reply)
     (void)reply;
     loop_timer_clear(w->call->node->loop, &w->timer);
     w->stamp = 0;
+    w->may_take_effect = false;
     return true;
 }
 
@@ -389,6 +402,7 @@ static void commit(struct registry_work *w, const struct txn *t)
     if (may_be_provisional(w) && !moves_check(w, t))
         loop_timer_set(n->loop, &w->timer, w->began_ms + PARTITION_WAIT_MS);
     w->stamp = loop_wall_ms(n->loop);
+    w->may_take_effect = true;
     call_commit(&w->commit, &r);
 }
 
