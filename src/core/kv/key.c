@@ -293,6 +293,11 @@ struct kv_version *key_take_oldest(struct alloc *alloc, struct kv_key *key)
 size_t key_before(const struct kv_key *key, int64_t revision, uint32_t sub)
 {
     size_t low = 0, high = key_count(key);
+    /* Most searches end at either end of the history, and each probe is likely a cache miss. */
+    if (!high || key_newest(key)->mod_revision < revision)
+        return high;
+    if (key_at(key, 0)->mod_revision > revision)
+        return 0;
     while (low < high) {
         size_t middle = low + (high - low) / 2;
         const struct kv_version *v = key_at(key, middle);
