@@ -61,13 +61,32 @@ static bool skip_group(struct span *in, uint32_t number)
     return true;
 }
 
-bool pb_next(struct span *in, struct pb_field *out)
+__attribute__((noinline)) static bool take_any_field(struct span *in, struct pb_field *out)
 {
     out->number = 0;
     out->bytes = SPAN_NONE;
     if (!take_tag(in, &out->tag))
         return false;
     return (out->tag & 7) == PB_GROUP ? skip_group(in, out->tag >> 3) : take_value(in, out);
+}
+
+/* Most fields have a tag of one byte, and a number or length of one byte. */
+bool pb_next(struct span *in, struct pb_field *out)
+{
+    if (in->len < 2)
+        return take_any_field(in, out);
+    uint8_t tag = in->data[0], number = in->data[1];
+    struct span rest = span_from(*in, 2);
+    if ((tag | number) >= 0x80 || !(tag >> 3))
+        return take_any_field(in, out);
+    if ((tag & 7) == PB_VARINT)
+        *out = (struct pb_field){ .tag = tag, .number = number };
+    else if ((tag & 7) == PB_BYTES && number <= rest.len)
+        *out = (struct pb_field){ .tag = tag, .bytes = span_of(rest.data, number) };
+    else
+        return take_any_field(in, out);
+    *in = span_from(rest, out->bytes.len);
+    return true;
 }
 
 size_t pb_count(struct span in, uint32_t tag)
