@@ -40,69 +40,81 @@ static struct tree_node *balance(const struct tree_type *type, struct tree_node 
     return rotate(type, n, side);
 }
 
-/* The subtree on one side of n was so high, and is now another. Most changes end a level or two
- * above their leaf: nothing further up needs a look then, unless it keeps sums. */
-static inline struct tree_node *replace(const struct tree_type *type, struct tree_node *n, int side,
-                                        int32_t before, struct tree_node *child)
+/* The links that lead from the root to a changed node. */
+struct trail {
+    struct tree_node **links[TREE_HEIGHT_MAX];
+    size_t n;
+};
+
+static struct tree_node **follow(struct trail *trail, struct tree_node **link, int side)
 {
-    n->child[side] = child;
-    return height(child) == before && !type->update ? n : balance(type, n);
+    CHECK(trail->n < TREE_HEIGHT_MAX);
+    trail->links[trail->n++] = link;
+    return &(*link)->child[side];
 }
 
-static struct tree_node *insert(const struct tree_type *type, struct tree_node *n, const void *key,
-                                struct tree_node *node)
+/* Returns the link to the node with this key, or the empty link where that node belongs. */
+static struct tree_node **find_link(struct tree *t, const void *key, struct trail *trail)
 {
-    if (!n) {
-        node->child[0] = node->child[1] = NULL;
-        settle(type, node);
-        return node;
+    struct tree_node **link = &t->root;
+    int c;
+    trail->n = 0;
+    while (*link && (c = t->type->compare(key, *link)) != 0)
+        link = follow(trail, link, c > 0);
+    return link;
+}
+
+/* Rebalances upwards. It stops at the first subtree that keeps its height, which is usually a level
+ * or two above the change, unless the nodes keep sums. */
+static void rebalance(const struct tree_type *type, const struct trail *trail)
+{
+    for (size_t i = trail->n; i-- > 0;) {
+        struct tree_node **link = trail->links[i];
+        int32_t before = (*link)->height;
+        *link = balance(type, *link);
+        if ((*link)->height == before && !type->update)
+            return;
     }
-    int c = type->compare(key, n);
-    CHECK(c != 0);
-    int32_t before = height(n->child[c > 0]);
-    return replace(type, n, c > 0, before, insert(type, n->child[c > 0], key, node));
 }
 
 void tree_insert(struct tree *t, const void *key, struct tree_node *node)
 {
-    t->root = insert(t->type, t->root, key, node);
+    struct trail trail;
+    struct tree_node **link = find_link(t, key, &trail);
+    CHECK(!*link);
+    node->child[0] = node->child[1] = NULL;
+    settle(t->type, node);
+    *link = node;
+    rebalance(t->type, &trail);
 }
 
-static struct tree_node *take_first(const struct tree_type *type, struct tree_node *n,
-                                    struct tree_node **out)
+/* Replaces the node at `link`, which has a larger child, with the next larger node. */
+static void replace_with_successor(struct tree_node **link, struct trail *trail)
 {
-    if (!n->child[0]) {
-        *out = n;
-        return n->child[1];
-    }
-    int32_t before = height(n->child[0]);
-    return replace(type, n, 0, before, take_first(type, n->child[0], out));
-}
-
-static struct tree_node *take(const struct tree_type *type, struct tree_node *n, const void *key,
-                              struct tree_node **out)
-{
-    if (!n)
-        return NULL;
-    int c = type->compare(key, n);
-    if (c) {
-        int32_t before = height(n->child[c > 0]);
-        return replace(type, n, c > 0, before, take(type, n->child[c > 0], key, out));
-    }
-    *out = n;
-    if (!n->child[1])
-        return n->child[0];
-    struct tree_node *up, *larger = take_first(type, n->child[1], &up);
-    up->child[0] = n->child[0];
-    up->child[1] = larger;
-    return balance(type, up);
+    struct tree_node **next = follow(trail, link, 1);
+    size_t below = trail->n;
+    while ((*next)->child[0])
+        next = follow(trail, next, 0);
+    struct tree_node *successor = *next;
+    *next = successor->child[1];
+    *successor = **link;
+    *link = successor;
+    if (below < trail->n) /* That link was part of the removed node. */
+        trail->links[below] = &successor->child[1];
 }
 
 struct tree_node *tree_remove(struct tree *t, const void *key)
 {
-    struct tree_node *out = NULL;
-    t->root = take(t->type, t->root, key, &out);
-    return out;
+    struct trail trail;
+    struct tree_node **link = find_link(t, key, &trail), *found = *link;
+    if (!found)
+        return NULL;
+    if (found->child[1])
+        replace_with_successor(link, &trail);
+    else
+        *link = found->child[0];
+    rebalance(t->type, &trail);
+    return found;
 }
 
 struct tree_node *tree_find(const struct tree *t, const void *key)

@@ -74,3 +74,28 @@ TEST(base_tree_against_a_plain_array)
         }
     }
 }
+
+/* Without sums, rebalancing stops early. The tree must get the same shape as with them. */
+TEST(base_tree_has_the_same_shape_without_sums)
+{
+    enum { N = 300 };
+    static const struct tree_type plain_type = { compare, NULL };
+    static struct item items[2][N];
+    struct tree trees[2] = { { &type, NULL }, { &plain_type, NULL } };
+    struct prng p = { 11 };
+    for (int i = 0; i < 5000; i++) {
+        int k = (int)prng_below(&p, N);
+        struct tree_path paths[2];
+        for (int t = 0; t < 2; t++) {
+            items[t][k].key = k;
+            if (!tree_remove(&trees[t], &k))
+                tree_insert(&trees[t], &k, &items[t][k].node);
+            tree_path_open(&trees[t], &paths[t]);
+        }
+        for (const struct tree_node *a; (a = tree_path_next(&paths[0])) != NULL;) {
+            const struct tree_node *b = tree_path_next(&paths[1]);
+            EXPECT(b && item_of(a)->key == item_of(b)->key && a->height == b->height);
+        }
+        EXPECT(!tree_path_next(&paths[1]));
+    }
+}

@@ -9,15 +9,18 @@ struct lease_key {
     uint8_t data[];
 };
 
+/* Each tree node is next to its sort key, so that a search step mostly reads one cache line. */
 struct lease {
-    struct tree_node by_id, by_deadline, by_look;
+    struct tree_node by_id;
+    int64_t id, deadline_ms;
+    struct tree_node by_deadline, by_look;
+    int64_t look_ms; /* whether a note is due; renewals leave it, and then it is too early */
     struct tree keys;
     size_t n_keys;
     size_t n_protected; /* keys that are not KEYS_RAW_OPEN */
-    int64_t id, ttl_s, deadline_ms;
+    int64_t ttl_s;
     int64_t noted_ms; /* replicated; 0: no note */
     uint64_t granted; /* index of the entry; replicated */
-    int64_t look_ms;  /* whether a note is due; renewals leave it, and then it is too early */
     bool expiring;    /* which of the two deadline trees it stands in */
     bool noting;      /* a note was proposed and is not seen applied: it may yet be */
     const void *who;  /* lease_clear */
