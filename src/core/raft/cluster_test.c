@@ -184,6 +184,21 @@ TEST(raft_lease_ends_with_a_transfer)
 }
 
 /* With a snapshot of a term that is not on its disk it would not start again. */
+TEST(raft_transfer_ends_when_its_target_is_gone)
+{
+    struct one o;
+    struct span data = SPAN("x");
+    struct raft_event submit = { .type = RAFT_SUBMIT, .submit = { &data, 1 } };
+    EXPECT(lead(&o, 3, 800) && timeout(&o) && acknowledge(&o, 2, 2, round_sent(&o)));
+    EXPECT(tell(&o, (struct raft_event){ .type = RAFT_TRANSFER, .transfer_to = 3 }));
+    EXPECT(tell(&o, (struct raft_event){ .type = RAFT_UNREACHABLE, .peer = { 2, true } }));
+    EXPECT(tell(&o, (struct raft_event){ .type = RAFT_UNREACHABLE, .peer = { 3, false } }));
+    EXPECT(!tell(&o, submit));
+    EXPECT(tell(&o, (struct raft_event){ .type = RAFT_UNREACHABLE, .peer = { 3, true } }));
+    EXPECT(!reads_at_once(&o)); /* The target may have requested votes before it ended. */
+    EXPECT(tell(&o, submit) && sync_all(&o) && close(&o));
+}
+
 TEST(raft_snapshot_of_an_unknown_term_is_not_wanted)
 {
     struct one o;

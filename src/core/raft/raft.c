@@ -320,6 +320,9 @@ static enum err unreachable(struct raft *r, const struct raft_event *event)
     struct peer *p = peer_of(r, event->peer.id);
     if (r->role == RAFT_LEADER && p && p->id != r->self && p->mode == PEER_REPLICATE)
         probe(r, p, p->match + 1);
+    /* A transfer blocks writes, so do not wait for a target whose process has ended. */
+    if (event->peer.gone && event->peer.id == r->transfer_to)
+        r->transfer_to = 0;
     /* Its process has ended, so its lease and our patience have too; with leases by the clock we
      * cannot tell the process from its successor's. */
     if (r->role == RAFT_FOLLOWER && event->peer.gone && event->peer.id == r->leader &&

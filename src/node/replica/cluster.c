@@ -317,7 +317,17 @@ void peers_on_connection_lost(struct node *n, uint64_t id, bool refused)
     transfer_on_peer_lost(n, id);
 }
 
-/* Returns the connected voter with the longest matching log, or 0 if there is none. */
+bool cluster_member_is_alive(const struct node *n, uint64_t id)
+{
+    struct raft_progress p;
+    if (id == n->header.member_id)
+        return true;
+    return peers_connected(n, id) &&
+           (!raft_progress(n->state.replica->raft, id, &p) ||
+            loop_lasting_ms() - p.heard_ms <= n->params.election_timeout_ms);
+}
+
+/* Returns the live voter with the longest matching log, or 0 if there is none. */
 static uint64_t choose_successor(const struct node *n)
 {
     struct raft_progress p, best = { .match = 0 };
@@ -325,8 +335,9 @@ static uint64_t choose_successor(const struct node *n)
     for (size_t i = 0; i < n->state.replica->cluster.n; i++) {
         uint64_t id = n->state.replica->cluster.members[i].id;
         if (id == n->header.member_id ||
-            !(n->state.replica->cluster.members[i].votes & RAFT_VOTER) || !peers_connected(n, id) ||
-            !raft_progress(n->state.replica->raft, id, &p) || p.match < best.match)
+            !(n->state.replica->cluster.members[i].votes & RAFT_VOTER) ||
+            !cluster_member_is_alive(n, id) || !raft_progress(n->state.replica->raft, id, &p) ||
+            p.match < best.match)
             continue;
         best = p;
         to = id;
@@ -337,7 +348,8 @@ static uint64_t choose_successor(const struct node *n)
 bool cluster_transfer_leadership(struct node *n, uint64_t to)
 {
     struct raft_event event = { .type = RAFT_TRANSFER, .transfer_to = to };
-    return to && proposer_step_raft_and_update(n, &event) == ERR_OK;
+    return to && cluster_member_is_alive(n, to) &&
+           proposer_step_raft_and_update(n, &event) == ERR_OK;
 }
 
 bool cluster_resign_leadership(struct node *n)

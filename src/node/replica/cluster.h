@@ -84,7 +84,11 @@ void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void peers_on_hello(struct node *n, uint64_t id, uint64_t incarnation);
 void peers_on_connection_lost(struct node *n, uint64_t id, bool refused);
 
-/* Starts a leadership transfer to the given member. Returns false if that is not possible now. */
+/* True for this member and for a connected one. A leader also requires a reply from the member
+ * within the last election timeout. */
+bool cluster_member_is_alive(const struct node *n, uint64_t id);
+/* Starts a leadership transfer to the given member. Returns false if that is not possible now. The
+ * member must be alive, because the leader accepts no writes until the transfer ends. */
 bool cluster_transfer_leadership(struct node *n, uint64_t to);
 /* Hands leadership over before a clean stop. Returns true while this node is still waiting for its
  * successor. */

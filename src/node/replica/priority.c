@@ -3,15 +3,16 @@
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
 
-/* Drops the priorities reported by silent or removed members. Such a member must report for
- * PRIORITY_STEADY_MS again before it can be made leader. */
+/* Drops the priorities reported by silent, disconnected or removed members. Such a member must
+ * report for PRIORITY_STEADY_MS again before it can be made leader. */
 static void drop_stale_reports(struct node *n)
 {
     struct priorities *all = &n->state.replica->cluster.priorities;
     int64_t before = loop_now_ms(n->loop) - PRIORITY_PAUSE_MS;
     size_t kept = 0;
     for (size_t i = 0; i < all->n; i++)
-        if (all->told[i].heard_ms >= before && cluster_find_member(n, all->told[i].id))
+        if (all->told[i].heard_ms >= before && cluster_find_member(n, all->told[i].id) &&
+            cluster_member_is_alive(n, all->told[i].id))
             all->told[kept++] = all->told[i];
     all->n = kept;
 }

@@ -176,16 +176,6 @@ static enum err build_with_changed(struct node *n, struct reconfigure *x,
 
 /* ---- safety checks ---- */
 
-static bool is_alive(const struct node *n, uint64_t id)
-{
-    struct raft_progress p;
-    if (id == n->header.member_id)
-        return true;
-    return peers_connected(n, id) &&
-           (!raft_progress(n->state.replica->raft, id, &p) ||
-            loop_lasting_ms() - p.heard_ms <= n->params.election_timeout_ms);
-}
-
 static bool voters_change(const struct node *n, const struct raft_member *members, size_t count,
                           bool *adds)
 {
@@ -213,7 +203,7 @@ static bool is_started(const struct member *m)
  * does not help to commit entries. */
 static bool is_replicating(const struct node *n, uint64_t id)
 {
-    return is_alive(n, id) && !replica_member_is_stalled(n, id);
+    return cluster_member_is_alive(n, id) && !replica_member_is_stalled(n, id);
 }
 
 /* Refuses a change of peer addresses that would lose the quorum. Each member whose address changes
@@ -253,7 +243,7 @@ enum err reconfigure_check_quorum(const struct node *n, const struct raft_member
         if (!(members[i].votes & (adds ? RAFT_VOTER | RAFT_INVITED : RAFT_VOTER)))
             continue;
         const struct member *m = cluster_find_member(n, members[i].id);
-        bool alive = m && is_alive(n, m->id);
+        bool alive = m && cluster_member_is_alive(n, m->id);
         if (m && !m->votes && !alive)
             return ERR_LEARNER_BEHIND;
         voters++;
@@ -269,7 +259,7 @@ enum err reconfigure_check_quorum(const struct node *n, const struct raft_member
 
 static const char *describe_absence(const struct node *n, const struct member *m)
 {
-    if (is_alive(n, m->id))
+    if (cluster_member_is_alive(n, m->id))
         return "is stalled (check its disk and network)";
     return m->info.incarnation ? "is away" : "has not been started";
 }
@@ -408,8 +398,9 @@ static enum err check_new_leader(const struct node *n, uint64_t to)
         return ERR_NOT_LEADER;
     if (!m || !(m->votes & RAFT_VOTER))
         return ERR_BAD_TRANSFEREE;
-    return is_alive(n, to) && !replica_explain_why_member_cannot_lead(n, to) ? ERR_OK
-                                                                             : ERR_UNHEALTHY;
+    return cluster_member_is_alive(n, to) && !replica_explain_why_member_cannot_lead(n, to)
+               ? ERR_OK
+               : ERR_UNHEALTHY;
 }
 
 static enum err move_leader(struct node *n, uint64_t to)

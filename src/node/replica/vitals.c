@@ -166,7 +166,7 @@ bool replica_full_disks_prevent_quorum(const struct node *n)
 static unsigned fitness_of(const struct node *n, uint64_t id)
 {
     const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
-    if (!peers_connected(n, id))
+    if (!cluster_member_is_alive(n, id))
         return UNFIT_STALLED;
     if (!can_be_asked(n, id))
         return UNFIT_DISK_LOW;
