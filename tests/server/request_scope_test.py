@@ -77,6 +77,21 @@ class ScopeTest(unittest.TestCase):
                         dict(data=dict(a=1)), headers)
             self.assertEqual(a.status, 400, a)
 
+    def test_vault_snapshots_and_deletes_of_a_version(self):
+        def status(method, path, headers=None):
+            body = dict(data=dict(a=1)) if method == "PUT" else None
+            return request(self.node.vault_port, method, "/v1/secret/" + path, body, headers).status
+
+        self.assertEqual(status("PUT", "data/v"), 200)
+        for case in (("GET", "data/v?read_snapshot_id=a"), ("LIST", "metadata?read_snapshot_id=a"),
+                     ("PUT", "data/v?recover_snapshot_id=a"),
+                     ("PUT", "data/v", {"X-Vault-Recover-Snapshot-Id": "a"}),
+                     ("DELETE", "data/v?versions=1"), ("DELETE", "data/v?version=1"),
+                     ("DELETE", "metadata/v?versions=1")):
+            self.assertEqual(status(*case), 400, case)
+        self.assertEqual(status("GET", "data/v?version=1&read_snapshot_id="), 200)
+        self.assertEqual(status("DELETE", "data/v?versions="), 204)
+
     def test_the_gateway_takes_metadata_in_the_query(self):
         for name, value, status in (("consistency", "nonsense", 400), ("consistency", "local", 200),
                                     ("max_staleness_ms", "soon", None),

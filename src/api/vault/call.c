@@ -100,9 +100,17 @@ bool vault_takes(struct span path)
     return span_starts(path, SPAN("/v1/auth/approle/role")) || span_starts(path, SPAN(NATIVE));
 }
 
+#define NO_SNAPSHOTS "loaded snapshots are not offered here: restore a backup to another server"
+
+struct query_parser {
+    struct vault_request *request;
+    const char *why; /* the error message if parsing fails */
+};
+
 static enum err take_query(void *context, struct span name, struct span value)
 {
-    struct vault_request *r = context;
+    struct query_parser *q = context;
+    struct vault_request *r = q->request;
     bool yes = http_is_word(value, "true") || http_is_word(value, "t") || span_is(value, "1");
     if (span_is(name, "list") && yes && r->method == VAULT_GET)
         r->method = VAULT_LIST;
@@ -110,7 +118,14 @@ static enum err take_query(void *context, struct span name, struct span value)
     bool unmet = http_is_word(value, "global_quorum") || http_is_word(value, "bounded") ||
                  (http_is_word(value, "home") && r->method < VAULT_POST);
     if (span_is(name, "consistency") && (!r->native || unmet))
-        return ERR_CONSISTENCY;
+        return http_refuse(&q->why, ERR_BAD_REQUEST,
+                           "consistency is not offered by Vault's API: use /v1/secrets");
+    if (value.len && is_one_of(SPAN("read_snapshot_id|recover_snapshot_id"), name))
+        return http_refuse(&q->why, ERR_BAD_REQUEST, NO_SNAPSHOTS);
+    /* Vault ignores these parameters, and so deletes versions that the caller meant to keep. */
+    if (value.len && r->method == VAULT_DEL && is_one_of(SPAN("version|versions"), name))
+        return http_refuse(&q->why, ERR_BAD_REQUEST,
+                           "DELETE cannot select versions: POST them to MOUNT/delete/PATH");
     r->help = r->help || (span_is(name, "help") && yes);
     return ERR_OK;
 }
@@ -138,6 +153,8 @@ static enum err read_headers(const struct http_request *http, struct arena *aren
     }
     if (out->wrap_ttl_s && span_is(header(http, "x-vault-wrap-format"), "jwt"))
         return http_refuse(detail, ERR_BAD_REQUEST, "wrapping tokens as JWT are not offered here");
+    if (header(http, "x-vault-recover-snapshot-id").len)
+        return http_refuse(detail, ERR_BAD_REQUEST, NO_SNAPSHOTS);
     /* To ignore the header would let the tenants of different namespaces share their secrets. */
     if (space.len && !is_one_of(SPAN("/|root|root/"), space) &&
         !is_one_of(SPAN("sys/health|sys/seal-status|sys/leader"), span_text(out->path)))
@@ -174,12 +191,10 @@ enum err vault_request_read(const struct http_request *http, bool native, struct
         out->method++;
     if (!span_starts(http->path, root))
         return http_refuse(detail, ERR_NOT_FOUND, "");
-    enum err e = http_query_each(http->query, arena, take_query, out);
-    if (e == ERR_CONSISTENCY)
-        return http_refuse(detail, ERR_BAD_REQUEST,
-                           "consistency is not offered by Vault's API: use /v1/secrets");
+    struct query_parser q = { out, "a percent escape in the URL is not valid" };
+    enum err e = http_query_each(http->query, arena, take_query, &q);
     if (e != ERR_OK || http_decode(span_from(http->path, root.len), false, arena, &path) != ERR_OK)
-        return http_refuse(detail, ERR_BAD_REQUEST, "a percent escape in the URL is not valid");
+        return http_refuse(detail, ERR_BAD_REQUEST, q.why);
     /* One spelling for each path, so that no other spelling escapes a policy. */
     out->path = arena_text(arena, path);
     if (path.len > VAULT_PATH_MAX || strlen(out->path) != path.len || strstr(out->path, "//"))
