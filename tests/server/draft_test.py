@@ -116,6 +116,12 @@ class DraftTest(Drafts):
                      "/v1/drafts?state=open&limit=0", "/v1/drafts?unknown=1"):
             self.assertIn(self.call("GET", path).status, (400, 404))
 
+    def test_an_unknown_state_filter_is_refused(self):
+        for state in ("bad", "Open", "open,failed"):
+            self.problem(self.call("GET", "/v1/drafts?state=" + state), 400)
+        for state in ("", "open", "scheduled", "rolling", "published", "rejected", "failed"):
+            self.done(self.call("GET", "/v1/drafts?state=" + state))
+
     def test_schema(self):
         self.call("PUT", "/v1/schemas/" + self.name("s"), body=dict(type="integer"))
         bad = self.call("POST", "/v1/drafts", body=dict(changes=[self.change("s", "x")]))

@@ -93,6 +93,16 @@ enum err change_dry_run_read(struct rest_call *call, struct span value, const ch
     return call->change->dry_run || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
 }
 
+static enum err parse_state_filter(struct asking *a, struct span value)
+{
+    a->c->draft->state = value;
+    for (enum draft_state s = DRAFT_OPEN; s <= DRAFT_FAILED; s++)
+        if (span_equal(value, draft_state_name(s)))
+            return ERR_OK;
+    *a->detail = "state must be open, scheduled, rolling, published, rejected or failed";
+    return value.len ? ERR_BAD_REQUEST : ERR_OK;
+}
+
 static enum err take_of_list(struct asking *a, struct span name, struct span value)
 {
     struct draft_request *d = a->c->draft;
@@ -102,9 +112,8 @@ static enum err take_of_list(struct asking *a, struct span name, struct span val
     *a->detail = "before must be the number of a draft";
     if (span_is(name, "before"))
         return query_parse_int(value, 1, INT64_MAX, &d->before);
-    d->state = value;
     *a->detail = "unknown query parameter; known are environment, state, limit and before";
-    return span_is(name, "state") ? ERR_OK : ERR_BAD_REQUEST;
+    return span_is(name, "state") ? parse_state_filter(a, value) : ERR_BAD_REQUEST;
 }
 
 static enum err take_pair(void *context, struct span name, struct span value)
