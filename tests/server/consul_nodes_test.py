@@ -167,6 +167,31 @@ class NodesTest(DiscoveryTest):
             self.register("a", Address=address, SkipNodeUpdate=True)
             self.assertEqual(self.must("GET", "catalog/node/a")["Node"]["Address"], "192.0.2.1")
 
+    def test_an_unchanged_node_needs_no_permission(self):
+        pairs = {"lan": "192.0.2.1", "wan": "192.0.2.2"}
+        self.enable_auth()
+        token = self.add_reader("web")
+        self.must("PUT", "/v1/roles/web", {"permissions": [
+            {"right": "readwrite", "prefix": "confman/%s/default/web/" % kind}
+            for kind in ("service", "health", "maintenance")]})
+        same = [{}, {"ID": ""}]
+        changed = [{"ID": str(uuid.uuid4())}, {"Node": "new"}, {"Check": {"Name": "c"}},
+                   {"Node": "a", "Address": "192.0.2.9"}]
+        for field in ("NodeMeta", "TaggedAddresses"):
+            same.append({field: dict(reversed(pairs.items()))})
+            changed += [{field: value} for value in (
+                {}, {**pairs, "wan": "192.0.2.9"}, {**pairs, "more": "192.0.2.9"})]
+        for name in ("a", "ip-192-0-2-1"):
+            node = {"Node": name, "Address": "192.0.2.1", "ID": str(uuid.uuid4()),
+                    "NodeMeta": pairs, "TaggedAddresses": pairs}
+            self.must("PUT", "catalog/register", node)
+            for more in same + changed:
+                entry = {**node, "Service": {"Service": "web"}, **more}
+                self.assertEqual(self.call("PUT", "catalog/register", entry, token)[0],
+                                 200 if more in same else 403, entry)
+            found = self.must("GET", "catalog/node/" + name)
+            self.assertEqual((found["Node"]["ID"], list(found["Services"])), (node["ID"], ["web"]))
+
     def test_a_refused_registration_changes_nothing(self):
         self.register("a", Service={"Service": "db"})
         self.enable_auth()

@@ -144,11 +144,52 @@ static bool may_write_node(struct call *call)
     return call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_PUT, key));
 }
 
+/* True if each of the n_some pairs occurs in `all`, in any order. */
+static bool has_pairs(const struct catalog_pair *all, size_t n_all, const struct catalog_pair *some,
+                      size_t n_some)
+{
+    for (size_t i = 0; i < n_some; i++) {
+        size_t k = 0;
+        while (k < n_all && !span_equal(all[k].name, some[i].name))
+            k++;
+        if (k == n_all || !span_equal(all[k].value, some[i].value))
+            return false;
+    }
+    return true;
+}
+
+static bool has_tagged_address(const struct catalog_record *r, const struct catalog_tagged *t)
+{
+    for (size_t i = 0; i < r->n_tagged; i++)
+        if (span_equal(r->tagged[i].name, t->name))
+            return span_equal(r->tagged[i].address, t->address);
+    return false;
+}
+
+/* True if the node exists as the request describes it. An omitted ID keeps the stored one. */
+static bool node_is_unchanged(struct call *call)
+{
+    const struct catalog_record *r = &consul_of(call)->call.entry->facts;
+    const struct catalog_agent *a = agent_of(call);
+    struct catalog_record old;
+    if (!a)
+        return false;
+    catalog_read_agent_record(a, &call->node->turn, &old);
+    for (size_t i = 0; i < r->n_tagged; i++)
+        if (!has_tagged_address(&old, &r->tagged[i]))
+            return false;
+    return (!a->named || span_equal(old.address, r->address)) && old.n_tagged == r->n_tagged &&
+           old.n_meta == r->n_meta && has_pairs(old.meta, old.n_meta, r->meta, r->n_meta) &&
+           has_pairs(old.more, old.n_more, r->more, r->n_more);
+}
+
 /* SkipNodeUpdate leaves an existing node alone. A new one is still created if the caller is allowed
- * to write it. */
+ * to write it. As in Consul, a request that does not change the node needs no permission on it. */
 static bool skips_node(struct call *call)
 {
-    return consul_of(call)->call.entry->skips_node && (agent_of(call) || !may_write_node(call));
+    if (consul_of(call)->call.entry->skips_node)
+        return agent_of(call) || !may_write_node(call);
+    return !may_write_node(call) && node_is_unchanged(call);
 }
 
 static bool put_node(struct call *call)
