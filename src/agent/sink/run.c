@@ -86,7 +86,8 @@ struct runner {
     struct arena ahead_arena;
     bool has_ahead, reads_ahead;
     struct feed_cursor cursor;
-    int64_t written; /* changes already written of the transaction that follows the cursor */
+    /* The transaction after the cursor can be partly written. This counts its written changes. */
+    int64_t written;
     struct buf from; /* Page token for the next page of a snapshot or TTL refresh. */
     /* The next entry of the target that a snapshot deletes unless the cluster has it too. */
     struct sink_entry *orphan;

@@ -82,7 +82,7 @@ struct xds_service_reference {
     uint64_t version, shape; /* the service's change counters as last seen by this session */
     bool permitted, permitted_rules;
     uint8_t types; /* one bit per resource type that was built from the service */
-    /* True if the client sends requests to this service. False if it is only an instance of it. */
+    /* True if the client calls this service; false if the client only provides the service. */
     bool calls;
 };
 

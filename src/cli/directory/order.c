@@ -126,7 +126,7 @@ static void join_group(struct orderer *o, struct planned_change *c, struct load 
 {
     o->group[o->n_group++] = c;
     add_load(o->run, load, c);
-    plan_simulation_set_change_applied(&o->state, c, true);
+    plan_simulate_or_undo_change(&o->state, c, true);
 }
 
 /* Adds pending changes to the current group (the changes that must share one transaction) until the
@@ -217,7 +217,7 @@ static bool run_pass(struct orderer *o, enum pass pass)
         }
         c->failed_in_pass = o->pass;
         while (o->n_group)
-            plan_simulation_set_change_applied(&o->state, o->group[--o->n_group], false);
+            plan_simulate_or_undo_change(&o->state, o->group[--o->n_group], false);
     }
     o->waiting.n = 0;
     for (size_t i = 0; i < n; i++)

@@ -282,8 +282,8 @@ void catalog_set_members(struct catalog *c, const struct catalog_member *members
 /* Identifies query responses that the last catalog_apply_kv_changes may have changed, so that
  * blocking queries on them can be woken. */
 struct catalog_invalidated_query {
-    /* Escaped as in keys. If `service` is empty, the entry is for the whole namespace, and the
-     * booleans below say which of its queries are affected. */
+    /* The names are escaped, as in the catalog's store keys. If `service` is empty, the entry is
+     * for the whole namespace, and the booleans below say which of its queries are affected. */
     struct span ns, service;
     bool lists;   /* true if the namespace's list of services may have changed */
     bool nodes;   /* true if the namespace's nodes or lists of checks may have changed */

@@ -288,10 +288,10 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
     p->stats.merges++;
 }
 
-/* Keeps a client's pending check updates from conflicting with that client's own earlier write.
- * That write is pending too, but its original Raft proposal has now committed after all, as version
- * `v`. If the commit wrote the instance's health key, the later updates would seem to conflict with
- * it. So they are marked as having seen `v`. */
+/* A write becomes provisional when its Raft proposal takes too long, but that proposal can still
+ * commit. `v` is the result of such a late commit. If it changed the instance's stored health
+ * status, the provisional check updates that followed the write would seem to conflict with it.
+ * This function prevents that, by recording that those updates are based on `v`. */
 static void rebase_check_updates(struct provisional *p, struct provisional_instance_writes *g,
                                  const struct kv_version *v, const struct catalog_key_parts *at)
 {

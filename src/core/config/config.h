@@ -498,18 +498,16 @@ struct span change_log_get_message(const struct kv *kv, const struct kv_version 
  * which must start with "confman/". */
 struct kv_op change_log_build_put_op(struct span key, struct span message, struct arena *arena);
 
-/* One of the two key sets that config_walk_two_key_ranges_in_order compares: the keys under some
- * prefixes at one revision.
- *
- * config_walk_two_key_ranges_in_order pairs keys by the part after the prefix, and calls its
- * callback for every key in either set. It returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX
- * keys, or an error of kv_page. */
+/* Selects the keys under some prefixes at one revision. */
 struct change_walk {
     /* If a name exists under several prefixes, the first prefix wins. */
     struct span prefixes[ENVIRONMENT_LEVELS_MAX];
     size_t n;
     int64_t revision; /* 0 for the current revision */
 };
+/* Calls `each` for every key that `a` or `b` selects. Keys that are equal after their prefixes are
+ * passed together. Returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX keys, or an error of
+ * kv_page. */
 enum err config_walk_two_key_ranges_in_order(const struct kv *kv, const struct change_walk *a,
                                              const struct change_walk *b, struct arena *arena,
                                              void (*each)(void *context, struct span rest,

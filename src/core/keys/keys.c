@@ -75,8 +75,8 @@ enum keys_protection keys_get_range_protection_level(struct span key, struct spa
         end = KEYS_RESERVED_END;
     if (span_compare(key, KEYS_RESERVED_END) >= 0 || span_compare(end, KEYS_RESERVED) <= 0)
         return KEYS_RAW_OPEN;
-    /* If the whole range lies within the key's longest reserved prefix, ignore the rules of shorter
-     * prefixes. */
+    /* Reserved prefixes can be nested, and `own` is the innermost one that contains the range's
+     * start. If it contains the whole range, the rules of the outer prefixes do not apply. */
     bool inside = own >= 0 && span_compare(end, keys_prefix_end((enum keys_prefix_id)own)) <= 0;
     uint8_t strictest = KEYS_RAW_OPEN;
     for (int i = inside ? own : 0; i < KEYS_COUNT && span_compare(keys_rows[i].prefix, end) < 0;

@@ -422,9 +422,9 @@ const struct rollout_set *rollout_active_set_before_last_apply(const struct roll
 int64_t rollout_active_set_mod_revision(const struct rollout_index *index);
 /* Returns the rollouts that were active at a revision. The set is empty for a compacted
  * revision. */
-const struct rollout_set *rollout_load_set_at_revision(const struct rollout_index *index,
-                                                       const struct kv *kv, int64_t revision,
-                                                       struct arena *arena);
+const struct rollout_set *rollouts_active_at_revision(const struct rollout_index *index,
+                                                      const struct kv *kv, int64_t revision,
+                                                      struct arena *arena);
 /* Returns synthetic change events, without values, for the flags whose served definition was
  * switched by the last change. */
 size_t rollout_build_events_for_switched_flags(const struct rollout_index *index,

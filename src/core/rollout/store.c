@@ -290,9 +290,9 @@ struct rollout_service_index *rollout_get_service_index(struct rollout_index *in
     return &index->registry;
 }
 
-const struct rollout_set *rollout_load_set_at_revision(const struct rollout_index *index,
-                                                       const struct kv *kv, int64_t revision,
-                                                       struct arena *arena)
+const struct rollout_set *rollouts_active_at_revision(const struct rollout_index *index,
+                                                      const struct kv *kv, int64_t revision,
+                                                      struct arena *arena)
 {
     if (!revision || (revision >= index->since && revision >= kv_compact_revision(kv)))
         return index->now;

@@ -6,7 +6,8 @@
 #include "node/call/encode.h"
 #include "node/consul/consul_int.h"
 
-/* How often a query that waits for the worker thread looks for its list again. */
+/* A worker thread encodes one large response at a time. Other large queries wait meanwhile, and
+ * check the response cache again at this interval. */
 enum { LIST_RETRY_MS = 10 };
 
 void consul_cache_clear(struct node *n)

@@ -337,7 +337,8 @@ static void look_at_catalog(struct consul_query *q)
 
 /* ---- calls ---- */
 
-/* Returns false if the read exceeds ?max_stale, and has to wait for a quorum or has failed. */
+/* If this member's state is older than ?max_stale allows, the read needs a read index. Returns
+ * false if the read now waits for one, or has been refused. */
 static bool is_fresh_enough(struct consul_query *q)
 {
     if (q->confirming || !q->call.max_stale_ms || q->request.consistency != CALL_LOCAL) {

@@ -120,7 +120,7 @@ static void send_gossip(struct replication *r, struct region_channel *c)
         r, c, &(struct region_frame){ REGION_FRAME_TABLE, .table = { buf_all(&r->scratch) } });
 }
 
-uint64_t region_count_requests_refused_by_partition(const struct replication *r)
+uint64_t region_count_refusals_while_isolated(const struct replication *r)
 {
     const struct metrics *m = &r->n->metrics;
     return r->refused + m->region_writes_fenced + m->region_sessions_refused;
@@ -140,7 +140,7 @@ void region_heartbeat_send(struct replication *r, struct region_channel *c)
         .state = r->state,
         .fault = r->fault,
         .drills = region_partition_drill_is_active(r),
-        .refused = region_count_requests_refused_by_partition(r),
+        .refused = region_count_refusals_while_isolated(r),
         .takes_homes = n->params.region_failover_seconds != 0,
     };
     if (!c->member && standby_mode_is_on(r)) {

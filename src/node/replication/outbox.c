@@ -221,7 +221,7 @@ uint64_t outbox_next_record_number(const struct outbox *o, uint32_t group,
                                    struct region_record_id after)
 {
     const struct outbox_stream *s = find(o, group, after.origin);
-    return s ? spool_next_entry_number(s->records, after.number) : 0;
+    return s ? spool_first_entry_number_after(s->records, after.number) : 0;
 }
 
 uint64_t outbox_bytes(const struct outbox *o)

@@ -395,7 +395,7 @@ void region_send_due_heartbeats(struct replication *r);
 uint64_t region_this_member_staleness_ms(struct node *n); /* how old this member's state may be */
 bool region_partition_drill_is_active(const struct replication *r);
 /* Counts the requests that this member has refused for lack of contact with other regions. */
-uint64_t region_count_requests_refused_by_partition(const struct replication *r);
+uint64_t region_count_refusals_while_isolated(const struct replication *r);
 
 /* ---- table_relay.c: changing the region table while a link is down ---- */
 

@@ -12,7 +12,8 @@ enum block_state { BLOCK_OPEN, BLOCK_WRITING, BLOCK_STORED, BLOCK_LOADING, BLOCK
 
 struct block {
     uint64_t first, segment, offset;
-    /* `size` and `crc` describe the block as it was written. Truncation lowers only `count`. */
+    /* `count` is the number of entries. Truncating the spool can lower it, but `size` and `crc`
+     * still describe the whole block as it was written. */
     uint32_t count, size, crc;
     enum block_state state;
     int64_t wall_ms;
@@ -479,7 +480,7 @@ uint64_t spool_last_entry_number(const struct spool *s)
     return b ? b->first + b->count - 1 : 0;
 }
 
-uint64_t spool_next_entry_number(const struct spool *s, uint64_t after)
+uint64_t spool_first_entry_number_after(const struct spool *s, uint64_t after)
 {
     for (size_t at = index_of(s, after + 1); at < s->blocks.n; at++)
         if (s->blocks.items[at].state != BLOCK_LOST)

@@ -56,7 +56,7 @@ void spool_load_block_synchronously(struct spool *s, uint64_t number);
 
 uint64_t spool_last_entry_number(const struct spool *s); /* 0 if the spool is empty */
 /* Returns the first stored number after `after`, or 0. */
-uint64_t spool_next_entry_number(const struct spool *s, uint64_t after);
+uint64_t spool_first_entry_number_after(const struct spool *s, uint64_t after);
 uint64_t spool_bytes(const struct spool *s);
 /* Gets the oldest block's last number and append time. Returns false if the spool is empty. */
 bool spool_get_oldest_block(const struct spool *s, uint64_t *last_entry_number,

@@ -132,7 +132,7 @@ TEST(spool_turns_a_damaged_block_and_a_torn_end_into_gaps)
     EXPECT(truncate(segment_path(&r, 1), (off_t)size - 1) == 0);
     restart(&r);
     EXPECT(mark_at(&r, 1) == 0 && r.failures == 1 &&
-           spool_next_entry_number(r.spool, 0) == PER_BLOCK + 1);
+           spool_first_entry_number_after(r.spool, 0) == PER_BLOCK + 1);
     EXPECT(mark_at(&r, PER_BLOCK + 1) == 9 && spool_last_entry_number(r.spool) == 2 * PER_BLOCK);
     EXPECT(rig_close(&r));
 }

@@ -94,7 +94,7 @@ static bool is_irreplaceable(struct node *n, const struct kv_version *own)
     return !copy || !span_equal(kv_value(copy), kv_value(own));
 }
 
-void seal_update_local_config(struct node *n)
+void seal_copy_shared_config_to_local_key(struct node *n)
 {
     if (!key_archive_is_enabled(n) || !replica_is_leader(n))
         return;

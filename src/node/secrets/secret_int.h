@@ -121,7 +121,7 @@ void seal_replicate_config(struct node *n, struct txn *t, const uint8_t *id, str
 void seal_replicate_existing_config(struct node *n);
 /* Copies the current seal's configuration over an outdated local one. A region that is removed
  * drops the shared keys, and then has only the local configuration. */
-void seal_update_local_config(struct node *n);
+void seal_copy_shared_config_to_local_key(struct node *n);
 /* True if the seal is a key file, and the root keys are still encrypted with the previous one. */
 bool seal_has_new_key_file(struct node *n);
 /* True if all regions have the earlier changes that this change of the seal relies on. */

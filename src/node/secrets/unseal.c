@@ -198,7 +198,7 @@ static void on_tick(struct node *n)
     if (transfer_is_loading_snapshot(n))
         return;
     seal_replicate_existing_config(n);
-    seal_update_local_config(n);
+    seal_copy_shared_config_to_local_key(n);
     for (size_t i = 0; seal_of(n)->n_keys > 1 && i < seal_of(n)->n_keys; i++)
         (void)!key_archive_add_losing_seal_key(n,
                                                seal_of(n)->keys[i]); /* the next tick tries again */

@@ -60,10 +60,10 @@ struct rollout_delta rollout_delta_between_revisions(const struct node *n, int64
     const struct rollout_index *x = config_get_rollout_index(n);
     struct rollout_delta w = { .from = from_revision > 1 ? from_revision : 1,
                                .revision = revision > 1 ? revision : 1 };
-    w.before = rollout_load_set_at_revision(x, n->machine.kv, w.from, arena);
+    w.before = rollouts_active_at_revision(x, n->machine.kv, w.from, arena);
     w.after = from_revision == revision
                   ? w.before
-                  : rollout_load_set_at_revision(x, n->machine.kv, w.revision, arena);
+                  : rollouts_active_at_revision(x, n->machine.kv, w.revision, arena);
     return w;
 }
 
@@ -83,6 +83,6 @@ void rollout_delta_advance_to_next_revision(const struct node *n, struct rollout
     for (size_t i = 0; i < count && !touched; i++)
         touched = rollout_key_write_may_change_active_set(delta->before, kv_key(changes[i]->now));
     if (touched)
-        delta->after = rollout_load_set_at_revision(config_get_rollout_index(n), n->machine.kv,
-                                                    revision, arena);
+        delta->after = rollouts_active_at_revision(config_get_rollout_index(n), n->machine.kv,
+                                                   revision, arena);
 }

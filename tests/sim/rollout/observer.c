@@ -57,7 +57,7 @@ static unsigned who_has(struct node *n, int64_t revision)
 {
     const struct kv *kv = n->machine.kv;
     const struct rollout_set *set =
-        rollout_load_set_at_revision(config_get_rollout_index(n), kv, revision, &memory);
+        rollouts_active_at_revision(config_get_rollout_index(n), kv, revision, &memory);
     struct span key = key_of(0), labels;
     unsigned in = 0;
     if (set->n > 1)

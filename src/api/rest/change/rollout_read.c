@@ -185,7 +185,7 @@ const struct rollout_view *rest_get_rollout_view(const struct rest_call *c, cons
     if (!c->world || !c->world->rollouts || c->route == ROUTE_EXPORT)
         return NULL;
     const struct rollout_set *set =
-        rollout_load_set_at_revision(c->world->rollouts, kv, c->revision, arena);
+        rollouts_active_at_revision(c->world->rollouts, kv, c->revision, arena);
     if (!set->n && !set->n_overrides)
         return NULL;
     struct rollout_view *v = ARENA_NEW(arena, struct rollout_view);
