@@ -20,6 +20,12 @@ def statuses(requests):
     return collections.Counter(request.read().status for request in requests)
 
 
+def cancel(request):
+    """Resets the connection, because a client that only stops sending is still answered."""
+    request.connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    request.close()
+
+
 class PasswordTest(DiscoveryTest):
     args: tuple[str, ...] = ("--login-threads", "1")
 
@@ -88,7 +94,7 @@ class ThrottledCacheTest(PasswordTest):
 
 
 @pytest.mark.check
-class SharedCheckTest(PasswordTest):
+class BusyThreadTest(PasswordTest):
     """The server has one login thread, and the slow check of an unknown user occupies it."""
 
     def setUp(self):
@@ -100,6 +106,7 @@ class SharedCheckTest(PasswordTest):
         self.node.args += ["--bcrypt-cost", "15"]
         self.node.start()
         self.root = self.login("root")
+        self.assertEqual(self.status(user="root"), 200)  # caches the password
         self.before = self.metric(CHECKS)
         self.slow = self.start(user="slow")
         wait_until(lambda: self.metric(CHECKS) > self.before, SECONDS, "the thread is busy")
@@ -113,6 +120,33 @@ class SharedCheckTest(PasswordTest):
         """Waits until the server has this many calls, besides the slow one and the scrape."""
         wait_until(lambda: self.metric("confman_calls") == count + 2, SECONDS, "the calls wait")
 
+
+class GuessTest(BusyThreadTest):
+    args = (*BusyThreadTest.args, "--login-failures-max", "3")
+
+    def start_in_order(self, user, passwords):
+        requests = []
+        for password in passwords:
+            requests.append(self.start(password, user=user))
+            self.await_calls(len(requests))
+        return requests
+
+    def test_canceled_guesses_turn_the_cache_off(self):
+        for request in self.start_in_order("root", "abc"):
+            cancel(request)
+        self.assertEqual((self.status(user="root"), self.checks()), (200, 1))
+
+    def test_parallel_guesses_are_limited(self):
+        requests = [*self.start_in_order("root", "abcd"), self.start(user="root")]
+        self.assertEqual([r.read().status for r in requests], [401, 401, 401, 429, 429])
+
+    def test_retries_of_the_right_password_are_not_limited(self):
+        for request in self.start_in_order("ann", ["pw"] * 5):
+            cancel(request)
+        self.assertEqual((self.status(), self.status(), self.checks()), (200, 200, 1))
+
+
+class SharedCheckTest(BusyThreadTest):
     def test_duplicates_do_not_fill_the_queue(self):
         requests = [self.start() for _ in range(QUEUE_MAX + 100)]
         self.assertEqual(statuses(requests), {200: len(requests)})
@@ -139,13 +173,10 @@ class SharedCheckTest(PasswordTest):
             requests.append(self.start(user=user))
             self.await_calls(len(requests))
         for request in self.slow, requests[1], requests[3]:
-            # Reset the connection, because a client that only stops sending is still answered.
-            request.connection.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER,
-                                               struct.pack("ii", 1, 0))
-            request.close()
+            cancel(request)
         self.await_calls(2)
-        last = self.start(user="root")
-        self.assertEqual([r.read().status for r in (*requests[::2], last)], [401, 200, 200, 200])
+        last = self.start("wrong")
+        self.assertEqual([r.read().status for r in (*requests[::2], last)], [401, 200, 200, 401])
         self.assertEqual(self.metric(CHECKS) - self.before, 3)
 
 

@@ -247,11 +247,12 @@ static enum err authenticate_password(struct call *call, struct span said, struc
     int64_t now = loop_now_ms(n->loop);
     login_hash_credential(n, said, hash);
     struct proof *p = token_cache_find(&n->state.identity->logins.passwords, hash, now);
-    bool is_cached = p && p->number == credential_password_id(n, principal_name(p->who));
-    enum err e = login_throttle_basic_credential(call, user, is_cached);
+    bool use_cache = p && p->number == credential_password_id(n, principal_name(p->who));
+    enum err e = login_throttle_basic_credential(call, user, password, &use_cache);
+    clear_conn_cache(&call->from->proven); /* Guesses against that cache are not throttled. */
     if (e != ERR_OK)
         return e;
-    if (is_cached) {
+    if (p && use_cache) {
         p->until_ms = now + LOGIN_SEEN_MS;
         return accept_cached(call, said, p, auth_revision(n->machine.auth));
     }
@@ -277,7 +278,7 @@ static enum err authenticate_basic(struct call *call, struct span said)
     return e;
 }
 
-void login_on_password_checked(struct call *call, struct span user, enum err e)
+void login_on_password_checked(struct call *call, struct span user, enum err e, bool cache_on_conn)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
@@ -294,7 +295,8 @@ void login_on_password_checked(struct call *call, struct span user, enum err e)
             token_cache_add(&n->state.identity->logins.passwords, hash, user, id, until_ms);
         c->who = principal_new(&n->alloc, user);
         c->revision = auth_revision(n->machine.auth);
-        login_cache_credential_on_conn(call, c->said, until_ms);
+        if (cache_on_conn)
+            login_cache_credential_on_conn(call, c->said, until_ms);
     }
     call->caller.ops->known(call);
 }

@@ -100,9 +100,10 @@ void login_close(struct node *n);        /* call after all calls have ended */
 void login_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count);
 
 /* Fails with ERR_LOGIN_TRIES if the user or the caller's address is blocked for wrong passwords. A
- * cached password is refused too. Otherwise a blocked caller could keep testing passwords. */
-enum err login_throttle_basic_credential(struct call *call, struct span user,
-                                         bool is_cached) MUST_CHECK;
+ * cached password is refused too. Otherwise a blocked caller could keep testing passwords.
+ * *use_cache says whether the password is cached, and is cleared if it must be checked anyway. */
+enum err login_throttle_basic_credential(struct call *call, struct span user, struct span password,
+                                         bool *use_cache) MUST_CHECK;
 
 /* Updates tokens and caches after an auth command was applied. */
 void login_on_auth_applied(struct node *n, const struct reply *reply);
@@ -132,7 +133,7 @@ struct span credential_get_account_key_id(struct node *n, const struct bearer_to
 bool credential_is_trusted(struct node *n, const struct bearer_origin *o);
 
 void login_fill_random(uint8_t *out, size_t len); /* len must be a multiple of 8 */
-void login_on_password_checked(struct call *call, struct span user, enum err e);
+void login_on_password_checked(struct call *call, struct span user, enum err e, bool cache_on_conn);
 void login_cancel_password_check(
     struct login *l); /* Abandons a password check or hash whose call has ended. */
 

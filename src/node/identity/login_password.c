@@ -5,6 +5,7 @@
 #include <unistd.h>
 #include "base/check.h"
 #include "base/format.h"
+#include "base/siphash.h"
 #include "io/password/password.h"
 #include "io/thread/thread.h"
 #include "wire/jwt/jwt.h"
@@ -35,7 +36,8 @@ struct login {
     uint8_t salt[PASSWORD_SALT];
     char hash[AUTH_HASH_MAX + 1]; /* output for LOGIN_HASH, otherwise input */
     uint64_t revision;            /* auth revision at which hash was looked up */
-    uint64_t who, where; /* throttle keys for user at address, and for address; 0 if unthrottled */
+    struct login_guess guess;
+    bool slow_path; /* see login_throttle_charge_guess */
     int64_t wall_ms;
     const struct key *key; /* if set, signs a token when the password is correct */
     int64_t ttl_ms;
@@ -326,7 +328,7 @@ static void enqueue(struct login *l)
 {
     struct logins *all = &l->node->state.identity->logins;
     CHECK(!l->queued && !l->running && l->ring_next == l);
-    if (needs_password_check(l) && join_same_check(l))
+    if (needs_password_check(l) && !l->slow_path && join_same_check(l))
         return;
     l->next = NULL;
     *all->last = l;
@@ -359,9 +361,27 @@ static uint64_t login_throttle_key(struct call *call, struct span user)
     return key | 1;
 }
 
-/* Returns ERR_LOGIN_TRIES if this user or address has failed too often to try now. Sets the
- * throttle keys of the user and of the address, unless throttling is off. */
-static enum err check_throttle(struct call *call, struct span user, uint64_t *who, uint64_t *where)
+static struct login_guess make_guess(struct call *call, struct span user, struct span password)
+{
+    struct login_guess g = { .who = 0 };
+    if (!call->node->params.login_failures_max)
+        return g;
+    password.len = password.len < PASSWORD_BYTES_MAX ? password.len : PASSWORD_BYTES_MAX;
+    g.who = login_throttle_key(call, user);
+    g.where = login_throttle_key(call, SPAN_NONE);
+    g.what = siphash((struct siphash_key){ g.who, g.where }, password, SPAN_NONE);
+    return g;
+}
+
+static bool charge_guess(struct node *n, struct login_guess g)
+{
+    return login_throttle_charge_guess(&n->state.identity->logins.tries, g,
+                                       (uint32_t)n->params.login_failures_max,
+                                       loop_now_ms(n->loop));
+}
+
+/* Returns ERR_LOGIN_TRIES if this user or address has failed too often to try now. */
+static enum err check_throttle(struct call *call, struct login_guess g)
 {
     struct node *n = call->node;
     struct login_throttle *tries = &n->state.identity->logins.tries;
@@ -369,42 +389,59 @@ static enum err check_throttle(struct call *call, struct span user, uint64_t *wh
     int64_t now = loop_now_ms(n->loop);
     if (!max)
         return ERR_OK;
-    *who = login_throttle_key(call, user);
-    *where = login_throttle_key(call, SPAN_NONE);
-    int64_t wait = login_throttle_wait_ms(tries, *who, max, now);
+    int64_t wait = login_throttle_wait_ms(tries, g.who, max, now);
     /* Failures of other users at the address do not lock out a user who has logged in from there
      * before. */
     int64_t of_all =
-        login_throttle_has_recent_success(tries, *who, now)
+        login_throttle_has_recent_success(tries, g.who, now)
             ? 0
-            : login_throttle_wait_ms(tries, *where, max * THROTTLE_ADDRESS_FACTOR, now);
+            : login_throttle_wait_ms(tries, g.where, max * THROTTLE_ADDRESS_FACTOR, now);
     call->retry_ms = wait > of_all ? wait : of_all;
     n->metrics.logins_limited += call->retry_ms > 0;
     return call->retry_ms ? ERR_LOGIN_TRIES : ERR_OK;
 }
 
-enum err login_throttle_basic_credential(struct call *call, struct span user, bool is_cached)
+static enum err admit_attempt(struct login *l)
+{
+    l->guess = make_guess(l->call, user_of(l), password_of(l));
+    enum err e = check_throttle(l->call, l->guess);
+    l->slow_path = e == ERR_OK && !charge_guess(l->node, l->guess);
+    return e;
+}
+
+enum err login_throttle_basic_credential(struct call *call, struct span user, struct span password,
+                                         bool *use_cache)
 {
     struct login_throttle *tries = &call->node->state.identity->logins.tries;
     int64_t now = loop_now_ms(call->node->loop);
-    uint64_t who = 0, where = 0;
-    enum err e = check_throttle(call, user, &who, &where);
+    struct login_guess g = make_guess(call, user, password);
+    enum err e = check_throttle(call, g);
+    if (e != ERR_OK || !charge_guess(call->node, g))
+        *use_cache = false;
+    if (!*use_cache || !g.who)
+        return e;
+    login_throttle_refund_guess(tries, g, now);
     /* A success also resets the count of failures, so a busy client must not record every one. */
-    if (e == ERR_OK && is_cached && who && !login_throttle_has_recent_success(tries, who, now))
-        login_throttle_record_success(tries, who, now);
-    return e;
+    if (!login_throttle_has_recent_success(tries, g.who, now))
+        login_throttle_record_success(tries, g.who, now);
+    return ERR_OK;
 }
 
 static void record_attempt(struct login *l, enum err e)
 {
     struct login_throttle *tries = &l->node->state.identity->logins.tries;
     int64_t now = loop_now_ms(l->node->loop);
-    if (e == ERR_OK && l->who)
-        login_throttle_record_success(tries, l->who, now);
-    if (e != ERR_AUTH_FAILED || !l->who)
+    if (!l->guess.who)
         return;
-    login_throttle_record_failure(tries, l->who, now);
-    login_throttle_record_failure(tries, l->where, now);
+    if (e == ERR_OK) {
+        login_throttle_refund_guess(tries, l->guess, now);
+        /* On the slow path, each request of a busy client would reset the count of failures. */
+        if (!l->slow_path || !login_throttle_has_recent_success(tries, l->guess.who, now))
+            login_throttle_record_success(tries, l->guess.who, now);
+    } else if (e == ERR_AUTH_FAILED) {
+        login_throttle_record_failure(tries, l->guess.who, now);
+        login_throttle_record_failure(tries, l->guess.where, now);
+    }
 }
 
 /* Returns NULL if the queue is full. A duplicate of a queued login is refused too. Otherwise an
@@ -520,8 +557,9 @@ static void finish_basic(struct login *l, enum err e)
 {
     struct call *call = l->call;
     struct span user = arena_copy(&call->arena, user_of(l));
+    bool cache_on_conn = !l->slow_path;
     detach_login(l);
-    login_on_password_checked(call, user, e);
+    login_on_password_checked(call, user, e, cache_on_conn);
 }
 
 static void on_password_checked(struct login *l)
@@ -536,6 +574,9 @@ static void on_password_checked(struct login *l)
         }
         e = ERR_AUTH_OLD_REVISION;
     }
+    /* Parallel guesses all pass the throttle before the first of them has failed. */
+    if (l->slow_path && check_throttle(l->call, l->guess) != ERR_OK)
+        e = ERR_LOGIN_TRIES;
     n->metrics.logins += e == ERR_OK;
     n->metrics.logins_failed += e == ERR_AUTH_FAILED;
     if (e == ERR_AUTH_FAILED)
@@ -643,7 +684,7 @@ void login_start_password_request(struct call *call, const struct request *r)
                       r->auth.password);
         e = l ? ERR_OK : ERR_LOGINS_FULL;
         if (l && !hashes)
-            e = check_throttle(call, user_of(l), &l->who, &l->where);
+            e = admit_attempt(l);
     }
     if (e != ERR_OK) {
         if (l)
@@ -694,7 +735,7 @@ enum err login_check_password_hash(struct call *call, struct span user, struct s
     struct login *l = login_new(call, LOGIN_BASIC, user, password);
     if (!l)
         return ERR_LOGINS_FULL;
-    enum err e = check_throttle(call, user, &l->who, &l->where);
+    enum err e = admit_attempt(l);
     if (e != ERR_OK) {
         detach_login(l);
         return e;

@@ -33,15 +33,21 @@ int64_t login_throttle_wait_ms(const struct login_throttle *t, uint64_t who, uin
     return p && p->wrong >= max && left > 0 ? left : 0;
 }
 
-void login_throttle_record_failure(struct login_throttle *t, uint64_t who, int64_t now_ms)
+static void increment(struct login_throttle_place (*places)[THROTTLE_WAYS], uint64_t who,
+                      int64_t now_ms)
 {
-    struct login_throttle_place *p = find(t->places, who);
+    struct login_throttle_place *p = find(places, who);
     CHECK(now_ms > 0);
     if (!p)
-        p = insert_entry(t->places, who);
+        p = insert_entry(places, who);
     if (!p->since_ms || now_ms - p->since_ms >= THROTTLE_WINDOW_MS)
         *p = (struct login_throttle_place){ .who = who, .since_ms = now_ms };
     p->wrong += p->wrong < UINT32_MAX;
+}
+
+void login_throttle_record_failure(struct login_throttle *t, uint64_t who, int64_t now_ms)
+{
+    increment(t->places, who, now_ms);
 }
 
 void login_throttle_record_success(struct login_throttle *t, uint64_t who, int64_t now_ms)
@@ -58,4 +64,43 @@ bool login_throttle_has_recent_success(const struct login_throttle *t, uint64_t 
 {
     const struct login_throttle_place *p = find(t->met, who);
     return p && now_ms - p->since_ms < THROTTLE_SUCCESS_MS;
+}
+
+static uint32_t count_guesses(const struct login_throttle *t, uint64_t key, int64_t now_ms)
+{
+    const struct login_throttle_place *p = find(t->guesses, key);
+    return p && now_ms - p->since_ms < THROTTLE_WINDOW_MS ? p->wrong : 0;
+}
+
+bool login_throttle_charge_guess(struct login_throttle *t, struct login_guess g, uint32_t max,
+                                 int64_t now_ms)
+{
+    if (!max)
+        return true;
+    uint32_t of_user = count_guesses(t, g.who, now_ms);
+    /* Once the limit is exceeded, repeats are slow too. Otherwise further guesses could be tested
+     * against a right password whose check is pending. */
+    if (count_guesses(t, g.what, now_ms))
+        return of_user <= max;
+    if (count_guesses(t, g.where, now_ms) >= max * THROTTLE_ADDRESS_FACTOR &&
+        !login_throttle_has_recent_success(t, g.who, now_ms))
+        return false;
+    increment(t->guesses, g.who, now_ms);
+    if (of_user >= max)
+        return false;
+    increment(t->guesses, g.where, now_ms);
+    increment(t->guesses, g.what, now_ms);
+    return true;
+}
+
+void login_throttle_refund_guess(struct login_throttle *t, struct login_guess g, int64_t now_ms)
+{
+    const uint64_t keys[] = { g.what, g.who, g.where };
+    if (!count_guesses(t, g.what, now_ms))
+        return;
+    for (size_t i = 0; i < sizeof(keys) / sizeof(keys[0]); i++) {
+        struct login_throttle_place *p = find(t->guesses, keys[i]);
+        if (p && --p->wrong == 0)
+            p->since_ms = 0;
+    }
 }

@@ -23,6 +23,15 @@ struct login_throttle {
         int64_t since_ms; /* 0 if the entry is free */
         uint32_t wrong;
     } places[THROTTLE_SETS][THROTTLE_WAYS], met[THROTTLE_SETS][THROTTLE_WAYS];
+    /* The guesses that have not proved right, and their counts by user and by address. */
+    struct login_throttle_place guesses[THROTTLE_SETS][THROTTLE_WAYS];
+};
+
+/* The keys of a login attempt. All are 0 if throttling is off. */
+struct login_guess {
+    uint64_t where; /* the address */
+    uint64_t who;   /* the address and the user */
+    uint64_t what;  /* the address, the user and the password */
 };
 
 /* Returns how long a client must wait before its next login attempt if it has failed max times, or
@@ -35,3 +44,12 @@ void login_throttle_record_failure(struct login_throttle *t, uint64_t who, int64
 void login_throttle_record_success(struct login_throttle *t, uint64_t who, int64_t now_ms);
 bool login_throttle_has_recent_success(const struct login_throttle *t, uint64_t who,
                                        int64_t now_ms);
+
+/* Returns true if the guess may use the fast path: a cached password, or another login's check.
+ *
+ * A caller who gets no fast answer knows that the guess is wrong, and can disconnect before it
+ * counts as a failure. So a guess is counted here on arrival, with the same limits as failures.
+ * Repeating it costs nothing, and login_throttle_refund_guess takes it back if it proves right. */
+bool login_throttle_charge_guess(struct login_throttle *t, struct login_guess g, uint32_t max,
+                                 int64_t now_ms);
+void login_throttle_refund_guess(struct login_throttle *t, struct login_guess g, int64_t now_ms);
