@@ -36,6 +36,70 @@ struct span principal_name(const struct principal *u)
     return u ? span_of(u->name, u->len) : SPAN_NONE;
 }
 
+/* ---- the users that have entries ---- */
+
+struct token_user {
+    struct tree_node by_name; /* must be first, so that a cast recovers this struct */
+    struct tree_node by_count;
+    struct principal *who;
+    struct proof_list lru;
+    size_t count;
+    uint64_t changed; /* the table's `changes` when count was set */
+};
+
+static struct token_user *user_of_count_node(const struct tree_node *node)
+{
+    return (struct token_user *)((uintptr_t)node - offsetof(struct token_user, by_count));
+}
+
+static int compare_names(const void *key, const struct tree_node *node)
+{
+    const struct token_user *u = (const struct token_user *)node;
+    return span_compare(*(const struct span *)key, principal_name(u->who));
+}
+
+/* The highest count comes first, and among equal counts the one that was set first. */
+static int compare_counts(const void *key, const struct tree_node *node)
+{
+    const struct token_user *a = key, *b = user_of_count_node(node);
+    if (a->count != b->count)
+        return a->count > b->count ? -1 : 1;
+    return (a->changed > b->changed) - (a->changed < b->changed);
+}
+
+static struct token_user *find_user(const struct tokens *t, struct span name)
+{
+    return (struct token_user *)tree_find(&t->users_by_name, &name);
+}
+
+static struct token_user *find_or_add_user(struct tokens *t, struct span name)
+{
+    struct token_user *u = find_user(t, name);
+    if (!u) {
+        u = mem_zero(t->alloc, sizeof(*u));
+        u->who = principal_new(t->alloc, name);
+        tree_insert(&t->users_by_name, &name, &u->by_name);
+    }
+    return u;
+}
+
+/* Frees the user if count is 0. */
+static void set_count(struct tokens *t, struct token_user *u, size_t count)
+{
+    if (u->count)
+        tree_remove(&t->users_by_count, u);
+    u->count = count;
+    u->changed = ++t->changes;
+    if (count) {
+        tree_insert(&t->users_by_count, u, &u->by_count);
+        return;
+    }
+    struct span name = principal_name(u->who);
+    tree_remove(&t->users_by_name, &name);
+    principal_unref(u->who);
+    mem_free(t->alloc, u, sizeof(*u));
+}
+
 /* ---- the table ---- */
 
 static uint64_t slot_of(const uint8_t hash[TOKEN_HASH])
@@ -47,7 +111,11 @@ static uint64_t slot_of(const uint8_t hash[TOKEN_HASH])
 
 void token_cache_open(struct tokens *t, struct alloc *alloc, size_t max)
 {
-    *t = (struct tokens){ .alloc = alloc, .max = max };
+    static const struct tree_type names = { .compare = compare_names };
+    static const struct tree_type counts = { .compare = compare_counts };
+    *t = (struct tokens){
+        .alloc = alloc, .max = max, .users_by_name.type = &names, .users_by_count.type = &counts
+    };
     CHECK(max > 0);
     map_open(&t->by_hash, alloc);
 }
@@ -60,32 +128,38 @@ void token_cache_close(struct tokens *t)
 
 static void unlink_proof(struct tokens *t, struct proof *p)
 {
-    if (p->older)
-        p->older->newer = p->newer;
-    else
-        t->oldest = p->newer;
-    if (p->newer)
-        p->newer->older = p->older;
-    else
-        t->newest = p->older;
+    for (int k = 0; k < LRU_KINDS; k++) {
+        struct proof_list *list = k == LRU_TABLE ? &t->lru : &p->user->lru;
+        if (p->older[k])
+            p->older[k]->newer[k] = p->newer[k];
+        else
+            list->oldest = p->newer[k];
+        if (p->newer[k])
+            p->newer[k]->older[k] = p->older[k];
+        else
+            list->newest = p->older[k];
+    }
 }
 
 static void link_newest(struct tokens *t, struct proof *p)
 {
-    p->older = t->newest;
-    p->newer = NULL;
-    if (t->newest)
-        t->newest->newer = p;
-    else
-        t->oldest = p;
-    t->newest = p;
+    for (int k = 0; k < LRU_KINDS; k++) {
+        struct proof_list *list = k == LRU_TABLE ? &t->lru : &p->user->lru;
+        p->older[k] = list->newest;
+        p->newer[k] = NULL;
+        if (list->newest)
+            list->newest->newer[k] = p;
+        else
+            list->oldest = p;
+        list->newest = p;
+    }
 }
 
 void token_cache_remove(struct tokens *t, struct proof *p)
 {
     CHECK(map_remove(&t->by_hash, slot_of(p->hash)) == p);
     unlink_proof(t, p);
-    principal_unref(p->who);
+    set_count(t, p->user, p->user->count - 1);
     mem_free(t->alloc, p, sizeof(*p));
     t->n--;
 }
@@ -98,11 +172,15 @@ void token_cache_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct sp
     if (before)
         token_cache_remove(t, before);
     if (t->n == t->max) {
-        token_cache_remove(t, t->oldest);
+        struct token_user *own = find_user(t, user);
+        struct token_user *largest = user_of_count_node(tree_first(&t->users_by_count));
+        token_cache_remove(t, (own && own->count == largest->count ? own : largest)->lru.oldest);
         t->dropped++;
     }
     struct proof *p = mem_zero(t->alloc, sizeof(*p));
-    p->who = principal_new(t->alloc, user);
+    p->user = find_or_add_user(t, user);
+    set_count(t, p->user, p->user->count + 1);
+    p->who = p->user->who;
     p->number = number;
     p->until_ms = p->shared_until_ms = until_ms;
     memcpy(p->hash, hash, TOKEN_HASH);
@@ -127,23 +205,20 @@ struct proof *token_cache_find(struct tokens *t, const uint8_t hash[TOKEN_HASH],
 
 void token_cache_remove_user(struct tokens *t, struct span user)
 {
-    for (struct proof *p = t->oldest, *next; p; p = next) {
-        next = p->newer;
-        if (span_equal(principal_name(p->who), user))
-            token_cache_remove(t, p);
-    }
+    for (struct token_user *u; (u = find_user(t, user)) != NULL;)
+        token_cache_remove(t, u->lru.oldest);
 }
 
 void token_cache_clear(struct tokens *t)
 {
-    while (t->oldest)
-        token_cache_remove(t, t->oldest);
+    while (t->lru.oldest)
+        token_cache_remove(t, t->lru.oldest);
 }
 
 void token_cache_remove_expired(struct tokens *t, int64_t now_ms)
 {
-    while (t->oldest && t->oldest->until_ms <= now_ms)
-        token_cache_remove(t, t->oldest);
+    while (t->lru.oldest && t->lru.oldest->until_ms <= now_ms)
+        token_cache_remove(t, t->lru.oldest);
 }
 
 /* ---- simple tokens ---- */

@@ -2,13 +2,15 @@
  * passwords that were recently found valid.
  *
  * The cache is a bounded LRU table in this node's memory. It stores the SHA-256 of each secret,
- * never the secret itself. Times are from loop_now_ms. */
+ * never the secret itself. A full table evicts from the user with the most entries, so that one
+ * user cannot displace all others. Times are from loop_now_ms. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
 #include "base/alloc.h"
 #include "base/map.h"
 #include "base/span.h"
+#include "base/tree.h"
 
 enum {
     /* Number of random letters in an etcd simple token, which continues with "." and a log index
@@ -34,8 +36,16 @@ struct principal *principal_ref(struct principal *u); /* adds a reference; u may
 void principal_unref(struct principal *u);
 struct span principal_name(const struct principal *u); /* returns an empty span if u is NULL */
 
+/* Each entry is in two LRU lists: that of the table, and that of its user. */
+enum lru_kind { LRU_TABLE, LRU_USER, LRU_KINDS };
+
+struct proof_list {
+    struct proof *oldest, *newest;
+};
+
 struct proof {
-    struct proof *older, *newer; /* LRU list */
+    struct proof *older[LRU_KINDS], *newer[LRU_KINDS];
+    struct token_user *user;
     struct principal *who;
     uint64_t number; /* a log index, an auth revision or a password ID; see struct logins */
     int64_t until_ms;
@@ -46,7 +56,9 @@ struct proof {
 struct tokens {
     struct alloc *alloc;
     struct map by_hash; /* keyed by the first 8 bytes of the hash */
-    struct proof *oldest, *newest;
+    struct proof_list lru;
+    struct tree users_by_name, users_by_count;
+    uint64_t changes; /* how often an entry was added or removed */
     size_t n, max;
     uint64_t dropped; /* entries evicted because the table was full */
 };

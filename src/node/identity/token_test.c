@@ -53,6 +53,22 @@ TEST(token_table_is_bounded)
     EXPECT(teardown());
 }
 
+TEST(token_table_evicts_from_the_user_with_the_most_entries)
+{
+    setup(10);
+    token_cache_add(&table, hash_of(0), SPAN("root"), 0, 100);
+    for (int i = 1; i < 100; i++)
+        token_cache_add(&table, hash_of(i), SPAN("fleet"), 0, 100);
+    EXPECT(table.n == 10 && token_cache_find(&table, hash_of(91), 0));
+    for (int i = 100; i < 200; i++)
+        token_cache_add(&table, hash_of(i), SPAN("ann"), 0, 100);
+    for (int i = 0; i < 200; i++) {
+        bool kept = i == 0 || i == 91 || (i >= 97 && i < 100) || i >= 195;
+        EXPECT((token_cache_find(&table, hash_of(i), 0) != NULL) == kept);
+    }
+    EXPECT(teardown());
+}
+
 TEST(token_table_forgets)
 {
     setup(10);
