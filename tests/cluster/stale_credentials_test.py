@@ -1,5 +1,6 @@
 """A follower that has not yet applied a revocation must not act on the old credentials."""
 import base64
+import time
 import unittest
 
 import pytest
@@ -38,6 +39,27 @@ class AuthenticatedCluster(unittest.TestCase):
 
     def login(self, user, password):
         return self.must("POST", "/v1/login", {"user": user, "password": password})["token"]
+
+
+@pytest.mark.check
+class ExpiredTokenTest(AuthenticatedCluster):
+    def check_after_absence(self, leave, come_back):
+        self.follower.stop()
+        self.follower.args += ["--auth-token-ttl", "2"]
+        self.follower.start().wait_ready()
+        leave()
+        token = self.login("app", "pw")
+        time.sleep(2.1)  # The absent member cannot be asked whether the token has expired.
+        come_back()
+        self.follower.wait_ready()
+        self.must("POST", "/v1/login", {"user": "app", "password": "pw"}, port=self.follower.port)
+        self.assertEqual(Request(self.follower.port, "GET", "/v1/me", None, token).result()[0], 401)
+
+    def test_a_member_that_was_down(self):
+        self.check_after_absence(self.follower.kill, self.follower.start)
+
+    def test_a_member_that_was_paused(self):
+        self.check_after_absence(self.follower.pause, self.follower.resume)
 
 
 class LogoutTest(AuthenticatedCluster):

@@ -141,6 +141,18 @@ class WrongClock(unittest.TestCase):
         self.provoke()
         self.check_unharmed()
 
+    def test_a_new_login_works_at_a_member_whose_clock_is_ahead(self):
+        self.start(2)
+        leader = self.member
+        follower, = (m for m in self.cluster.running() if m is not leader)
+        self.member = follower
+        self.login()  # The follower has now caught up.
+        set_clock(follower, DAY)
+        self.member = leader
+        headers = self.login()
+        self.member = follower
+        self.ok("GET", "/v1/me", **headers)
+
     def test_a_single_server_pauses_after_a_jump(self):
         self.start(1)
         set_clock(self.member, 400 * DAY)

@@ -80,6 +80,8 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
 
 static bool on_iteration(struct node *n)
 {
+    if (!n->state.identity->logins.caught_up_ms)
+        token_update_caught_up_time(n);
     initial_root_user_setup_step(n);
     return login_resume_waiting_calls(n);
 }
@@ -87,6 +89,7 @@ static bool on_iteration(struct node *n)
 static void on_tick(struct node *n)
 {
     n->state.identity->initial_root.paused = false;
+    token_update_caught_up_time(n);
     login_tick(n);
     revocations_tick(n);
     client_tokens_delete_expired(n);

@@ -790,14 +790,8 @@ bool login_resume_waiting_calls(struct node *n)
 void login_on_auth_applied(struct node *n, const struct reply *reply)
 {
     struct logins *l = &n->state.identity->logins;
-    int64_t age_ms = loop_wall_ms(n->loop) - reply->login.made_ms;
     if (reply->type == REQUEST_AUTHENTICATE) {
-        /* A token replayed from the log at startup has already used up part of its lifetime. */
-        age_ms =
-            age_ms < 0 || n->machine.applied_index > replica_last_index_at_startup(n) ? 0 : age_ms;
-        if (age_ms < l->ttl_ms && reply->login.token_hash.len == TOKEN_HASH && !l->key)
-            token_cache_add(&l->simple, reply->login.token_hash.data, reply->login.user,
-                            n->machine.applied_index, loop_now_ms(n->loop) + l->ttl_ms - age_ms);
+        token_on_issued(n, reply);
         return;
     }
     l->generation++;

@@ -49,6 +49,9 @@ struct logins {
     /* The auth revision at which authentication was last disabled. It can be too high after a
      * restart or after loading a checkpoint. */
     uint64_t disabled_revision;
+    /* Every entry committed before this time (loop_lasting_ms) has been applied. It is 0 until this
+     * member has caught up for the first time. */
+    int64_t caught_up_ms;
     VEC(struct call *) waiting;
     struct login *first, **last; /* queue of password checks and hashes */
     struct map checks; /* the queued and running password checks, by the start of their digest */
@@ -116,6 +119,10 @@ enum err login_check_forwarded_author(struct node *n, const struct request *r);
 bool login_resume_waiting_calls(struct node *n);
 void login_tick(struct node *n);
 
+/* Adds the simple token of an applied login, unless it has already expired. */
+void token_on_issued(struct node *n, const struct reply *reply);
+/* Updates caught_up_ms. It must not be called while an entry is being applied. */
+void token_update_caught_up_time(struct node *n);
 /* Restarts a simple token's idle time, here and at the other members. */
 void token_record_use(struct node *n, struct proof *p);
 bool token_use_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);

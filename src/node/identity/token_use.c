@@ -1,9 +1,31 @@
-/* Keeps a simple token valid at all members while it is used at one. Otherwise a client would lose
- * its login when it fails over, or when it contacts every member. */
+/* Tracks the idle time of simple tokens. A token stays valid at all members while it is used at
+ * one. Otherwise a client would lose its login when it fails over, or contacts every member. */
 #include "node/identity/login_int.h"
 
 /* Limits the traffic. Other members may expire a token early by this fraction of its idle time. */
 enum { REPORTS_PER_TTL = 10 };
+
+void token_update_caught_up_time(struct node *n)
+{
+    if (replica_has_caught_up_once(n))
+        n->state.identity->logins.caught_up_ms = loop_lasting_ms() - replica_staleness_ms(n);
+}
+
+/* A token that is applied late has used up part of its lifetime. Its age by the wall clock includes
+ * the skew between two members, so it is capped by this member's lag, if that is known. */
+void token_on_issued(struct node *n, const struct reply *reply)
+{
+    struct logins *l = &n->state.identity->logins;
+    int64_t age_ms = loop_wall_ms(n->loop) - reply->login.made_ms;
+    int64_t lag_ms = loop_lasting_ms() - l->caught_up_ms;
+    bool knows_lag = l->caught_up_ms && n->machine.applied_index > replica_last_index_at_startup(n);
+    if (knows_lag && lag_ms < age_ms)
+        age_ms = lag_ms;
+    int64_t left_ms = l->ttl_ms - (age_ms > 0 ? age_ms : 0);
+    if (left_ms > 0 && reply->login.token_hash.len == TOKEN_HASH && !l->key)
+        token_cache_add(&l->simple, reply->login.token_hash.data, reply->login.user,
+                        n->machine.applied_index, loop_now_ms(n->loop) + left_ms);
+}
 
 void token_record_use(struct node *n, struct proof *p)
 {
