@@ -61,13 +61,32 @@ class SimpleTokens(StreamTest):
         self.assert_denied(streams)
         ticket.read()   # returns when the server closes the stream
 
-    def test_a_revoked_token_gets_nothing_before_the_next_recheck(self) -> None:
-        """Many watches make a recheck slow, so the server delays the one for the second logout."""
-        self.enable_auth()
+    def delay_rechecks(self) -> None:
+        """Many watches make a recheck slow, so the server delays the one that follows it."""
         requests, responses = self.grpc_call("Watch/Watch", self.login("root"))
         for _ in range(10000):
             requests.put(pb.WatchRequest(create_request={"key": b"idle"}))
         self.assertEqual(len(list(itertools.islice(responses, 10000))), 10000)
+        self.idle_watches = responses  # gRPC cancels a call that is garbage-collected.
+
+    def test_a_disabled_account_gets_nothing_before_the_next_recheck(self) -> None:
+        self.enable_auth()
+        self.delay_rechecks()
+        streams = []
+        for name in "abc":
+            self.must("PUT", "/v1/service-accounts/" + name, {"roles": ["root"]})
+            self.must("POST", "/v1/users/service:%s?action=password" % name, {"password": "pw"})
+            token = self.login("service:" + name)
+            streams += [self.open(path, "Bearer " + token) for path in STREAMS]
+        for name in "abc":
+            self.must("PUT", "/v1/service-accounts/" + name, {"roles": ["root"], "disabled": True})
+        self.must("PUT", "/v1/config/a", {"value": "too late"})
+        for stream in streams:
+            self.assertNotIn(b"too late", stream.read())
+
+    def test_a_revoked_token_gets_nothing_before_the_next_recheck(self) -> None:
+        self.enable_auth()
+        self.delay_rechecks()
         tokens = [self.add_reader(user, "confman/") for user in ("ann", "bob", "cay")]
         streams = [self.open(path, "Bearer " + token) for token in tokens for path in STREAMS]
         lock = {"name": b64("lock")}
