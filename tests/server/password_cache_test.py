@@ -188,3 +188,12 @@ class SharedCheckWithSignedTokensTest(SharedCheckTest):
         key.flush()
         self.args += ("--auth-token", "jwt,sign-method=HS256,priv-key=" + key.name)
         super().setUp()
+
+    def test_duplicates_that_wait_for_signing_do_not_fill_the_queue(self):
+        logins = [self.send("POST", "/v1/login", {"user": "ann", "password": "pw"})
+                  for _ in range(QUEUE_MAX + 100)]
+        second_slow = self.start(user="slow2")
+        wait_until(lambda: self.metric(CHECKS) >= self.before + 3, SECONDS, "signing waits")
+        self.login("root")
+        self.assertEqual({login.result()[0] for login in logins}, {200})
+        self.assertEqual(statuses([self.slow, second_slow]), {401: 2})

@@ -173,7 +173,7 @@ void login_cancel_password_check(struct login *l)
             *at = duplicate;
             at = &duplicate->next;
         } else {
-            all->queued--;
+            all->queued -= !l->verified;
         }
         *at = l->next;
         if (all->last == &l->next)
@@ -319,7 +319,7 @@ static void dispatch_queued(struct node *n)
         if (!all->first)
             all->last = &all->first;
         l->queued = false;
-        all->queued--;
+        all->queued -= !l->verified;
         start_job(l);
     }
 }
@@ -334,7 +334,7 @@ static void enqueue(struct login *l)
     *all->last = l;
     all->last = &l->next;
     l->queued = true;
-    all->queued++;
+    all->queued += !l->verified; /* Duplicates that wait for signing do not fill the queue. */
     dispatch_queued(l->node);
 }
 
