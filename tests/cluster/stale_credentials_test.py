@@ -62,6 +62,19 @@ class ExpiredTokenTest(AuthenticatedCluster):
         self.check_after_absence(self.follower.pause, self.follower.resume)
 
 
+@pytest.mark.check
+class NewCredentialTest(AuthenticatedCluster):
+    def test_a_member_that_cannot_catch_up_is_unavailable(self):
+        member = self.follower
+        self.must("PUT", "/v1/service-accounts/ci", {"roles": ["root"]}, port=member.port)
+        with hung_disk(member):
+            key = self.must("POST", "/v1/service-accounts/ci?action=key", {})["key"]
+            wait_until(lambda: Request(member.port, "GET", "/v1/me", None, key).result()[0] == 503,
+                       SECONDS, "the member knows that it is behind")
+            status, _ = Request(member.consul_port, "GET", "/v1/kv/a", None, key).result()
+            self.assertEqual(status, 500)  # Consul's status for an unavailable server
+
+
 class LogoutTest(AuthenticatedCluster):
     def test_a_member_that_has_forgotten_the_token_revokes_it(self):
         token = self.login("app", "pw")

@@ -121,6 +121,20 @@ static enum err reject_unknown_token(struct call *call, uint64_t index)
     return ERR_AUTH_TOKEN;
 }
 
+/* Reports "unavailable" instead of "invalid" if the credential may be in entries that this member
+ * knows it has not applied. The client then tries another member, and keeps its credential. */
+static enum err unavailable_if_behind(const struct call *call, enum err e)
+{
+    const struct caller *c = &call->caller;
+    const struct node *n = call->node;
+    if (c->waits || (e != ERR_AUTH_TOKEN && e != ERR_AUTH_FAILED))
+        return e;
+    bool missed = c->fence ? !read_barrier_has_passed(n, c->fence) : c->index > 0;
+    uint64_t lag = replica_count_unapplied_entries(n);
+    bool behind = lag && c->index <= n->machine.applied_index + lag;
+    return missed && (behind || replica_is_stalled(n)) ? ERR_UNHEALTHY : e;
+}
+
 static enum err accept_cached(struct call *call, struct span said, const struct proof *p,
                               uint64_t revision)
 {
@@ -285,7 +299,7 @@ void login_on_password_checked(struct call *call, struct span user, enum err e, 
     uint8_t hash[TOKEN_HASH];
     int64_t until_ms = loop_now_ms(n->loop) + LOGIN_SEEN_MS;
     c->waits = false;
-    c->err = e;
+    c->err = unavailable_if_behind(call, e);
     /* The saved credential (`said`) is empty when an API checks the password of a user that it
      * stores itself; such a result must not be cached. */
     if (e == ERR_OK && c->said.len) {
@@ -481,6 +495,7 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
     c->err = authenticate(call, said, true);
     if (c->err != ERR_OK && c->index && !c->waits)
         wait_at_most(call, REQUEST_TIMEOUT_MS);
+    c->err = unavailable_if_behind(call, c->err);
 }
 
 void login_identify_refused_caller(struct call *call)
@@ -741,7 +756,7 @@ void login_retry_authentication(struct call *call)
     c->index = 0;
     c->until_ms = 0;
     oidc_stop_waiting_for_keys(call);
-    c->err = c->said.len ? authenticate(call, c->said, true) : ERR_OK;
+    c->err = c->said.len ? unavailable_if_behind(call, authenticate(call, c->said, true)) : ERR_OK;
     if (!c->waits)
         call->caller.ops->known(call);
 }
