@@ -1,4 +1,4 @@
-"""Makes a member's disk hang."""
+"""Makes a member's disk, or another of its threads, hang."""
 import contextlib
 import ctypes
 import os
@@ -12,11 +12,24 @@ def ptrace(request, thread):
     return ctypes.CDLL(None).ptrace(request, thread, None, None) == 0
 
 
-@contextlib.contextmanager
+def find_thread(member, name):
+    tasks = pathlib.Path("/proc/%d/task" % member.process.pid).iterdir()
+    thread, = (int(t.name) for t in tasks if (t / "comm").read_text() == name + "\n")
+    return thread
+
+
+def cpu_ticks(thread):
+    """Returns the thread's time in user mode."""
+    return int(pathlib.Path("/proc/%d/task/%d/stat" % (thread, thread)).read_text().split()[13])
+
+
 def hung_disk(member):
     """Stops the thread that writes the member's log."""
-    tasks = pathlib.Path("/proc/%d/task" % member.process.pid).iterdir()
-    thread, = (int(t.name) for t in tasks if (t / "comm").read_text() == "confman-disk\n")
+    return hung_thread(find_thread(member, "confman-disk"))
+
+
+@contextlib.contextmanager
+def hung_thread(thread):
     if not ptrace(PTRACE_SEIZE, thread):
         raise unittest.SkipTest("this machine does not allow ptrace")
     assert ptrace(PTRACE_INTERRUPT, thread)

@@ -1,5 +1,6 @@
 """A password is checked once for concurrent logins, and again only when it has changed."""
 import collections
+import contextlib
 import resource
 import secrets
 import socket
@@ -9,6 +10,7 @@ import tempfile
 import pytest
 
 from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.hung_disk import cpu_ticks, find_thread, hung_thread
 from lib.node import wait_until
 from lib.protocols import Exchange
 
@@ -95,7 +97,8 @@ class ThrottledCacheTest(PasswordTest):
 
 @pytest.mark.check
 class BusyThreadTest(PasswordTest):
-    """The server has one login thread, and the slow check of an unknown user occupies it."""
+    """The server has one login thread, and the slow check of an unknown user occupies it until
+    the test calls resume."""
 
     def setUp(self):
         super().setUp()
@@ -109,7 +112,20 @@ class BusyThreadTest(PasswordTest):
         self.assertEqual(self.status(user="root"), 200)  # caches the password
         self.before = self.metric(CHECKS)
         self.slow = self.start(user="slow")
-        wait_until(lambda: self.metric(CHECKS) > self.before, SECONDS, "the thread is busy")
+        self.pause = self.enterContext(contextlib.ExitStack())
+        self.pause_in_check(1)
+
+    def pause_in_check(self, number):
+        """Stops the thread while it computes a hash, when it holds no lock."""
+        wait_until(lambda: self.metric(CHECKS) >= self.before + number, SECONDS, "the check starts")
+        thread = find_thread(self.node, "confman-login")
+        ticks = cpu_ticks(thread)
+        wait_until(lambda: cpu_ticks(thread) > ticks + 1, SECONDS, "the thread is busy")
+        self.pause.enter_context(hung_thread(thread))
+
+    def resume(self, waiting_calls):
+        self.await_calls(waiting_calls)
+        self.pause.close()
 
     def checks(self):
         """Counts the checks after the slow one."""
@@ -134,27 +150,32 @@ class GuessTest(BusyThreadTest):
     def test_canceled_guesses_turn_the_cache_off(self):
         for request in self.start_in_order("root", "abc"):
             cancel(request)
+        self.resume(0)
         self.assertEqual((self.status(user="root"), self.checks()), (200, 1))
 
     def test_parallel_guesses_are_limited(self):
         requests = [*self.start_in_order("root", "abcd"), self.start(user="root")]
+        self.resume(5)
         self.assertEqual([r.read().status for r in requests], [401, 401, 401, 429, 429])
 
     def test_retries_of_the_right_password_are_not_limited(self):
         for request in self.start_in_order("ann", ["pw"] * 5):
             cancel(request)
+        self.resume(0)
         self.assertEqual((self.status(), self.status(), self.checks()), (200, 200, 1))
 
 
 class SharedCheckTest(BusyThreadTest):
     def test_duplicates_do_not_fill_the_queue(self):
         requests = [self.start() for _ in range(QUEUE_MAX + 100)]
+        self.resume(len(requests))
         self.assertEqual(statuses(requests), {200: len(requests)})
         self.assertEqual(self.checks(), 1)
 
     def test_each_wrong_password_counts_whether_or_not_the_user_exists(self):
         requests = [self.start("wrong", user=user) for user in ["ann", "nobody"] * 3]
         right = self.start()
+        self.resume(7)
         self.assertEqual((statuses(requests), right.read().status), ({401: 6}, 200))
         self.assertEqual(self.checks(), 3)
         self.assertEqual(self.metric("confman_logins_failed_total"), 6 + 1)
@@ -163,6 +184,7 @@ class SharedCheckTest(BusyThreadTest):
         basic = self.start()
         logins = [self.send("POST", "/v1/login", {"user": "ann", "password": "pw"})
                   for _ in range(5)]
+        self.resume(6)
         for token in [login.result()[1]["token"] for login in logins]:
             self.assertEqual(self.must("GET", "/v1/me", token=token)["user"], "ann")
         self.assertEqual((basic.read().status, self.checks()), (200, 1))
@@ -176,6 +198,7 @@ class SharedCheckTest(BusyThreadTest):
             cancel(request)
         self.await_calls(2)
         last = self.start("wrong")
+        self.resume(3)
         self.assertEqual([r.read().status for r in (*requests[::2], last)], [401, 200, 200, 401])
         self.assertEqual(self.metric(CHECKS) - self.before, 3)
 
@@ -192,8 +215,11 @@ class SharedCheckWithSignedTokensTest(SharedCheckTest):
     def test_duplicates_that_wait_for_signing_do_not_fill_the_queue(self):
         logins = [self.send("POST", "/v1/login", {"user": "ann", "password": "pw"})
                   for _ in range(QUEUE_MAX + 100)]
+        self.await_calls(len(logins))
         second_slow = self.start(user="slow2")
-        wait_until(lambda: self.metric(CHECKS) >= self.before + 3, SECONDS, "signing waits")
-        self.login("root")
+        self.resume(len(logins) + 1)
+        self.pause_in_check(3)
+        logins.append(self.send("POST", "/v1/login", {"user": "root", "password": "pw"}))
+        self.resume(len(logins) - 1)  # The login that made the check has been answered.
         self.assertEqual({login.result()[0] for login in logins}, {200})
         self.assertEqual(statuses([self.slow, second_slow]), {401: 2})
