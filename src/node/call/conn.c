@@ -58,7 +58,7 @@ static void on_gone(struct net_conn *net)
     net_release_closed_conn(net);
     buf_close(&c->from.certificate);
     buf_close(&c->from.author);
-    login_on_conn_closed(&c->from);
+    login_clear_conn_cache(&c->from);
     admit_release_conn(c);
     mem_free(&n->alloc, c, sizeof(*c));
 }

@@ -54,7 +54,7 @@ void call_send_http_response_to_forwarding_region(struct call *call, const struc
     c->relay->answered(c->relay, a);
     call_on_disconnect(call);
     admit_release_conn(c);
-    login_on_conn_closed(&c->from);
+    login_clear_conn_cache(&c->from);
     buf_close(&c->from.author);
     buf_close(&c->relayed);
 }

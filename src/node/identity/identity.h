@@ -211,7 +211,7 @@ bool login_on_proposal_reply(struct call *call, const struct reply *reply, struc
 
 /* Releases the call's authentication state when the call ends. */
 void login_on_call_end(struct call *call);
-void login_on_conn_closed(struct origin *from);
+void login_clear_conn_cache(struct origin *from);
 
 /* ---- for APIs that have their own logins ---- */
 

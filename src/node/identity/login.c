@@ -28,51 +28,6 @@ enum {
     RECHECK_TIME_DIVISOR = 20,
 };
 
-/* ---- caching ---- */
-
-static void clear_conn_cache(struct proven *p)
-{
-    principal_unref(p->who);
-    buf_close(&p->said);
-    *p = (struct proven){ .who = NULL };
-}
-
-void login_on_conn_closed(struct origin *from)
-{
-    clear_conn_cache(&from->proven);
-}
-
-/* Caches the credential on the connection, so that the next request with it costs one
- * comparison. */
-void login_cache_credential_on_conn(struct call *call, struct span said, int64_t until_ms)
-{
-    struct node *n = call->node;
-    struct proven *p = &call->from->proven;
-    /* The connection's cache entry lasts at most a quarter of the token TTL, so that a simple token
-     * in use is looked up often enough to extend its TTL. */
-    int64_t quarter = n->state.identity->logins.ttl_ms / 4;
-    int64_t trust = loop_now_ms(n->loop) + (quarter < LOGIN_TRUST_MS ? quarter : LOGIN_TRUST_MS);
-    clear_conn_cache(p);
-    buf_open(&p->said, &n->alloc);
-    buf_span(&p->said, said);
-    p->who = principal_ref(call->caller.who);
-    p->revision = call->caller.revision;
-    p->generation = n->state.identity->logins.generation;
-    p->until_ms = until_ms < trust ? until_ms : trust;
-}
-
-static bool use_conn_cache(struct call *call, struct span said)
-{
-    const struct proven *p = &call->from->proven;
-    struct node *n = call->node;
-    if (!p->who || p->generation != n->state.identity->logins.generation ||
-        p->until_ms <= loop_now_ms(n->loop) || !span_equal(buf_all(&p->said), said))
-        return false;
-    call->caller.who = principal_ref(p->who);
-    call->caller.revision = p->revision;
-    return true;
-}
-
 void login_hash_credential(struct node *n, struct span said, uint8_t out[TOKEN_HASH])
 {
     unsigned len;
@@ -263,7 +218,7 @@ static enum err authenticate_password(struct call *call, struct span said, struc
     struct proof *p = token_cache_find(&n->state.identity->logins.passwords, hash, now);
     bool use_cache = p && p->number == credential_password_id(n, principal_name(p->who));
     enum err e = login_throttle_basic_credential(call, user, password, &use_cache);
-    clear_conn_cache(&call->from->proven); /* Guesses against that cache are not throttled. */
+    login_clear_conn_cache(call->from); /* Guesses against that cache are not throttled. */
     if (e != ERR_OK)
         return e;
     if (p && use_cache) {
@@ -409,7 +364,7 @@ static enum err authenticate(struct call *call, struct span said, bool may_wait)
     bool ours = call->node->state.identity->logins.key != NULL;
     if (!c->basic && span_starts(said, SPAN(BEARER_PREFIX)))
         return authenticate_vault_token(call, said);
-    if (!c->exchanged && use_conn_cache(call, said))
+    if (!c->exchanged && login_use_conn_cache(call, said))
         return ERR_OK;
     if (c->basic)
         return authenticate_basic(call, said);

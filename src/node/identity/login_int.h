@@ -150,6 +150,8 @@ uint64_t login_issuer_id(const struct node *n);
  * It may be public: it derives from the stored hash, whose salt is secret. */
 uint64_t credential_password_id(const struct node *n, struct span user);
 
+/* Authenticates the call if the credential is cached on its connection, and then returns true. */
+bool login_use_conn_cache(struct call *call, struct span credential);
 /* login_cache_credential_on_conn caches a valid credential on the call's connection.
  * login_hash_credential computes the salted hash under which the node caches a verified
  * credential. */

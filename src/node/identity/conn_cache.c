@@ -1,0 +1,40 @@
+/* Caches the last valid credential of each connection, so that the next request with it costs one
+ * comparison. */
+#include "node/identity/login_int.h"
+
+void login_clear_conn_cache(struct origin *from)
+{
+    struct proven *p = &from->proven;
+    principal_unref(p->who);
+    buf_close(&p->said);
+    *p = (struct proven){ .who = NULL };
+}
+
+void login_cache_credential_on_conn(struct call *call, struct span credential, int64_t until_ms)
+{
+    struct node *n = call->node;
+    struct proven *p = &call->from->proven;
+    /* The connection's cache entry lasts at most a quarter of the token TTL, so that a simple token
+     * in use is looked up often enough to extend its TTL. */
+    int64_t quarter = n->state.identity->logins.ttl_ms / 4;
+    int64_t trust = loop_now_ms(n->loop) + (quarter < LOGIN_TRUST_MS ? quarter : LOGIN_TRUST_MS);
+    login_clear_conn_cache(call->from);
+    buf_open(&p->said, &n->alloc);
+    buf_span(&p->said, credential);
+    p->who = principal_ref(call->caller.who);
+    p->revision = call->caller.revision;
+    p->generation = n->state.identity->logins.generation;
+    p->until_ms = until_ms < trust ? until_ms : trust;
+}
+
+bool login_use_conn_cache(struct call *call, struct span credential)
+{
+    const struct proven *p = &call->from->proven;
+    struct node *n = call->node;
+    if (!p->who || p->generation != n->state.identity->logins.generation ||
+        p->until_ms <= loop_now_ms(n->loop) || !span_equal(buf_all(&p->said), credential))
+        return false;
+    call->caller.who = principal_ref(p->who);
+    call->caller.revision = p->revision;
+    return true;
+}
