@@ -1,6 +1,7 @@
 """A password is checked once for concurrent logins, and again only when it has changed."""
 import collections
 import contextlib
+import http.client
 import resource
 import secrets
 import socket
@@ -75,6 +76,15 @@ class PasswordCacheTest(PasswordTest):
         checks = self.metric(CHECKS)
         self.assertEqual([self.status(user="root"), self.status()], [200, 401])
         self.assertEqual(self.metric(CHECKS), checks + 1)
+
+    def test_a_connection_does_not_accept_its_cached_password_as_a_token(self):
+        with contextlib.closing(http.client.HTTPConnection(self.node.endpoint)) as connection:
+            for scheme, status in ("Basic ", 200), ("Bearer ", 401):
+                connection.request("GET", "/v1/services",
+                                   headers={"Authorization": scheme + b64("ann:pw")})
+                response = connection.getresponse()
+                response.read()
+                self.assertEqual(response.status, status)
 
     def test_a_ready_made_hash_is_refused(self):
         hashed = {"hashedPassword": b64("$2a$04$" + "a" * 53)}

@@ -22,6 +22,7 @@ void login_cache_credential_on_conn(struct call *call, struct span credential, i
     buf_open(&p->said, &n->alloc);
     buf_span(&p->said, credential);
     p->who = principal_ref(call->caller.who);
+    p->basic = call->caller.basic;
     p->revision = call->caller.revision;
     p->generation = n->state.identity->logins.generation;
     p->until_ms = until_ms < trust ? until_ms : trust;
@@ -31,7 +32,8 @@ bool login_use_conn_cache(struct call *call, struct span credential)
 {
     const struct proven *p = &call->from->proven;
     struct node *n = call->node;
-    if (!p->who || p->generation != n->state.identity->logins.generation ||
+    if (!p->who || p->basic != call->caller.basic ||
+        p->generation != n->state.identity->logins.generation ||
         p->until_ms <= loop_now_ms(n->loop) || !span_equal(buf_all(&p->said), credential))
         return false;
     call->caller.who = principal_ref(p->who);

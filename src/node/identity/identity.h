@@ -52,6 +52,7 @@ struct proven {
     struct principal *who;
     uint64_t revision, generation;
     int64_t until_ms;
+    bool basic; /* A password must not match a token, because wrong tokens are not throttled. */
 };
 
 /* The remote end of a client connection, and the credentials that it has presented. */
