@@ -18,21 +18,20 @@ static bool open(struct node *n)
     return false;
 }
 
-/* Returns an upper limit for the auth revision at which authentication was last disabled, or 0 if
- * it was not. The journal has no auth revisions, so this counts back over the entries that always
- * raise the revision. Granting a role is not one of them, because the user may already have it. */
+/* Returns an upper limit for the auth revision at which authentication was last disabled. The
+ * journal has no auth revisions, so this counts back over the entries that always raise the
+ * revision. Granting a role is not one of them, because the user may already have it. */
 static uint64_t find_disabled_revision(const struct machine *m)
 {
     uint64_t revision = auth_revision(m->auth);
-    size_t count = journal_count(m->journal);
-    for (size_t i = count; i > 0 && revision; i--) {
+    for (size_t i = journal_count(m->journal); i > 0 && revision; i--) {
         uint8_t what = journal_get_entry(m->journal, i - 1).what;
         if (what == JOURNAL_AUTH_DISABLE)
             return revision;
         if (what >= JOURNAL_USER_ADD && what <= JOURNAL_ROLE_REVOKE && what != JOURNAL_USER_GRANT)
             revision--;
     }
-    return m->level >= MACHINE_LEVEL_JOURNAL && count < JOURNAL_LINES_MAX ? 0 : revision;
+    return revision; /* The entry may have been dropped from the journal. */
 }
 
 static bool begin(struct node *n)
