@@ -3,10 +3,12 @@ import base64
 import time
 import unittest
 
+import grpc
 import pytest
 
 from lib.cluster import Cluster
 from lib.discovery import SECONDS, Request, b64
+from lib.etcd_api import pb
 from lib.hung_disk import hung_disk
 from lib.node import free_port, wait_until
 
@@ -73,6 +75,13 @@ class NewCredentialTest(AuthenticatedCluster):
                        SECONDS, "the member knows that it is behind")
             status, _ = Request(member.consul_port, "GET", "/v1/kv/a", None, key).result()
             self.assertEqual(status, 500)  # Consul's status for an unavailable server
+            channel = self.enterContext(grpc.insecure_channel(member.endpoint))
+            for method, message in (("Watch/Watch", pb.WatchRequest(create_request={"key": b"a"})),
+                                    ("Lease/LeaseKeepAlive", pb.LeaseKeepAliveRequest(ID=1))):
+                with self.assertRaises(grpc.RpcError) as failed:
+                    next(channel.stream_stream("/etcdserverpb." + method)(
+                        iter([message.SerializeToString()]), SECONDS, [("token", key)]))
+                self.assertEqual(failed.exception.code(), grpc.StatusCode.UNAVAILABLE)
 
 
 class LogoutTest(AuthenticatedCluster):

@@ -422,7 +422,7 @@ static void dispatch(struct call *call, struct request *r, struct span message, 
     }
     e = login_set_request_author(call, r);
     r->plain = is_raw(call);
-    if (is_watch(r)) {
+    if (is_watch(r) && e != ERR_UNHEALTHY) { /* Clients reopen a stream, not a canceled watch. */
         n->subsystems.hooks->watch_request(call->watch, r, e);
         return;
     }

@@ -479,7 +479,8 @@ static void reauthenticate(struct call *call)
 {
     struct caller *c = &call->caller;
     bool stream = call->watch || (call->method && !grpc_method_is_unary(call->method));
-    if (!c->said.len || c->waits || !(stream || (!c->who && c->err == ERR_OK)))
+    if (!c->said.len || c->waits || c->err == ERR_UNHEALTHY ||
+        !(stream || (!c->who && c->err == ERR_OK)))
         return;
     /* Checking a password would suspend the call and then start it again. So a verified password
      * stays valid, and one that arrived while authentication was disabled is ignored. */
