@@ -185,6 +185,7 @@ class NodesTest(DiscoveryTest):
             node = {"Node": name, "Address": "192.0.2.1", "ID": str(uuid.uuid4()),
                     "NodeMeta": pairs, "TaggedAddresses": pairs}
             self.must("PUT", "catalog/register", node)
+            self.assertEqual(self.call("PUT", "catalog/register", node, token)[0], 403)
             for more in same + changed:
                 entry = {**node, "Service": {"Service": "web"}, **more}
                 self.assertEqual(self.call("PUT", "catalog/register", entry, token)[0],

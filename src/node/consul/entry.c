@@ -187,9 +187,12 @@ static bool node_is_unchanged(struct call *call)
  * to write it. As in Consul, a request that does not change the node needs no permission on it. */
 static bool skips_node(struct call *call)
 {
-    if (consul_of(call)->call.entry->skips_node)
+    const struct consul_entry *entry = consul_of(call)->call.entry;
+    if (entry->skips_node)
         return agent_of(call) || !may_write_node(call);
-    return !may_write_node(call) && node_is_unchanged(call);
+    /* A request for the node alone would let anyone confirm a guess of its address or metadata. */
+    bool writes_more = entry->has_service || entry->n_checks;
+    return writes_more && !may_write_node(call) && node_is_unchanged(call);
 }
 
 static bool put_node(struct call *call)
