@@ -38,10 +38,10 @@ def seconds_from_now(text):
 @pytest.mark.check
 @confman_only
 class WrongClock(unittest.TestCase):
-    def start(self, size):
+    def start(self, size, *args):
         library, = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
         key = make_key(self.enterContext(tempfile.TemporaryDirectory()))
-        cluster = Cluster(size, args=["--seal-key-file", key])
+        cluster = Cluster(size, args=["--seal-key-file", key, *args])
         for m in cluster.members.values():
             add_listeners(m)
             set_clock(m, 0)
@@ -152,6 +152,20 @@ class WrongClock(unittest.TestCase):
         headers = self.login()
         self.member = follower
         self.ok("GET", "/v1/me", **headers)
+
+    def test_a_jump_does_not_revive_a_signed_token(self):
+        key = self.enterContext(tempfile.NamedTemporaryFile(buffering=0))
+        key.write(os.urandom(32).hex().encode())
+        self.start(1, "--auth-token", "jwt,sign-method=HS256,ttl=1h,priv-key=" + key.name)
+        revoked, self.headers = self.login(), {}
+        self.ok("POST", "/v3/auth/disable", {}, **revoked)
+        self.ok("POST", "/v3/auth/enable", {})
+        for days in 500, 0:  # The first change drops all earlier ones from the journal.
+            self.member.stop()
+            set_clock(self.member, days * DAY)
+            self.member.start().wait_ready()
+            self.ok("POST", "/v3/auth/role/add", dict(name="r%d" % days), **self.login())
+        self.assertEqual(self.ask("GET", "/v1/users", **revoked).status, 401)
 
     def test_a_single_server_pauses_after_a_jump(self):
         self.start(1)

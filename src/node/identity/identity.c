@@ -18,26 +18,39 @@ static bool open(struct node *n)
     return false;
 }
 
-/* Returns an upper limit for the auth revision at which authentication was last disabled. The
- * journal has no auth revisions, so this counts back over the entries that always raise the
- * revision. Granting a role is not one of them, because the user may already have it. */
-static uint64_t find_disabled_revision(const struct machine *m)
+/* True if the journal cannot have dropped an entry that is younger than an unexpired token. It
+ * drops entries by count and by age, and an entry from a clock that is ahead makes others seem
+ * old. */
+static bool journal_covers_token_lifetime(const struct node *n)
 {
-    uint64_t revision = auth_revision(m->auth);
-    for (size_t i = journal_count(m->journal); i > 0 && revision; i--) {
-        uint8_t what = journal_get_entry(m->journal, i - 1).what;
+    const struct journal *j = n->machine.journal;
+    int64_t oldest_token_ms = loop_wall_ms(n->loop) - n->state.identity->logins.ttl_ms;
+    for (size_t i = 0; i < journal_count(j); i++)
+        if (journal_get_entry(j, i).at_ms - JOURNAL_DAYS_MAX * INT64_C(86400000) > oldest_token_ms)
+            return false;
+    return n->machine.level >= MACHINE_LEVEL_JOURNAL && journal_count(j) < JOURNAL_LINES_MAX;
+}
+
+/* Returns an upper limit for the auth revision at which authentication was last disabled, or 0 if
+ * it was not. The journal has no auth revisions, so this counts back over the entries that always
+ * raise the revision. Granting a role is not one of them, because the user may already have it. */
+static uint64_t find_disabled_revision(const struct node *n)
+{
+    uint64_t revision = auth_revision(n->machine.auth);
+    for (size_t i = journal_count(n->machine.journal); i > 0 && revision; i--) {
+        uint8_t what = journal_get_entry(n->machine.journal, i - 1).what;
         if (what == JOURNAL_AUTH_DISABLE)
             return revision;
         if (what >= JOURNAL_USER_ADD && what <= JOURNAL_ROLE_REVOKE && what != JOURNAL_USER_GRANT)
             revision--;
     }
-    return revision; /* The entry may have been dropped from the journal. */
+    return journal_covers_token_lifetime(n) ? 0 : revision;
 }
 
 static bool begin(struct node *n)
 {
     password_revisions_reset(&n->state.identity->logins.ages, auth_revision(n->machine.auth));
-    n->state.identity->logins.disabled_revision = find_disabled_revision(&n->machine);
+    n->state.identity->logins.disabled_revision = find_disabled_revision(n);
     deleted_users_load_from_journal(n);
     replica_set_author_check(n, login_check_forwarded_author);
     return initial_root_read_password(n);
@@ -68,7 +81,7 @@ static void installed(struct node *n)
 {
     deleted_users_load_from_journal(n);
     login_clear_caches(n);
-    n->state.identity->logins.disabled_revision = find_disabled_revision(&n->machine);
+    n->state.identity->logins.disabled_revision = find_disabled_revision(n);
 }
 
 static void on_keys_changed(struct node *n, const struct machine_done *d)
