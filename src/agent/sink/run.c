@@ -86,8 +86,7 @@ struct runner {
     struct arena ahead_arena;
     bool has_ahead, reads_ahead;
     struct feed_cursor cursor;
-    /* The transaction after the cursor can be partly written. This counts its written changes. */
-    int64_t written;
+    int64_t written; /* how many changes of the next transaction have already been written */
     struct buf from; /* Page token for the next page of a snapshot or TTL refresh. */
     /* The next entry of the target that a snapshot deletes unless the cluster has it too. */
     struct sink_entry *orphan;
