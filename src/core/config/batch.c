@@ -407,3 +407,86 @@ bool batch_for_each_written_key(const struct kv_version *completed_step,
     }
     return good;
 }
+
+/* ---- quotas ---- */
+
+/* Adds a put or a delete of one key to the planned usage. The key is read as of the copied counts,
+ * unless that revision has been compacted since. */
+static void plan_op(struct batch_quota_check *q, const struct kv *kv, const struct kv_op *op)
+{
+    struct span key = op->type == KV_OP_PUT ? op->put.key : op->del.key;
+    const struct kv_version *old =
+        kv_get(kv, key, q->revision < kv_compact_revision(kv) ? 0 : q->revision);
+    if (old)
+        limit_plan(q->limits, key, -1, -(int64_t)(key.len + old->value_size));
+    if (op->type == KV_OP_PUT)
+        limit_plan(q->limits, key, 1, (int64_t)(key.len + op->put.value.len));
+}
+
+static size_t varint_bytes(size_t value)
+{
+    size_t bytes = 1;
+    while (value >>= 7)
+        bytes++;
+    return bytes;
+}
+
+/* Plans the creation (sign 1) or deletion (sign -1) of a pending or completed step's record. */
+static void plan_record(struct batch_quota_check *q, enum batch_key_kind kind, int sign,
+                        const struct change *items, size_t n, struct arena *arena)
+{
+    struct span key = key_of(kind, q->id, q->step, arena);
+    size_t bytes = key.len + 1 + varint_bytes(n);
+    for (const struct change *x = items; x < items + n; x++) {
+        bytes += 1 + varint_bytes(x->key.len) + x->key.len;
+        if (kind == BATCH_OPEN && !x->deletes)
+            bytes += varint_bytes(x->value.len) + x->value.len;
+    }
+    limit_plan(q->limits, key, sign, sign * (int64_t)bytes);
+}
+
+void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
+                            const struct machine *m, struct arena *arena)
+{
+    struct kv_txn txn;
+    *q = (struct batch_quota_check){ .limits = limit_copy_prefixes(m->limit, arena->alloc),
+                                     .revision = kv_revision(m->kv),
+                                     .id = b->id };
+    /* Usage only grows until the batch starts, so these keys can count with its first step. */
+    batch_build_txn_to_store_metadata(b, arena, &txn);
+    if (m->level >= MACHINE_LEVEL_GUARDS)
+        fence_key_add_put_to_txn(&txn, arena);
+    for (size_t i = 0; i < txn.n_success; i++)
+        plan_op(q, m->kv, &txn.success[i]);
+}
+
+enum err batch_quota_check_next(struct batch_quota_check *q, const struct change_set *c,
+                                const struct kv *kv, struct arena *scratch, bool *more)
+{
+    if (q->at == c->n) {
+        q->stored = true;
+        q->at = 0;
+        q->step = 0;
+    }
+    const struct change *items = c->items + q->at;
+    size_t n = step_size(items, c->n - q->at);
+    plan_record(q, BATCH_OPEN, q->stored ? -1 : 1, items, n, scratch);
+    if (q->stored)
+        plan_record(q, BATCH_DONE_KEYS, 1, items, n, scratch);
+    for (size_t i = 0; q->stored && i < n; i++) {
+        struct kv_op ops[2];
+        size_t n_ops = change_append_kv_ops(c, &items[i], scratch, ops);
+        for (size_t k = 0; k < n_ops; k++)
+            plan_op(q, kv, &ops[k]);
+    }
+    q->at += n;
+    q->step++;
+    *more = (q->at < c->n || !q->stored) && limit_prefixes(q->limits) > 0;
+    return limit_admit_and_count(q->limits);
+}
+
+void batch_quota_check_close(struct batch_quota_check *q)
+{
+    if (q->limits)
+        limit_close(q->limits);
+}

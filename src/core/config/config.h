@@ -649,6 +649,23 @@ bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_versio
 /* Builds the transaction that deletes a batch and all its keys. */
 void batch_build_delete_txn(const struct batch *b, struct arena *arena, struct kv_txn *out);
 
+/* Predicts whether prefix quotas accept every transaction that stores or applies a batch. It works
+ * on a copy of the quotas and reserves nothing, so later writes can still stop the batch. */
+struct batch_quota_check {
+    struct limit_table *limits;
+    int64_t revision; /* of the store when the quotas were copied */
+    int64_t id, step;
+    size_t at;   /* index of the first change of `step` */
+    bool stored; /* false in the pass that stores the steps, true in the pass that applies them */
+};
+void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
+                            const struct machine *m, struct arena *arena);
+/* Checks one transaction, and sets *more if others remain. Errors: ERR_QUOTA_EXCEEDED. */
+enum err batch_quota_check_next(struct batch_quota_check *q, const struct change_set *c,
+                                const struct kv *kv, struct arena *scratch, bool *more) MUST_CHECK;
+/* Also accepts a zeroed struct. */
+void batch_quota_check_close(struct batch_quota_check *q);
+
 /* An incremental planner for a change set of any size. The change set's arena and callbacks must
  * outlive the planner, and an import's items must already be filled in. Results are copied into the
  * arena and never point into the store. */

@@ -28,7 +28,17 @@ enum {
     REPLANS_MAX = 100, /* A request is refused when this many of its plans have become outdated. */
 };
 
-enum phase { PARSING, QUEUED, GATHERING, ARRANGING, VALIDATING, STORING, DISCARDING, WAITING };
+enum phase {
+    PARSING,
+    QUEUED,
+    GATHERING,
+    ARRANGING,
+    VALIDATING,
+    CHECKING_QUOTAS,
+    STORING,
+    DISCARDING,
+    WAITING,
+};
 
 struct large {
     struct work work;
@@ -44,6 +54,7 @@ struct large {
     enum phase phase;
     bool busy, gone;
     struct batch_planner *gather;
+    struct batch_quota_check quotas;
     struct config_errors faults;
     enum err err;
     const char *detail;
@@ -75,6 +86,7 @@ static void close_large(struct large *x)
             all->items.items[i] = all->items.items[--all->items.n];
     if (x->gather)
         batch_planner_close(x->gather);
+    batch_quota_check_close(&x->quotas);
     arena_close(&x->arena);
     buf_close(&x->file);
     CHECK(x->heap.used == 0);
@@ -304,6 +316,7 @@ static void gather_some(struct large *x)
     }
 }
 
+static void describe_batch(struct large *x);
 static void begin_store(struct large *x);
 
 /* Returns true, and frees x, if the guard against mass deletion has refused the call. */
@@ -341,7 +354,6 @@ static bool exceeds_rate(struct large *x)
 
 static void validate_some(struct large *x)
 {
-    const struct change_set *c = x->call->rest->change;
     bool more;
     enum err e =
         batch_planner_validate(x->gather, x->node->machine.kv, STEP_KEYS, &x->faults, &more);
@@ -351,11 +363,32 @@ static void validate_some(struct large *x)
                                     .kind = OUTCOME_RULE_VIOLATED, .err = e, .faults = x->faults });
     } else if (e != ERR_OK) {
         refuse(x, e, NULL);
-    } else if (!more && c->dry_run) {
-        respond_with_outcome(x, &(struct change_outcome){ .kind = OUTCOME_PLANNED });
-    } else if (!more && is_outdated(x->call, x->plan)) {
+    } else if (!more) {
+        describe_batch(x);
+        batch_quota_check_open(&x->quotas, &x->batch, &x->node->machine, &x->arena);
+        x->phase = CHECKING_QUOTAS;
+    }
+}
+
+static void check_quotas_of_step(struct large *x)
+{
+    const struct change_set *c = x->call->rest->change;
+    bool more;
+    enum err e = batch_quota_check_next(&x->quotas, c, x->node->machine.kv, &x->node->turn, &more);
+    if (e == ERR_OK && more)
+        return;
+    if (is_outdated(x->call, x->plan)) {
         start_over(x);
-    } else if (!more && !exceeds_rate(x) && !deletes_too_much(x)) {
+    } else if (e != ERR_OK) {
+        refuse(x, e,
+               x->quotas.stored
+                   ? "nothing was written, because a step of the batch would exceed the quota of "
+                     "a prefix: delete keys below the prefix first, or raise the quota"
+                   : "nothing was written, because the batch's records below confman/batch/ would "
+                     "exceed a quota: send fewer changes at once, or raise the quota");
+    } else if (c->dry_run) {
+        respond_with_outcome(x, &(struct change_outcome){ .kind = OUTCOME_PLANNED });
+    } else if (!exceeds_rate(x) && !deletes_too_much(x)) {
         begin_store(x);
     }
 }
@@ -373,12 +406,11 @@ static bool propose(struct large *x, struct kv_txn *txn)
     return true;
 }
 
-static void begin_store(struct large *x)
+static void describe_batch(struct large *x)
 {
     struct node *n = x->node;
     const struct rest_call *rest = x->call->rest;
     const struct change_set *c = rest->change;
-    struct kv_txn txn;
     struct span kind = c->import ? SPAN("import") : c->undoes ? SPAN("undo") : SPAN("rollback");
     x->batch =
         (struct batch){ .id = batch_next_id(rest->world, n->machine.kv, &n->turn),
@@ -394,9 +426,15 @@ static void begin_store(struct large *x)
     for (size_t i = 0; i < c->n; i++)
         x->batch.removed += c->items[i].deletes;
     x->batch.without_now = n->machine.level >= MACHINE_LEVEL_GUARDS && !c->consent->now;
+}
+
+static void begin_store(struct large *x)
+{
+    struct kv_txn txn;
+    describe_batch(x);
     x->phase = STORING;
     x->revision = 0;
-    batch_build_txn_to_store_metadata(&x->batch, &n->turn, &txn);
+    batch_build_txn_to_store_metadata(&x->batch, &x->node->turn, &txn);
     (void)propose(x, &txn);
 }
 
@@ -665,6 +703,9 @@ static bool advance(struct large *x)
         return true;
     case VALIDATING:
         validate_some(x);
+        return true;
+    case CHECKING_QUOTAS:
+        check_quotas_of_step(x);
         return true;
     case STORING:
         return store(x);
