@@ -225,6 +225,27 @@ class TokenTest(Case):
         self.assertEqual(status, 507)
         self.assertEqual(self.successes(self.nobody, "PUT", "auth/approle/login", role), 1)
 
+    def test_a_wrapping_error_says_whether_a_write_was_applied(self) -> None:
+        wrap = {"X-Vault-Wrap-TTL": "60"}
+        self.root.write("secret/data/full", data=dict(k="old"))
+        token = self.root.login("token/create", policies="app", ttl="1h")
+        counted = self.root.login("token/create", policies="app", num_uses=5)
+        self.root.native("PUT", "quotas/prefix/confman/", max_keys=1)
+        self.addCleanup(self.root.native, "DELETE", "quotas/prefix/confman/")
+        for client, path, body in ((self.root, "secret/data/full", {"data": {"k": "new"}}),
+                                   (token, "auth/token/renew-self", {"increment": "9h"})):
+            status, answer = client.ask("PUT", path, body, wrap)
+            self.assertEqual(status, 400, answer)
+            self.assertRegex(answer["errors"][0], "was applied.*quota")
+        self.assertEqual(self.root.read("secret/data/full")["data"], {"k": "new"})
+        self.assertGreater(token.read(SELF)["ttl"], 3600)
+        for status, answer in (
+                self.root.ask("PUT", "secret/data/unwritten", {"data": {"k": "v"}}, wrap),
+                self.root.ask("PUT", "sys/wrapping/wrap", {"k": "v"}, wrap),
+                counted.ask("GET", "secret/data/app/a", None, wrap)):
+            self.assertEqual(status, 507, answer)
+            self.assertNotIn("was applied", answer["errors"][0])
+
     def test_a_response_is_unwrapped_once(self):
         self.root.write("secret/data/w", data=dict(k="in clear"))
         wrapped = self.root.ask("GET", "secret/data/w", None, {"X-Vault-Wrap-TTL": "1h"})[1]

@@ -232,18 +232,36 @@ static bool dispatch_request(struct vault_work *w)
 
 /* ---- passes ---- */
 
+/* The status is 400 for every cause, because Vault's clients retry 412, 429 and most 5xx. */
+static void encode_error_after_write(enum err e, const char *detail, struct arena *arena,
+                                     struct http_answer *out)
+{
+    const char *text = arena_format(
+        arena, "the write was applied, so do not retry it; wrapping its response failed: %s",
+        detail ? detail : err_text(e));
+    vault_error(400, text, arena, out);
+}
+
+static const struct work_ops after_write_ops = { .protocol = "vault",
+                                                 .problem = encode_error_after_write };
+
 static void send_answer(struct vault_work *w)
 {
-    if (w->request.wrap_ttl_s && w->answer.status == 200)
-        vault_run_handler(w, vault_wrap_response);
-    else
+    if (!w->request.wrap_ttl_s || w->answer.status != 200) {
         call_answer_http(w->call, &w->answer);
+        return;
+    }
+    /* Replacing the call's error encoder also covers errors that bypass refused(), such as the
+     * backend quota. */
+    if (w->applied)
+        w->call->handler.ops = &after_write_ops;
+    vault_run_handler(w, vault_wrap_response);
 }
 
 static void refused(struct call_request *request, enum err e)
 {
     struct vault_work *w = request->context;
-    if (!w->err_status) {
+    if (!w->err_status || w->call->handler.ops == &after_write_ops) {
         call_refuse_http(w->call, e, w->detail);
         return;
     }
@@ -333,6 +351,7 @@ static void committed(struct call_request *request, const struct reply *reply)
 {
     struct vault_work *w = request->context;
     (void)reply;
+    w->applied = true;
     if (w->delegated) {
         secrets_on_committed(request);
     } else if (w->stepped) {
@@ -353,6 +372,7 @@ static void run(struct call_request *request)
 {
     struct vault_work *w = request->context;
     struct caller *c = &w->call->caller;
+    w->applied = false; /* any earlier write was an intermediate one */
     if (c->lost && !w->judged) {
         w->unproven = ERR_AUTH_TOKEN;
         principal_unref(c->who);

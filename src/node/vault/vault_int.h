@@ -107,6 +107,7 @@ struct vault_work {
      * are true for root. */
     bool by_policy, sudo;
     bool delegated;
+    bool applied;   /* the write of the current pass was applied */
     bool caught_up; /* this region has caught up with the home region during the request */
     /* Points to a flag to set when the pending write is applied. NULL if that write is the final
      * one. */
