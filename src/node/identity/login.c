@@ -904,11 +904,8 @@ static void recheck_streams(struct node *n)
 
 bool login_stream_must_pause(struct call *call, struct span user)
 {
-    if (!call->node->state.identity->logins.look)
-        return false;
-    /* A paused stream can miss updates, so it must end even if its account is enabled again. */
-    call->caller.lost |= login_user_is_blocked(call->node, user);
-    return login_credential_is_revoked(call, user);
+    return call->node->state.identity->logins.look &&
+           (login_credential_is_revoked(call, user) || login_user_is_blocked(call->node, user));
 }
 
 void login_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count)

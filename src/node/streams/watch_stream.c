@@ -290,7 +290,10 @@ static void send_to_flag_streams(struct node *n, const struct kv_change *changes
             for (size_t i = 0; i < count; i++)
                 if (affects_flags_below(&changes[i], prefix))
                     b.changes[b.n++] = &changes[i];
-            if (b.n && !login_stream_must_pause(s->call, s->user))
+            /* A stream that misses these changes must end, even if its account is enabled again. */
+            if (b.n && login_stream_must_pause(s->call, s->user))
+                s->call->caller.lost = true;
+            else if (b.n)
                 send_message(s, &b, NULL);
         }
     }
