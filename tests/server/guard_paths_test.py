@@ -253,9 +253,12 @@ class PathsTest(Base):
         draft = self.call("POST", "/v1/drafts?environment=prod", launch("held-due"))
         path = "/v1/drafts/%d" % draft["id"]
         self.call("POST", path + ":schedule", {"at": "2099-01-01T00:00:00Z"})
+        # The guard would hold back a wave that has not started yet.
+        wait_until(lambda: count_on("held-rolling") and count_on("held-dependent"), SECONDS,
+                   "the first waves")
         self.call("PUT", "/v1/guards/held", dict(flags=True, approvals=1, environments=["prod"]))
         for name, affected in ("held-rolling", "held-rolling"), ("base", "held-dependent"):
-            wait_until(lambda affected=affected: count_on(affected), SECONDS, "the first wave")
+            self.assertGreater(count_on(affected), 0)
             disable(name)
             self.assertEqual(count_on(affected), 0)
         disable("held-due")
