@@ -2,6 +2,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "core/config/impact.h"
+#include "wire/protobuf/protobuf.h"
 
 /* Maximum changes per step. A transaction could hold more, but would delay other requests for
  * longer. */
@@ -423,24 +424,16 @@ static void plan_op(struct batch_quota_check *q, const struct kv *kv, const stru
         limit_plan(q->limits, key, 1, (int64_t)(key.len + op->put.value.len));
 }
 
-static size_t varint_bytes(size_t value)
-{
-    size_t bytes = 1;
-    while (value >>= 7)
-        bytes++;
-    return bytes;
-}
-
 /* Plans the creation (sign 1) or deletion (sign -1) of a pending or completed step's record. */
 static void plan_record(struct batch_quota_check *q, enum batch_key_kind kind, int sign,
                         const struct change *items, size_t n, struct arena *arena)
 {
     struct span key = key_of(kind, q->id, q->step, arena);
-    size_t bytes = key.len + 1 + varint_bytes(n);
+    size_t bytes = key.len + 1 + pb_varint_size(n);
     for (const struct change *x = items; x < items + n; x++) {
-        bytes += 1 + varint_bytes(x->key.len) + x->key.len;
+        bytes += 1 + pb_varint_size(x->key.len) + x->key.len;
         if (kind == BATCH_OPEN && !x->deletes)
-            bytes += varint_bytes(x->value.len) + x->value.len;
+            bytes += pb_varint_size(x->value.len) + x->value.len;
     }
     limit_plan(q->limits, key, sign, sign * (int64_t)bytes);
 }
