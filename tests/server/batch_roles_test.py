@@ -16,6 +16,7 @@ class BatchRolesTest(Rest):
         self.assertEqual(self.call("POST", "/v3/auth/enable", body={}).status, 200)
         ann = ("-u", "ann:" + PASSWORD)
         values = {f"k{n}": n for n in range(130)}
+        values.update(k0="${app/k98}", k99="${app/k1}")
         self.problem(self.call("POST", "/v1/import?format=json&prefix=x/", *ann, body=values), 403)
         done = self.call("POST", "/v1/import?format=json&prefix=app/", *ann, body=values)
         self.assertEqual((done.status, done.json.get("changed")), (200, 130), done)

@@ -103,7 +103,7 @@ static const struct cli_verb batch_verbs[] = {
     { "show ID", VERB_READS, run_batch, .text = "show the progress of a batch",
       .ignores = "dry-run" },
     { "resume ID", VERB_WRITES, run_batch, .text = "resume a stopped batch",
-      .options = { &opt_now }, .would = "resume batch $1" },
+      .would = "resume batch $1" },
     { "undo ID", VERB_WRITES, run_batch, .text = "revert the changes of a batch",
       .options = { &opt_change_log, &opt_dry_run, &opt_confirm, &opt_force, &opt_now } },
     { 0 },

@@ -83,6 +83,8 @@ static bool read_head(const struct kv_version *v, struct arena *arena, struct ba
                            .head = v };
     const struct jdoc *now = jdoc_get(head, "now");
     out->without_now = jdoc_is(now, JDOC_BOOL) && !now->truth;
+    const struct jdoc *force = jdoc_get(head, "force");
+    out->without_force = jdoc_is(force, JDOC_BOOL) && !force->truth;
     for (enum batch_state s = BATCH_STORING; s < BATCH_STATES; s++)
         if (span_equal(jdoc_get_text(head, "state"), batch_state_name(s)))
             out->state = s;
@@ -208,6 +210,8 @@ static struct span head_text(const struct batch *b, struct arena *arena)
     jsonw_put_number_if_set(&w, "undoes", b->undoes);
     if (b->without_now)
         jsonw_put_bool(&w, "now", false);
+    if (b->without_force)
+        jsonw_put_bool(&w, "force", false);
     jsonw_object_end(&w);
     return arena_take(arena, &text);
 }
@@ -407,6 +411,87 @@ bool batch_for_each_written_key(const struct kv_version *completed_step,
             visit(context, key, deleted);
     }
     return good;
+}
+
+/* ---- looking up a key in the pending steps ---- */
+
+/* A node of a binary search tree over step numbers. The tree also orders keys, because a batch is
+ * sorted by key. Nodes are loaded on first use, so a lookup reads only a few steps. */
+struct step_node {
+    /* The encoded changes of the first pending step at or after this node's step number. */
+    struct span changes;
+    struct span first_key; /* the first key in `changes`; empty if no such step exists */
+    struct step_node *lower, *higher;
+};
+
+struct pending_writes {
+    const struct batch *batch;
+    const struct kv *kv;
+    struct arena *arena;
+    struct step_node *root;
+};
+
+struct pending_writes *batch_index_pending_writes(const struct batch *b, const struct kv *kv,
+                                                  struct arena *arena)
+{
+    struct pending_writes *index = ARENA_NEW(arena, struct pending_writes);
+    *index = (struct pending_writes){ .batch = b, .kv = kv, .arena = arena };
+    return index;
+}
+
+static struct step_node *load_step_node(const struct pending_writes *index, int64_t step)
+{
+    struct step_node *node = ARENA_NEW(index->arena, struct step_node);
+    struct span from = key_of(BATCH_OPEN, index->batch->id, step, index->arena);
+    const struct kv_version *stored;
+    struct change first;
+    size_t n;
+    if (!batch_list_pending_steps(index->kv, index->batch->id, from, 1, index->arena, &stored))
+        return node;
+    struct span data = kv_value(stored);
+    if (!read_step_header(&data, &n))
+        return node;
+    node->changes = data;
+    if (read_change(&data, &first))
+        node->first_key = first.key;
+    return node;
+}
+
+bool batch_find_pending_write(struct pending_writes *index, struct span key, bool *puts,
+                              struct typed_value *out)
+{
+    struct step_node **link = &index->root;
+    struct span changes = SPAN_NONE;
+    struct change x;
+    /* Every step has at least one change, so step numbers are below the number of changes. */
+    for (int64_t low = 0, high = index->batch->changes; low < high;) {
+        int64_t middle = low + (high - low) / 2;
+        struct step_node *node = *link = *link ? *link : load_step_node(index, middle);
+        if (node->first_key.len && span_compare(node->first_key, key) <= 0) {
+            changes = node->changes;
+            low = middle + 1;
+            link = &node->higher;
+        } else {
+            high = middle;
+            link = &node->lower;
+        }
+    }
+    for (size_t i = 0; i < CHANGES_MAX && read_change(&changes, &x); i++) {
+        if (!span_equal(x.key, key))
+            continue;
+        *puts = !x.deletes;
+        if (*puts)
+            *out = (struct typed_value){ x.value, x.type };
+        return true;
+    }
+    return false;
+}
+
+bool batch_author_wrote_key(const struct pending_writes *index, struct span key)
+{
+    const struct kv_version *head = index->batch->head, *v = kv_get(index->kv, key, 0);
+    return v && v->mod_revision > kv_create_revision(head) &&
+           span_equal(kv_author(index->kv, v), kv_author(index->kv, head));
 }
 
 /* ---- quotas ---- */

@@ -3,40 +3,12 @@
  * route that produced them. */
 #include "base/check.h"
 #include "base/format.h"
-#include "core/config/impact.h"
+#include "core/config/check_int.h"
 #include "core/config/prerequisites.h"
 #include "core/config/rollout.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
 #include "wire/protobuf/protobuf.h"
-
-struct validator {
-    struct variant_checker *variants; /* NULL until a flag or shared rule is written */
-    struct prerequisite_checker *prerequisites;
-    const struct config_callbacks *world;
-    const struct config_write_options *consent;
-    const struct kv *kv;
-    struct arena *arena; /* the request's arena; holds the reported errors */
-    struct arena *scratch;
-    struct config_errors *faults;
-    uint64_t steps; /* schema validation steps used so far */
-    enum err err;   /* the first error */
-    bool ignores_rollouts, changes_environments;
-    bool schemas, guards; /* true if any schemas or guards exist */
-    struct guard_counts deleted;
-    struct resolve_context resolving;
-    struct read_set seen; /* keys read while resolving references */
-    struct arena kept;    /* memory for the cycle finder, which is created on first use */
-    struct cycles *cycles;
-    struct dangling_refs_search dangling;
-    struct impact impact; /* computed only if schemas or guards exist; allocated in `kept` */
-};
-
-static void add_error(struct validator *c, enum err e, const struct config_error *fault)
-{
-    c->err = c->err == ERR_OK ? e : c->err;
-    config_error_add(c->faults, fault, c->arena);
-}
 
 /* ---- validating values against schemas ---- */
 
@@ -196,11 +168,9 @@ static const struct schema *get_schema(struct validator *c, const struct kv_vers
 static bool check_config(struct validator *c, struct config *config)
 {
     struct key_prefix_iterator walk = { .key = config->key };
-    enum err e = config_validate_mesh(&c->resolving, c->consent->forced || c->consent->judged,
-                                      config->full, config->value, c->faults, c->arena);
+    enum err e = config_validate_mesh(&c->resolving, c->consent->forced, config->full,
+                                      config->value, c->faults, c->arena);
     c->err = c->err == ERR_OK ? e : c->err;
-    if (c->consent->judged && resolve_has_references(config->value))
-        return true;
     if (!check_references(c, config))
         return true; /* keep validating, so that errors in other configs are reported too */
     while (c->schemas && config_key_prefix_iterator_next(&walk)) {
@@ -213,74 +183,6 @@ static bool check_config(struct validator *c, struct config *config)
         }
     }
     return true;
-}
-
-/* ---- validating new schemas and guards ---- */
-
-static void check_count(struct validator *c, enum keys_prefix_id rules, struct span key)
-{
-    struct config_error f = { .message = span_text(err_native_text(ERR_RULES_TOO_MANY)) };
-    if (!kv_get(c->kv, key, 0) && config_rule_count(c->kv, rules, c->scratch) >= RULES_MAX)
-        add_error(c, ERR_RULES_TOO_MANY, &f);
-}
-
-static void check_schema(struct validator *c, const struct kv_put *put)
-{
-    struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
-    report->arena = c->arena;
-    check_count(c, KEYS_SCHEMA, put->key);
-    enum err e = schemas_validate_definition(c->world->schemas, put->value, report);
-    for (size_t i = 0; i < report->n; i++) {
-        struct config_error f = { .pointer = report->items[i].pointer,
-                                  .message = report->items[i].message };
-        add_error(c, e, &f);
-    }
-    c->faults->more = c->faults->more || report->more;
-    c->err = c->err == ERR_OK ? e : c->err;
-}
-
-static void on_guard_error(void *context, struct span pointer, const char *why)
-{
-    struct config_error f = { .pointer = pointer, .message = span_text(why) };
-    add_error(context, ERR_GUARD_INVALID, &f);
-}
-
-static void check_leases(struct validator *c, const struct guard *g, struct span guard_key)
-{
-    struct span name = span_from(guard_key, keys_prefix(KEYS_GUARD).len);
-    struct span key = guard_find_dependency_on_leased_key(c->world, c->kv, g, name, c->scratch);
-    struct request read = { .type = REQUEST_RANGE, .range = { .key = key } };
-    if (!key.len)
-        return;
-    if (c->world->permits && c->world->permits(c->world->context, &read) != ERR_OK)
-        key = SPAN("a key");
-    struct config_error f = { .pointer = SPAN("/refuse_raw"),
-                              .message = arena_format_span(
-                                  c->arena,
-                                  "%.*s has a lease, whose end would change a guarded value: "
-                                  "write it without a lease first",
-                                  SPAN_ARG(key)) };
-    add_error(c, ERR_GUARD_INVALID, &f);
-}
-
-static void check_guard(struct validator *c, const struct kv_put *put)
-{
-    struct guard any;
-    struct span name = span_from(put->key, keys_prefix(KEYS_GUARD).len);
-    check_count(c, KEYS_GUARD, put->key);
-    if (!guard_read(put->value, c->arena, &any, on_guard_error, c))
-        CHECK(c->err != ERR_OK);
-    else if ((!c->world->rollouts && any.names_rollout) ||
-             (!c->world->reporters && any.names_reporters) ||
-             (!c->world->guards_11 && any.needs_version_11))
-        add_error(c, ERR_LEVEL,
-                  &(struct config_error){ .message = span_text(err_native_text(ERR_LEVEL)) });
-    else if (any.flags && name.len && memchr(name.data, '/', name.len))
-        on_guard_error(c, SPAN("/flags"),
-                       "flag names have no slash, so this guard would cover no flag: give the "
-                       "flags a guard of their own, such as \"pay\" beside \"pay/\"");
-    else if (any.refuse_raw)
-        check_leases(c, &any, put->key);
 }
 
 /* ---- enforcing guards and schemas on the values that a write reaches ---- */
@@ -428,17 +330,15 @@ static bool was_invalid(struct validator *c, const struct impact_value *v,
                    (parent.len && violates(c, schema, IMPACT_BEFORE, source, parent, value)));
 }
 
-/* True if a step of a batch need not validate `source` against this schema. The batch's final
- * result was validated in advance, and values may be invalid between its steps. That validation
- * still holds unless the schema has changed since, or another user has written the config. */
-static bool batch_has_checked(const struct validator *c, const struct kv_version *schema,
-                              struct span source)
+/* True if `v` was valid, or did not exist, when the batch was created. The batch's own earlier
+ * steps may have made it invalid since, which must not excuse an invalid final value. */
+static bool was_valid_before_batch(struct validator *c, const struct impact_value *v,
+                                   const struct schema *schema)
 {
-    const struct kv_version *config = c->consent->judged ? kv_get(c->kv, source, 0) : NULL;
-    int64_t since = c->consent->judged_revision;
-    return c->consent->judged && schema->mod_revision <= since &&
-           (!config || config->mod_revision <= since ||
-            span_equal(kv_author(c->kv, config), c->consent->judged_author));
+    struct typed_value old;
+    enum err e =
+        impact_resolve_at_revision(&c->impact, v, c->consent->batch_revision, c->scratch, &old);
+    return e == ERR_OK ? !is_invalid(c, schema, old) : e != ERR_COMPACTED;
 }
 
 static void refuse_schema_author(struct validator *c, const struct impact_value *v)
@@ -459,7 +359,9 @@ static void enforce_schema(struct validator *c, const struct impact_value *v, st
     if (!schema ||
         !violates(c, schema, IMPACT_AFTER, v->source[IMPACT_AFTER], v->environment->name,
                   v->stored[IMPACT_AFTER]) ||
-        was_invalid(c, v, schema))
+        (was_invalid(c, v, schema) &&
+         !(c->consent->batch_revision && v->source[IMPACT_BEFORE].len &&
+           was_valid_before_batch(c, v, schema))))
         return;
     struct config_error f = fault_about(c, v);
     f.by = span_equal(f.key, v->name) ? "schema" : NULL;
@@ -478,13 +380,13 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
     if (v->kind != LINK_CONFIG || !source.len || c->faults->more ||
         (!v->change && span_equal(source, v->source[IMPACT_BEFORE])))
         return;
-    if (span_equal(source, v->cause) && ((v->direct && !c->consent->judged) ||
-                                         !resolve_has_references(v->stored[IMPACT_AFTER].value)))
+    if (span_equal(source, v->cause) &&
+        (v->direct || !resolve_has_references(v->stored[IMPACT_AFTER].value)))
         return; /* check_config has already validated this value as part of the write */
     while (!c->impact.over && config_key_prefix_iterator_next(&walk)) {
         const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         impact_charge_work_budget(&c->impact, IMPACT_LOOKUP_COST);
-        if (!rule || batch_has_checked(c, rule, source))
+        if (!rule)
             continue;
         if (schema_author_is_caller_without_full_read(&c->impact, rule) &&
             schema_validation_would_leak_value(&c->impact, v, c->scratch))
@@ -582,7 +484,7 @@ static void on_staged_config(void *context, const struct staged_config *x)
     if (c->err != ERR_OK || after == ERR_NOT_FOUND)
         return;
     if (after != ERR_OK) {
-        bool forced = after == ERR_REFERENCE_UNKNOWN && (c->consent->forced || c->consent->judged);
+        bool forced = after == ERR_REFERENCE_UNKNOWN && c->consent->forced;
         if (after != before && !forced)
             add_staged_error(c, ERR_ROLLOUT_OVERLAPS, x->rollout, "a reference would not resolve");
         return;
@@ -669,7 +571,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
         struct guard_iterator w = { .impact = m, .value = v, .arena = c->scratch };
         while (c->guards && guard_walk_next(&w))
             enforce_guard(c, &w);
-        if (c->schemas && !v->spring)
+        if (c->schemas && !v->spring && !c->consent->batch_step)
             enforce_schemas(c, v);
         arena_reset(c->scratch);
     }
@@ -753,7 +655,7 @@ static bool check_change(struct validator *c, struct span key, struct span value
     config_split_key(key, &config.environment, &config.key);
     if (deletes && !c->consent->forced)
         (void)check_cycles(c, &config); /* deleting exposes the parent environment's config */
-    return deletes || check_config(c, &config);
+    return deletes || c->consent->batch_step || check_config(c, &config);
 }
 
 /* Refuses a write to a key that is being rolled out, because it would end the rollout. It is
@@ -762,7 +664,7 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
 {
     const struct config_write_options *meant = c->consent;
     struct config_error f = { .by = NULL };
-    if (!c->world->rollouts || meant->rollout || meant->as_draft || meant->judged)
+    if (!c->world->rollouts || meant->rollout || meant->as_draft || meant->batch_step)
         return;
     const struct rollout *r = rollout_that_changes_key(rollout_active_set(c->world->rollouts), key);
     if (!r || (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
@@ -785,7 +687,7 @@ static void check_environment(struct validator *c, struct span key, bool deletes
     /* Skip the check for a step of a batch, which was validated in advance, and for a forced
      * deletion. A full rollback may also delete the record of an environment that has children,
      * because a parent needs no record and may have had none at the target revision. */
-    if (c->consent->judged || (deletes && (c->consent->forced || c->consent->restores_all)))
+    if (c->consent->batch_step || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
     enum err e = deletes
                      ? environment_check_deletion(c->world, c->kv, txn, key, c->scratch, &why)
@@ -814,7 +716,7 @@ static void check_prerequisites(struct validator *c, const struct kv_put *put)
 static void check_variants(struct validator *c, const struct kv_put *put)
 {
     struct config_error f;
-    if (c->consent->judged || c->consent->accepted ||
+    if (c->consent->batch_step || c->consent->accepted ||
         !(span_starts(put->key, keys_prefix(KEYS_FLAG)) ||
           span_starts(put->key, keys_prefix(KEYS_FLAGSET))))
         return;
@@ -842,9 +744,9 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))
         check_still_referenced(c, key, deletes ? SPAN_NONE : op->put.value);
     if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !deletes)
-        check_schema(c, &op->put);
+        validator_check_new_schema(c, &op->put);
     if (span_starts(key, keys_prefix(KEYS_GUARD)) && !deletes)
-        check_guard(c, &op->put);
+        validator_check_new_guard(c, &op->put);
     if (span_starts(key, keys_prefix(KEYS_ENV)))
         check_environment(c, key, deletes);
     *configs = *configs || impact_analysis_applies_to_key(key);

@@ -175,11 +175,11 @@ static inline int64_t config_id_base(const struct config_callbacks *world, int64
 }
 
 struct config_write_options {
-    /* True if the write is one step of a batch that was validated in advance, so its references may
-     * point to configs that later steps will write. */
-    bool judged;
-    int64_t judged_revision; /* the revision at which the validated batch was stored */
-    struct span judged_author;
+    /* True for a step of a batch that has passed batch_validate_step. References and schemas are
+     * then not checked, because values may be invalid until later steps are written. */
+    bool batch_step;
+    /* In batch_validate_step, the revision at which the batch was created; otherwise 0. */
+    int64_t batch_revision;
     bool confirmed; /* the caller confirmed a mass deletion */
     bool forced;    /* the caller allows deleting keys that are still referenced */
     /* True to validate the write as a proposed draft. It then needs no approvals, and the caller
@@ -567,6 +567,7 @@ enum {
     BATCH_BYTES_MAX = 256 << 20, /* total size of all keys and values */
     /* Size limit of one transaction of a batch. A larger value gets a transaction of its own. */
     BATCH_STEP_BYTES = 128 << 10,
+    BATCH_VALIDATED_KEYS = 20,     /* changes that share the work budget of one request */
     BATCHES_RUNNING_MAX = 64,      /* batches that run at once, in turns; the others wait */
     BATCHES_KEPT = 100,            /* finished batches that are retained */
     BATCH_INLINE_BYTES = 64 << 10, /* files up to this size are parsed immediately */
@@ -589,6 +590,9 @@ struct batch {
     /* True if the request did not set now=true, which bypasses rollouts. Batches stored before
      * cluster version 11 do not record that setting, and have false here. */
     bool without_now;
+    /* True if the request did not set force=true, which allows deleting referenced keys. It is
+     * false in a batch that an earlier release stored. */
+    bool without_force;
     const struct kv_version *head; /* the batch's metadata in the store */
 };
 /* A batch has three kinds of keys: its metadata (the head), its pending steps and its completed
@@ -646,6 +650,14 @@ size_t batch_list_pending_steps(const struct kv *kv, int64_t id, struct span fro
  * stored by the batch's author. */
 bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_version *next,
                                    const struct kv *kv, struct arena *arena, struct kv_txn *out);
+/* Validates the changes in `step` against the state that the batch will leave: the current store
+ * plus all pending steps. Returns the errors of config_validate_txn. */
+enum err batch_validate_step(const struct config_callbacks *author, const struct batch *b,
+                             const struct kv *kv, const struct kv_txn *step, struct arena *arena,
+                             struct config_errors *errors) MUST_CHECK;
+/* True if the completed steps of a stopped batch have been undone or overwritten, or are being
+ * undone. Resuming the batch would then write only a part of its changes. */
+bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *arena);
 /* Builds the transaction that deletes a batch and all its keys. */
 void batch_build_delete_txn(const struct batch *b, struct arena *arena, struct kv_txn *out);
 

@@ -353,6 +353,17 @@ struct span flag_build_store_key(enum keys_prefix_id keys, struct span environme
 void import_keep_stored_format_if_value_is_equal(const struct import *import, const struct kv *kv,
                                                  struct change *change, struct arena *arena);
 
+/* ---- batch.c ---- */
+
+/* Opens an index of the changes in a batch's pending steps. It is valid until the store changes. */
+struct pending_writes *batch_index_pending_writes(const struct batch *b, const struct kv *kv,
+                                                  struct arena *arena);
+/* True if a pending step puts or deletes the key. For a put, sets *puts to true and fills *out. */
+bool batch_find_pending_write(struct pending_writes *index, struct span key, bool *puts,
+                              struct typed_value *out);
+/* True if the batch's author wrote the key's current value after creating the batch. */
+bool batch_author_wrote_key(const struct pending_writes *index, struct span key);
+
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
 
 /* An incremental validator that checks a large transaction against schemas, guards and references.

@@ -34,18 +34,12 @@ static bool speaks_tcp(const struct resolve_context *scope, struct mesh_name nam
                        struct arena *arena)
 {
     struct span key = mesh_format_name(MESH_CONFIGS MESH_TRAFFIC, name, arena);
-    const struct kv_version *v = kv_get(scope->kv, key, 0);
-    struct span text = v ? kv_value(v) : SPAN("{}");
     struct mesh_config_parser r = { .arena = arena };
     struct mesh_traffic t;
-    for (size_t i = 0; i < scope->txn->n_success; i++) {
-        const struct kv_op *op = &scope->txn->success[i];
-        if (op->type == KV_OP_PUT && span_equal(op->put.key, key))
-            text = op->put.value;
-        if (op->type == KV_OP_DELETE && span_equal(op->del.key, key))
-            return false;
-    }
-    return mesh_parse_traffic_config(&r, text, name, &t) && t.protocol == MESH_TCP;
+    struct typed_value found;
+    bool written;
+    return config_lookup_after_txn(scope->kv, scope->txn, NULL, key, 0, &written, &found) &&
+           mesh_parse_traffic_config(&r, found.value, name, &t) && t.protocol == MESH_TCP;
 }
 
 enum err config_validate_mesh(const struct resolve_context *scope, bool forced, struct span key,

@@ -132,7 +132,7 @@ static bool in_txn(const struct kv_txn *txn, struct span key, bool *there, struc
             return true;
         }
     }
-    return false;
+    return txn && txn->pending && batch_find_pending_write(txn->pending, key, there, out);
 }
 
 bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, struct read_set *seen,
@@ -155,7 +155,10 @@ bool config_lookup_after_txn(const struct kv *kv, const struct kv_txn *txn, stru
 static bool may_read(struct resolve_context *r, struct span key)
 {
     struct request q = { .type = REQUEST_RANGE, .range = { .key = key } };
-    return !r->world->permits || r->world->permits(r->world->context, &q) == ERR_OK;
+    if (!r->world->permits || r->world->permits(r->world->context, &q) == ERR_OK)
+        return true;
+    /* Like a transaction, a batch needs no read permission to refer to its own writes. */
+    return r->txn && r->txn->pending && batch_author_wrote_key(r->txn->pending, key);
 }
 
 static const char *why_missing(struct span environment)

@@ -558,7 +558,7 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
                                 config_rule_count(kv, KEYS_SCHEMA, arena)))
         ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);
     CHECK(n <= KV_OPS_MAX);
-    *out = (struct kv_txn){ c->txn.compares, ops, NULL, c->txn.n_compares, n, 0 };
+    *out = (struct kv_txn){ c->txn.compares, ops, NULL, c->txn.n_compares, n, 0, NULL };
     return check_mixes(s, kv, arena);
 }
 
@@ -746,7 +746,7 @@ const char *rollout_build_state_transition_txn(const struct rollout *r,
     }
     if (done)
         return build_final_txn(r, c, kv, arena, out);
-    *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0 };
+    *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0, NULL };
     return opens && rollout_current_wave_selects_end_users(&r->plan, next)
                ? add_mixes(r, next, kv, arena, out)
                : NULL;

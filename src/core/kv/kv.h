@@ -223,6 +223,9 @@ struct kv_txn {
     const struct kv_compare *compares;
     const struct kv_op *success, *failure;
     size_t n_compares, n_success, n_failure;
+    /* Writes that later transactions will make, or NULL. Config validation treats them as part of
+     * this transaction. They are never encoded or applied. */
+    struct pending_writes *pending;
 };
 
 struct kv_txn_result;

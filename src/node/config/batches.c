@@ -98,6 +98,8 @@ static const char *rejection_text(struct node *n, const struct change_outcome *o
     if (!out->faults.n)
         return err_native_text(out->err);
     const struct config_error *f = &out->faults.items[0];
+    if (!f->key.len)
+        return arena_text(&n->turn, f->message);
     snprintf(text, sizeof(text), "%.*s in %.*s: %.*s", SPAN_ARG(f->key), SPAN_ARG(f->environment),
              SPAN_ARG(f->message));
     return arena_text(&n->turn, span_text(text));
@@ -113,14 +115,11 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
 {
     struct change_author requester = { n, kv_author(n->machine.kv, b->head) };
     struct config_callbacks world = config_make_author_validation_callbacks(&requester);
-    struct config_write_options consent = { .judged = true,
-                                            .judged_revision = kv_create_revision(b->head),
-                                            .judged_author = requester.author,
-                                            .confirmed = true,
-                                            .forced = true,
-                                            .now = !b->without_now };
+    struct config_write_options consent = {
+        .batch_step = true, .confirmed = true, .forced = true, .now = !b->without_now
+    };
     struct kv_txn guards;
-    struct change_outcome out;
+    struct change_outcome out = { 0 };
     *r = (struct request){ .type = REQUEST_TXN };
     if (!batch_build_txn_to_apply_step(b, next, n->machine.kv, &n->turn, &r->txn))
         return "what is stored of it is damaged";
@@ -131,6 +130,10 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     enum err e = authorize_request_as_change_author(&requester, &unconditional);
     if (e != ERR_OK)
         return err_native_text(e);
+    out.err = batch_validate_step(&world, b, n->machine.kv, &r->txn, &n->turn, &out.faults);
+    if (out.err != ERR_OK)
+        return rejection_text(n, &out);
+    /* Guards also apply to the state between two steps, because the batch may stop there. */
     config_validate_request(&world, &consent, NULL, false, n->machine.kv, r, &n->turn, &guards,
                             &out);
     if (out.kind != OUTCOME_WRITES)

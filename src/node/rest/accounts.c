@@ -64,7 +64,8 @@ static void commit(struct call_request *request, const struct account *a, int64_
         write->put.value = arena_take(&n->turn, &b);
     }
     size_t n_writes = 1 + plan_marker(n, ask, &write[1]);
-    struct request r = { .type = REQUEST_TXN, .txn = { compare, write, NULL, 1, n_writes, 0 } };
+    struct request r = { .type = REQUEST_TXN,
+                         .txn = { compare, write, NULL, 1, n_writes, 0, NULL } };
     ask->user_done = n->machine.level >= MACHINE_LEVEL_AUTH_UPDATE;
     r.goal = ask->user_done ? user_goal(call) : NULL;
     call_commit(request, &r);

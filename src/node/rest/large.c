@@ -355,8 +355,8 @@ static bool exceeds_rate(struct large *x)
 static void validate_some(struct large *x)
 {
     bool more;
-    enum err e =
-        batch_planner_validate(x->gather, x->node->machine.kv, STEP_KEYS, &x->faults, &more);
+    enum err e = batch_planner_validate(x->gather, x->node->machine.kv, BATCH_VALIDATED_KEYS,
+                                        &x->faults, &more);
     if (e != ERR_OK && x->faults.n) {
         x->node->metrics.checks_refused++;
         respond_with_outcome(x, &(struct change_outcome){
@@ -426,6 +426,7 @@ static void describe_batch(struct large *x)
     for (size_t i = 0; i < c->n; i++)
         x->batch.removed += c->items[i].deletes;
     x->batch.without_now = n->machine.level >= MACHINE_LEVEL_GUARDS && !c->consent->now;
+    x->batch.without_force = !c->consent->forced;
 }
 
 static void begin_store(struct large *x)
@@ -793,6 +794,15 @@ static void resume(struct call_request *request, const struct batch *b)
     struct request r = { .type = REQUEST_TXN,
                          .author = kv_author(call->node->machine.kv, b->head),
                          .auth_revision = REQUEST_BY_NODE };
+    if (b->state == BATCH_STORING || batch_was_undone(b, call->node->machine.kv, &call->arena)) {
+        call_refuse_http(call, ERR_CONFLICT,
+                         b->state == BATCH_STORING
+                             ? "the batch is not completely stored, so it cannot be resumed: if "
+                               "its request has failed, run the import or rollback again"
+                             : "changes of this batch have been undone or overwritten, so it "
+                               "cannot be resumed: run the import or rollback again");
+        return;
+    }
     next.state = BATCH_RUNNING;
     next.why = SPAN_NONE;
     batch_build_txn_to_store_metadata(&next, &call->arena, &r.txn);
@@ -824,7 +834,8 @@ static void run_batches(struct call_request *request)
             all[kept++] = all[i];
     if (a->verb != BATCHES_LIST && !kept) {
         call_refuse(request, not_found_error(request, a->id));
-    } else if (a->verb == BATCHES_RESUME && all[0].state == BATCH_STOPPED) {
+    } else if (a->verb == BATCHES_RESUME &&
+               (all[0].state == BATCH_STOPPED || all[0].state == BATCH_STORING)) {
         resume(request, &all[0]);
     } else {
         rest_respond_batches(all, kept, a->verb == BATCHES_LIST, next_before, n->machine.kv,

@@ -1,0 +1,34 @@
+/* The state of validating one transaction, shared by check.c and check_rules.c. */
+#pragma once
+#include "core/config/impact.h"
+
+struct validator {
+    struct variant_checker *variants; /* NULL until a flag or shared rule is written */
+    struct prerequisite_checker *prerequisites;
+    const struct config_callbacks *world;
+    const struct config_write_options *consent;
+    const struct kv *kv;
+    struct arena *arena; /* the request's arena; holds the reported errors */
+    struct arena *scratch;
+    struct config_errors *faults;
+    uint64_t steps; /* schema validation steps used so far */
+    enum err err;   /* the first error */
+    bool ignores_rollouts, changes_environments;
+    bool schemas, guards; /* true if any schemas or guards exist */
+    struct guard_counts deleted;
+    struct resolve_context resolving;
+    struct read_set seen; /* keys read while resolving references */
+    struct arena kept;    /* memory for the cycle finder, which is created on first use */
+    struct cycles *cycles;
+    struct dangling_refs_search dangling;
+    struct impact impact; /* computed only if schemas or guards exist; allocated in `kept` */
+};
+
+static inline void add_error(struct validator *c, enum err e, const struct config_error *fault)
+{
+    c->err = c->err == ERR_OK ? e : c->err;
+    config_error_add(c->faults, fault, c->arena);
+}
+
+void validator_check_new_schema(struct validator *c, const struct kv_put *put);
+void validator_check_new_guard(struct validator *c, const struct kv_put *put);

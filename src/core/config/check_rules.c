@@ -1,0 +1,70 @@
+/* Validates the definition of a schema or guard that a transaction writes. */
+#include "base/check.h"
+#include "base/format.h"
+#include "core/config/check_int.h"
+
+static void check_count(struct validator *c, enum keys_prefix_id rules, struct span key)
+{
+    struct config_error f = { .message = span_text(err_native_text(ERR_RULES_TOO_MANY)) };
+    if (!kv_get(c->kv, key, 0) && config_rule_count(c->kv, rules, c->scratch) >= RULES_MAX)
+        add_error(c, ERR_RULES_TOO_MANY, &f);
+}
+
+void validator_check_new_schema(struct validator *c, const struct kv_put *put)
+{
+    struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
+    report->arena = c->arena;
+    check_count(c, KEYS_SCHEMA, put->key);
+    enum err e = schemas_validate_definition(c->world->schemas, put->value, report);
+    for (size_t i = 0; i < report->n; i++) {
+        struct config_error f = { .pointer = report->items[i].pointer,
+                                  .message = report->items[i].message };
+        add_error(c, e, &f);
+    }
+    c->faults->more = c->faults->more || report->more;
+    c->err = c->err == ERR_OK ? e : c->err;
+}
+
+static void on_guard_error(void *context, struct span pointer, const char *why)
+{
+    struct config_error f = { .pointer = pointer, .message = span_text(why) };
+    add_error(context, ERR_GUARD_INVALID, &f);
+}
+
+static void check_leases(struct validator *c, const struct guard *g, struct span guard_key)
+{
+    struct span name = span_from(guard_key, keys_prefix(KEYS_GUARD).len);
+    struct span key = guard_find_dependency_on_leased_key(c->world, c->kv, g, name, c->scratch);
+    struct request read = { .type = REQUEST_RANGE, .range = { .key = key } };
+    if (!key.len)
+        return;
+    if (c->world->permits && c->world->permits(c->world->context, &read) != ERR_OK)
+        key = SPAN("a key");
+    struct config_error f = { .pointer = SPAN("/refuse_raw"),
+                              .message = arena_format_span(
+                                  c->arena,
+                                  "%.*s has a lease, whose end would change a guarded value: "
+                                  "write it without a lease first",
+                                  SPAN_ARG(key)) };
+    add_error(c, ERR_GUARD_INVALID, &f);
+}
+
+void validator_check_new_guard(struct validator *c, const struct kv_put *put)
+{
+    struct guard any;
+    struct span name = span_from(put->key, keys_prefix(KEYS_GUARD).len);
+    check_count(c, KEYS_GUARD, put->key);
+    if (!guard_read(put->value, c->arena, &any, on_guard_error, c))
+        CHECK(c->err != ERR_OK);
+    else if ((!c->world->rollouts && any.names_rollout) ||
+             (!c->world->reporters && any.names_reporters) ||
+             (!c->world->guards_11 && any.needs_version_11))
+        add_error(c, ERR_LEVEL,
+                  &(struct config_error){ .message = span_text(err_native_text(ERR_LEVEL)) });
+    else if (any.flags && name.len && memchr(name.data, '/', name.len))
+        on_guard_error(c, SPAN("/flags"),
+                       "flag names have no slash, so this guard would cover no flag: give the "
+                       "flags a guard of their own, such as \"pay\" beside \"pay/\"");
+    else if (any.refuse_raw)
+        check_leases(c, &any, put->key);
+}
