@@ -289,7 +289,8 @@ void cli_warn_if_changed_flags_are_overridden(const struct options *o, const jso
     {
         flags += is_flag_change(change);
     }
-    /* Overrides are rare, so one request usually saves a request for each flag. */
+    /* First ask whether this region has any local flag overrides. It rarely does, so this one
+     * request usually avoids a request for each changed flag. */
     if (dry_run_is_active() || (!flags && !incomplete) || !region_has_local_overrides(o))
         return;
     json_array_foreach(changes, i, change)

@@ -30,11 +30,13 @@ void cli_print_batch_result(const struct options *o, const json_t *batch);
  * write, and does not know of this region's overrides. */
 void cli_warn_if_flag_overridden_in_region(const struct options *o, const char *environment,
                                            const char *name);
-/* Does the same for the flags in an array of changes. `environment` applies to changes that name
- * none. Set `incomplete` if more was written than the array lists. */
+/* Warns about each flag in `changes` that a local override keeps switched off in this region.
+ * `environment` is the default for changes that name no environment. Set `incomplete` if the array
+ * lists only some of the written changes. */
 void cli_warn_if_changed_flags_are_overridden(const struct options *o, const json_t *changes,
                                               const char *environment, bool incomplete);
-/* Does the same for the response to a transaction, import, rollback or batch. */
+/* Warns about each written flag that a local override keeps switched off in this region. `result`
+ * is the response to a transaction, import, rollback or batch. */
 void cli_warn_if_flags_in_result_are_overridden(const struct options *o, const json_t *result);
 
 /* Catches a mistyped --environment before a write creates it. If the name is new but resembles an

@@ -70,8 +70,9 @@ int client_report_refusal(const struct client *c);
 int client_http_status(const struct client *c);
 struct span client_token(const struct client *c); /* the token from the login, or "" */
 
-/* Suppresses the printing of the gRPC error `e` in later calls. Pass ERR_OK to print all errors
- * again. Returns true if the error that was suppressed until now has actually occurred. */
+/* Makes later gRPC calls fail silently if their error is `e`. Pass ERR_OK to print all errors
+ * again. Returns true if the error passed to the previous client_expect call has occurred since
+ * that call. */
 bool client_expect(struct client *c, enum err e);
 
 /* Connects, makes one call and disconnects. On EXIT_DONE, *response is the undecoded message, in
@@ -116,13 +117,13 @@ struct http_header;
 /* Returns the session token for reads across regions, or "". */
 const char *cli_get_session_token(const struct options *o);
 void cli_update_session_token(const struct options *o, const struct http_header *headers, size_t n);
-/* Forgets the session token, which records the replicated writes that this command has seen. Does
- * nothing if the user has given --session. Call it between a read and a write that is forwarded to
- * the home region.
+/* Forgets the session token, which records the cross-region writes that this command has seen. Does
+ * nothing if the user has given --session. Call it after a read, before sending a write that is
+ * forwarded to the home region.
  *
- * With the token, the home region would wait until it has received all of this region's writes. If
- * it has paused replication, for example on a full disk, it would refuse even an emergency
- * write. */
+ * The token would make the home region wait until it has received all of this region's writes. A
+ * home region that has paused replication, for example on a full disk, would then refuse even an
+ * emergency write. */
 void cli_clear_session_token_unless_user_set(const struct options *o);
 /* Deletes a range. Uses several requests if the range has more keys replicated between regions than
  * one transaction can delete. */

@@ -134,7 +134,8 @@ static void append_options(const struct options *o, struct buf *out)
     buf_text(out, separator[1] ? "" : ")");
 }
 
-/* Fills in the verb's template (see cli_verb.would). */
+/* Appends the text that says what the subcommand would do. The text comes from the template
+ * cli_verb.would, in which placeholders such as $1 stand for command line arguments. */
 static void fill_template(const struct options *o, struct buf *out)
 {
     for (const char *at = o->verb->would ? o->verb->would : "make a change"; *at; at++) {

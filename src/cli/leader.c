@@ -106,8 +106,8 @@ static bool is_not_ready(const char *page)
 enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_NOT_READY, PROBE_SILENT };
 
 /* Probes a member's readiness. The result is cached, because some commands reconnect for every
- * request. A success is cached for less than readiness_timeout_ms, so that a member is probed again
- * after a request to it has hung for that long. */
+ * request. A success is cached only briefly, for less than readiness_timeout_ms. If a request to
+ * the member then hangs for that long, the next connection probes the member again. */
 static enum probe_result probe_member(const struct options *o, const char *endpoint)
 {
     static struct {

@@ -35,8 +35,9 @@ static int read_sessions(struct user_file *f, bool to_change, struct arena *aren
     return status;
 }
 
-/* Returns the newest login token that is stored for every one of the endpoints. If their newest
- * tokens differ, returns the one stored for exactly this list of endpoints, or NULL. */
+/* Finds the stored login token for a list of endpoints. If all endpoints have the same newest
+ * token, returns that token. Otherwise returns the token that was stored for exactly this list, or
+ * NULL. */
 static const char *find_token(const struct session_line *lines, const char *endpoints, bool tls)
 {
     char one[TCP_ADDRESS_MAX];

@@ -11,7 +11,8 @@ struct option_list {
 };
 
 struct option_value {
-    struct option_list given; /* as typed; only an OPTION_LIST has more than one item */
+    /* The option's values as the user typed them. Only an OPTION_LIST can have more than one. */
+    struct option_list given;
     int64_t number; /* the parsed value of an option that is not text; 0 or 1 for a flag */
 };
 
@@ -36,8 +37,8 @@ struct options {
     bool insecure_given, timeout_given;
     const char *context_name;      /* the value of --context */
     const struct context *context; /* NULL if none applies */
-    /* The name of the current context if it has TLS settings that were not used, because it does
-     * not list the endpoint. It is mentioned in the hint after a TLS failure. */
+    /* The current context's name, if the context has TLS settings but was ignored because it does
+     * not list the endpoint. The hint after a TLS failure mentions this name. */
     const char *unused_context;
     /* The endpoint that the user chose; the stored login is looked up by this address. Leave it
      * unchanged in a copy of the options that contacts another member of the same cluster. To

@@ -145,9 +145,9 @@ static void write_hint(const struct options *o, const char *hint, struct buf *ou
 
 #define INSTANCE_POINTER "/instance_id: "
 
-/* Skips the JSON Pointer at the start of a server's error message, because it refers to a request
- * body that the user never saw. An empty pointer (": ") is dropped. "/instance_id: " is replaced by
- * appending "the argument " to `out`. Returns the rest of the message. */
+/* Returns a server's error message without its leading JSON Pointer, which refers to a request body
+ * that the user never saw. Two prefixes are removed: ": " (the empty pointer) and "/instance_id: ".
+ * For the second, "the argument " is appended to `out`, so that the message still has a subject. */
 static const char *skip_pointer(const char *text, struct buf *out)
 {
     if (!span_starts(span_text(text), SPAN(INSTANCE_POINTER)))
@@ -211,8 +211,9 @@ static bool is_denied_flag_switch(const struct options *o, enum err e)
            (strcmp(o->args[0], "disable") == 0 || strcmp(o->args[0], "enable") == 0);
 }
 
-/* True if the server rejected a stored login that the context's password file should have renewed.
- * The error of that renewal is not printed (see client_try_next_member). */
+/* True if the server rejected the saved login token, although the CLI context has a password file
+ * with which to log in again automatically. The automatic login prints no error of its own when it
+ * fails (see client_try_next_member). */
 static bool is_failed_renewal(const struct options *o, enum err e)
 {
     return e == ERR_AUTH_TOKEN && !o->token && !o->user && o->context &&

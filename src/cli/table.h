@@ -35,7 +35,8 @@ struct column {
 
 struct table;
 
-/* Pass this as `pipe_heading` to table_open to start piped output with a row of column headings. */
+/* Pass this as `header_if_piped` to table_open to start piped output with a row of column
+ * headings. */
 #define TABLE_HEADINGS ""
 
 /* Starts a table. `columns` ends with an empty entry. Output to a pipe begins with the line
@@ -52,7 +53,8 @@ struct buf *table_add_cell_buffer(struct table *t);
 void table_end_row(struct table *t, const json_t *item);
 /* Prints the rows that were buffered for a terminal, and frees the table. t may be NULL. */
 void table_close(struct table *t);
-/* Prints a table with a row for each item of a JSON array. `cells` may be NULL. */
+/* Prints a table with a row for each item of a JSON array. The optional callback `cells` is called
+ * for each item, to fill the columns whose `field` is NULL. */
 void table_print(const struct column *columns, const char *header_if_piped, const json_t *items,
                  void (*cells)(struct table *t, const json_t *item));
 /* Like table_print, for a single item. */

@@ -242,10 +242,10 @@ static void write_value(struct merging *m)
     buf_text(&call->id, m->id ? m->id : "");
     call->policy = merging_name(m->type);
     call->writes = true;
-    /* Retry only if applying the write twice is harmless, which is always so for write_number.
-     * Other writes rely on an idempotency ID, but only the region that received the write knows
-     * that ID. They are therefore not retried if the client has fallback endpoints, which may be in
-     * another region. */
+    /* Retry only if sending the write twice is harmless. That is always true when offering a number
+     * to a max or min value (write_number). Other writes rely on an idempotency ID, which only the
+     * region that received the write knows. They are therefore not retried if the client has
+     * fallback endpoints, which may be in another region. */
     call->repeats = m->write == write_number || (m->id && c->n_preferred == c->n_endpoints);
     if (call_succeeded(m, call))
         decode_value(m, call);

@@ -59,8 +59,9 @@ struct stripe {
 struct retired {
     struct retired *next;
     struct balance_table *table;
-    /* One bit for each stripe whose threads may still be reading this old table. The table can be
-     * freed when no bit is left. */
+    /* Application threads are divided into groups (struct stripe). Bit i is set while a thread of
+     * group i may still be reading this replaced load-balancing table. The table can be freed once
+     * all bits are clear. */
     uint64_t left;
 };
 
@@ -100,7 +101,7 @@ struct confman_service {
     char *service, *ns, *tag, *zone, *cache_file;
     /* Protected by the client's lock: */
     bool closing, closed, live;
-    bool resolving; /* see service_is_waiting_for_dns */
+    bool resolving; /* no instance has an address yet, but a pending DNS lookup may give one */
     struct confman_error error;
     /* The following fields are used only by the library's background thread. */
     struct alloc alloc;

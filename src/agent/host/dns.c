@@ -8,9 +8,9 @@ enum {
     /* The timeout for the last member that is tried. It is longer than the others, because a member
      * may be waiting for its recursors. */
     DNS_LAST_ATTEMPT_MS = 4000,
-    /* Suppose that the preferred member's DNS server has failed, and queries have moved to another.
-     * The agent then tries the preferred one again at most once in this interval, because each try
-     * delays queries if it is still down. */
+    /* After DNS queries have failed over to another member, the agent retries its preferred member
+     * at most once in this interval. Each retry delays queries if that member's DNS server is still
+     * down. */
     DNS_FOLLOW_MS = 10000,
     DNS_FLAG_RESPONSE = 0x80,
     DNS_FLAG_AUTHORITATIVE = 0x04,
@@ -160,11 +160,12 @@ static bool respond_from_cache(struct dns_query *q)
 
 /* ---- asking the members ---- */
 
-/* Sends future DNS queries to the host of the member `server_index`, whose heartbeat response has
- * shown that it has a quorum. DNS replies do not show that, so DNS follows the heartbeats.
+/* Sends future DNS queries to the host of the member `server_index`, which has reported a quorum in
+ * its response to a heartbeat. The agent relies on heartbeats for this choice, because a DNS reply
+ * does not show whether a member has a quorum.
  *
  * Several entries of --dns-servers may be on that host. The search starts at index `server_index`,
- * so that the right entry is found if both lists of servers have the same order. */
+ * which finds the right entry if the HTTP and DNS servers are listed in the same order. */
 void agent_dns_prefer_server(struct agent *a, size_t server_index)
 {
     struct agent_servers *dns = &a->dns_servers;

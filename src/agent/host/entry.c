@@ -116,9 +116,10 @@ struct agent_registration *agent_registration_put(struct agent *a,
     e->sent_ms = e->critical_ms = loop_now_ms(a->loop);
     inherit_results(e, old);
     e->status_unsent = old && d->kind == CONSUL_IS_CHECK;
-    /* Members of earlier releases drop a service's checks and maintenance when it is renamed, so
-     * queue them to be sent again. The exception is the maintenance of a service that a definition
-     * file renamed, which the next comparison with the catalog handles. */
+    /* If the service was renamed, queue its checks and its maintenance mode to be sent again,
+     * because members of earlier releases drop them on a rename. If the rename comes from a
+     * definition file, queue only the checks. The maintenance mode is then handled when the agent
+     * next compares its state with the catalog. */
     bool renamed = old && !span_equal(old->is.service.name, e->is.service.name);
     for (size_t i = 0; renamed && i < a->entries.n; i++)
         if (agent_registration_belongs_to_service(a->entries.items[i], e->is.id) &&

@@ -74,9 +74,10 @@ static void format_server(const struct agent_server *s, char out[TCP_ADDRESS_MAX
 static void attempt(struct upstream_request *x);
 static void on_timeout(void *context);
 
-/* Stops using a member that has failed, and closes the idle connections to it. If the failure was a
- * heartbeat's, the retryable requests that wait at that member move to another one. A blocking
- * query would not notice the failure, because it expects a long silence. */
+/* Stops using a member that has failed, and closes the idle connections to it. If a heartbeat
+ * detected the failure, the retryable requests in progress at that member are also moved to another
+ * member. A blocking query would not detect the failure by itself, because a long wait is normal
+ * for it. */
 static void abandon_server(struct agent *a, size_t server, bool by_heartbeat)
 {
     agent_fail_over_from_server(&a->servers, server);

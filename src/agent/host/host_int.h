@@ -104,8 +104,9 @@ void agent_upstream_send_request(struct agent *a, struct upstream_request *reque
 /* Cancels the request `request`. Does nothing if it is not in progress. */
 void agent_upstream_cancel_request(struct upstream_request *request);
 void agent_upstream_close_all(struct agent *a);
-/* Call one of these when a member's response to a heartbeat shows whether it has a quorum. If it
- * has, the clients' reads that wait at other members are moved to it. */
+/* Call one of these functions when a member's response to a heartbeat says whether the member has a
+ * quorum. agent_on_server_has_quorum moves the client reads that are waiting at other members to
+ * this member. */
 void agent_on_server_has_quorum(struct agent *a, size_t server_index);
 void agent_on_server_lacks_quorum(struct agent *a, size_t server_index);
 /* Returns the connect timeout, after which the next member is tried. */
@@ -183,7 +184,8 @@ void agent_respond_from_local_state(struct agent *a, const struct consul_call *c
                                     struct span server_response, struct span acl_check_header,
                                     bool use_server_maintenance, struct arena *arena,
                                     struct http_answer *out);
-/* Returns the header line that asks a member which entries the token may read. */
+/* Returns an HTTP header line that asks a cluster member which of this agent's services the ACL
+ * token may read, and whether it may read the node. */
 struct span agent_build_header_to_query_read_permissions(const struct agent *a,
                                                          const struct consul_call *c,
                                                          struct span token, struct arena *arena);
@@ -288,17 +290,17 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
  * compared its entries with the catalog. */
 bool agent_detect_cluster_restored_from_backup(const struct agent *a,
                                                const struct http1_response *response);
-/* Handles the services that are in maintenance at the agent but not in the cluster. If the cluster
- * still has the service, its maintenance has ended. If the cluster has lost the service, the agent
- * sends the maintenance again.
+/* Handles each service whose maintenance mode is on at the agent but off in the catalog. If the
+ * catalog still has the service, the maintenance has ended. If the catalog has lost the service,
+ * the agent turns maintenance on again.
  *
- * `catalog_services` is the cluster's list of this node's services; pass NULL if none is missing. A
- * service is skipped if the agent has yet to read it from the cluster with the service's own ACL
- * token. */
+ * `catalog_services` is the catalog's list of this node's services; pass NULL if the catalog has
+ * lost none. A service is skipped if the agent has yet to read it from the catalog with the
+ * service's own ACL token. */
 void maintenance_mode_reconcile_absent_in_catalog(struct agent *a,
                                                   const struct jdoc *catalog_services);
-/* Compares a service's maintenance with a response to agent/checks that was requested with the
- * service's own token. */
+/* Reconciles the agent's copy of one service's maintenance mode with the cluster's. `checks` is a
+ * member's response to /v1/agent/checks, requested with that service's own ACL token. */
 void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
                                         const struct jdoc *checks);
 /* Records the outcome of a client's request to turn the maintenance `d` on or off. `accepted` means
@@ -370,10 +372,10 @@ struct late_write {
     int64_t until_ms;
     bool on;
     bool reversed; /* A later write through this agent has made the opposite change. */
-    /* Set if this write ended the maintenance provisionally, that is, without a quorum. The
-     * maintenance can reappear until the write is committed. The agent normally ignores that,
-     * because the commit will end it on all members. But a rename of the service writes the
-     * maintenance anew, so after a rename the agent must end it again. */
+    /* True if this write turned maintenance mode off while the cluster had no quorum. Until the
+     * write is committed, the catalog may show maintenance as on again. The agent normally just
+     * waits for the commit. But renaming the service stores its maintenance mode anew, so after a
+     * rename the agent must turn it off again. */
     bool only_if_renamed;
 };
 
@@ -389,11 +391,13 @@ struct agent_sync {
     /* The node's address and metadata have yet to be sent. They are written with catalog/register,
      * which needs a quorum. */
     bool record_unsent;
-    /* Hash of the address that the catalog had for this node name when the node was last seen dead.
-     * No live host uses the name at that address, so the agent may overwrite the address without
-     * reporting a name conflict. */
+    /* Hash of this node's address in the catalog, taken when the catalog last showed the node as
+     * dead. That address is a leftover, not another live host with the same node name. The agent
+     * may therefore overwrite it without reporting a name conflict. */
     uint64_t old_address;
-    size_t next_to_ask; /* without a quorum: the member that gets the next heartbeat */
+    /* Index of the member that gets the next heartbeat while the agent searches for a member with a
+     * quorum. */
+    size_t next_to_ask;
     /* True if the last response to a heartbeat or to another of the agent's own requests reported
      * that there is no quorum. */
     bool lacks_quorum;

@@ -210,9 +210,10 @@ static void end_hold(void *context)
         send_to_member(q);
 }
 
-/* Prepares the X-Consul-Index of a cached response for a client that has sent ?index=N. If the
- * cached index is below N, it is adjusted by the rules that a member uses. Returns false if the
- * client has already seen newer data, so that the cached response must not be used. */
+/* Adjusts the X-Consul-Index of a cached response for a client that has sent ?index=N. For a
+ * catalog read, an index below N is raised with consul_keep_index_monotonic, as a member would
+ * raise it. Returns false if the client has already seen newer data, in which case the cached
+ * response must not be used. */
 static bool adapt_index(struct api_request *q, struct span *text, uint64_t *index)
 {
     (void)number_digits(*text, index);

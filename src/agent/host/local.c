@@ -47,10 +47,10 @@ static struct span item_of(const struct agent_registration *service, struct aren
     return arena_take(arena, &b);
 }
 
-/* The agent asks a member which services the caller may read by listing them in
- * CONSUL_READABLE_HEADER. Not all may fit, so they are added in the order of the rank that this
- * function returns. The service that the request names comes first, followed by those that the
- * cluster may not have. */
+/* Returns a service's priority in CONSUL_READABLE_HEADER; 0 is the highest. The agent lists its
+ * services in that header to ask a member which of them the caller may read, but not all of them
+ * may fit. The service that the request names comes first. Next come the services that may be
+ * missing from the catalog. */
 static int rank_of(const struct agent_registration *e, const struct consul_call *c)
 {
     if (span_equal(c->name, e->is.id) || span_equal(c->name, e->is.service.name))

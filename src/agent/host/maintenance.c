@@ -140,12 +140,12 @@ static bool remember_mark(struct agent_sync *s, uint64_t hash)
     return false;
 }
 
-/* Undoes the effect of a restore on maintenance. `check` is the catalog's check that represents a
- * maintenance, and the agent remembers each one that it sees. If a known one appears after the
- * cluster was restored from a backup, it may be outdated.
+/* Detects an outdated maintenance mode that a restore from a backup has brought back. `check` is
+ * the catalog's health check that represents the maintenance mode. The agent remembers every such
+ * check, so that it can recognize an old one after a restore.
  *
- * Returns true if it is outdated. The agent will then end the maintenance again, or send its newer
- * reason. */
+ * Returns true if `check` is outdated. The agent will then turn maintenance off again or, if only
+ * the reason has changed, send the newer reason. */
 static bool replace_restored_mark(struct agent *a, const struct jdoc *check, struct span token)
 {
     struct span id = jdoc_get_text(check, "CheckID"), reason = jdoc_get_text(check, "Notes");
@@ -203,12 +203,13 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
         service && !span_equal(jdoc_get_text(check, "ServiceName"), service->is.service.name);
     if (replace_restored_mark(a, check, token) || end_late_mark(a, check, token, renamed))
         return;
-    /* Members of earlier releases drop the maintenance when a service is renamed. So if the catalog
-     * still has the old name and the agent has yet to send the new one, queue the maintenance to be
-     * sent again too.
+    /* `renamed` means that the catalog shows the service under its old name. If a definition file
+     * renamed it, the agent has yet to send the new name. Queue the maintenance mode to be sent
+     * again too, because members of earlier releases drop it on a rename.
      *
-     * A rename through the API is different, because the cluster has already accepted it. The old
-     * name then shows that this response is outdated, and the maintenance may have ended since. */
+     * Do not queue it if a client renamed the service through the API. The cluster has already
+     * accepted that rename, so this response is outdated, and the maintenance may have ended
+     * since. */
     bool resend = renamed && (service->from_file || (mark && mark->unsent));
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
         consul_build_maintenance_definition(service_id, reason, token, &a->sync.arena, &d);
@@ -306,9 +307,10 @@ static void save_history(struct agent *a)
         AGENT_LOG("cannot write %s: %s", path, strerror(errno));
 }
 
-/* Handles the maintenance entries that the cluster's last list of checks did not include, in the
- * two cases where that is conclusive. The node's own maintenance has ended if it is not listed. A
- * maintenance that the agent was about to end needs no request any more. */
+/* Calls free_or_resend for the agent's maintenance entries that are known to be off in the catalog.
+ * Absence from the catalog's last list of checks is enough in two cases. One is the maintenance of
+ * the node itself. The other is a maintenance that the agent was about to turn off, which now needs
+ * no request. */
 static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {

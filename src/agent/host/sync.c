@@ -172,9 +172,9 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
             agent_set_timer(a, &a->sync.beat, 0, beat, a);
         agent_on_server_lacks_quorum(a, x->server);
     }
-    /* Without a quorum, heartbeats go to each member in turn (`next_to_ask`), to find one that has
-     * a quorum. Other requests go to the member that just answered, because the next one may
-     * hang. */
+    /* While the agent knows no member with a quorum, it sends heartbeats to each member in turn
+     * (`next_to_ask`) to find one. All other requests go to the member that has just answered,
+     * because the next member in the list may be unresponsive. */
     bool follows = a->no_quorum && (r->status == 200 || agent_is_not_found_response(r));
     a->sync.next_to_ask = (x->server + 1) % a->servers.n;
     if (follows)
@@ -291,9 +291,10 @@ static const char *read_self(struct agent *a, const struct jdoc *self)
         a->sync.record_unsent = true;
     if (same || !alive)
         return NULL;
-    /* A live node has our name but not our address. Usually another host uses the name, but the
-     * node may be our own if we registered without a quorum, because an address can only be written
-     * with one. The catalog then has no address, or the old one that we have yet to replace. */
+    /* The catalog has a live node with our name but not our address. Usually that is another host
+     * with the same name. But it can be our own node: if we registered while there was no quorum,
+     * our address could not be written. In that case the catalog has no address, or still has the
+     * old one. */
     if (!address.len || (a->sync.record_unsent && a->sync.old_address == hash_bytes(address, 0))) {
         a->sync.record_unsent = true;
         return NULL;
@@ -798,12 +799,13 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
 
 /* Returns the next service for which the agent must send a request during shutdown, or NULL.
  *
- * First come the services whose state has yet to be read from the cluster, because each such read
- * saves the agent's entries to disk.
+ * Services whose state has yet to be read from the cluster come first, because each such read saves
+ * the agent's entries to disk.
  *
- * Next come the services that must be deregistered individually. Those in maintenance never are. If
- * the node stays registered (`node_stays`), all others are. If not, only those with their own ACL
- * token are, because the agent's token may not be allowed to remove them. */
+ * Services to deregister come next. A service in maintenance mode is never deregistered. If the
+ * node stays registered (`node_stays`), every other service needs a request. If the node is
+ * deregistered, only a service with its own ACL token needs one, because the agent's token may not
+ * be allowed to remove it. */
 static struct agent_registration *next_to_leave(const struct agent *a, bool node_stays)
 {
     for (size_t i = 0; i < a->entries.n; i++)

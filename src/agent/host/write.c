@@ -106,9 +106,9 @@ static void apply_maintenance(struct client_write *w)
 {
     struct consul_definition d;
     consul_build_maintenance_definition(w->call.name, w->call.reason, w->token, &w->arena, &d);
-    /* Cached responses do not show this change, so increment `marks_version`. Reads then use the
-     * agent's own copy of the maintenance state. That copy may be outdated for other services, so
-     * refresh it from the cluster now. */
+    /* Increment `marks_version` to mark the maintenance state in cached responses as outdated.
+     * Reads then use the agent's own copy of that state. Also refresh that copy from the cluster
+     * now, because it may be outdated for other services. */
     w->agent->sync.marks_version++;
     agent_schedule_anti_entropy(w->agent, 0);
     if (!w->call.enable)
@@ -176,10 +176,11 @@ bool agent_is_not_found_response(const struct http1_response *r)
                                 memmem(r->body.data, r->body.len, text.data, text.len));
 }
 
-/* Called when a member refuses a check update with 403 or "unknown check", so the write's ACL token
- * may have lost its permission. Stops trusting that token (`reporter`). Otherwise the agent would
- * accept its updates locally and later send them with the check's own token, which would bypass the
- * refusal. */
+/* Stops trusting this write's ACL token for updates of the check. Called when a member refuses the
+ * update with 403 or "unknown check", which suggests that the token has lost its permission.
+ *
+ * The agent can accept updates from a trusted token (`reporter`) locally, and later sends them with
+ * the check's own token. A token that stayed trusted could thus bypass the member's refusal. */
 static void forget_reporter(const struct client_write *w)
 {
     struct agent_registration *e = target_of(w);

@@ -90,9 +90,10 @@ struct service_registration *service_registration_open(const struct options *o,
                                                        struct confman *client, struct loop *loop);
 void service_registration_start(
     struct service_registration *s); /* call when the program has started */
-/* This callback is called with well = true when the health check next passes. If a restart takes
- * too long, it is called once with well = false before that. The first start has no such timeout,
- * because its normal duration is not known yet. To cancel the callback, set it to NULL. */
+/* A callback that reports whether the child process has become healthy. It gets well = true when
+ * the health check next passes. If a restarted process takes too long to pass, the callback first
+ * gets well = false, once. The first start has no such timeout, because the normal startup time is
+ * not known yet. To cancel the callback, set it to NULL. */
 typedef void served_ready(void *context, bool well);
 void service_registration_set_ready_callback(struct service_registration *s, served_ready *ready,
                                              void *context);

@@ -442,8 +442,8 @@ static void on_guest_ready(void *context, int fd, int ready)
     struct guest *g = context;
     uint8_t bytes[READ_BYTES];
     long n = (ready & LOOP_READ) ? tcp_read(fd, bytes, sizeof(bytes)) : TCP_AGAIN;
-    /* The HTTP/2 code limits stream resets per second, and h2_second starts a new second. Calling
-     * it at every read lifts that limit for the local client. */
+    /* Exempt the local xDS client from the limit on HTTP/2 stream resets per second. h2_second adds
+     * one second's allowance of resets, so call it at every read. */
     h2_second(g->h2);
     if (n != TCP_AGAIN && (n <= 0 || h2_feed(g->h2, span_of(bytes, (size_t)n)) != ERR_OK))
         g->broken = true;

@@ -64,8 +64,9 @@ enum stage { CLOSED, REPAIRS, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES
  * with other settings. The code compares these values with < and >=, so their order matters. */
 enum origin { NO_POSITION, OTHER_CLUSTER, OTHER_SCOPE, THIS_SINK };
 
-/* The sink's status key holds this text instead of a feed position if the target was filled by an
- * earlier cluster with the same cluster ID; see is_from_earlier_cluster. */
+/* A placeholder that replaces the change feed position in the sink's stored status. It means that
+ * the target's data came from an earlier cluster with the same cluster ID; see
+ * is_from_earlier_cluster. */
 #define POSITION_DISOWNED "disowned"
 
 struct runner {
@@ -86,9 +87,12 @@ struct runner {
     struct arena ahead_arena;
     bool has_ahead, reads_ahead;
     struct feed_cursor cursor;
-    int64_t written; /* how many changes of the next transaction have already been written */
+    /* Number of changes after `cursor` that the target already has, when one transaction is split
+     * over several writes. */
+    int64_t written;
     struct buf from; /* Page token for the next page of a snapshot or TTL refresh. */
-    /* The next entry of the target that a snapshot deletes unless the cluster has it too. */
+    /* A snapshot ends by deleting the target's entries that the cluster does not have. This is the
+     * next entry to examine in that pass. */
     struct sink_entry *orphan;
     /* `permitted` is set once the server has allowed the sink to read changes. `started` is set
      * once the sink has written to the target or found it up to date. */
@@ -99,8 +103,9 @@ struct runner {
     /* Set while the target is compared with the cluster again to confirm a repair. That comparison
      * writes nothing. */
     bool confirming;
-    /* `unconfirmed`: some writes have yet to be read back, to see if an SQL trigger altered them.
-     * `finishing`: a sink with --until-caught-up has only that left to do before it exits. */
+    /* `unconfirmed` is true if writes must still be read back from the target, to see whether an
+     * SQL trigger altered them. `finishing` is true once a sink with --until-caught-up has caught
+     * up; it exits after reading those writes back. */
     bool unconfirmed, finishing;
     /* The error message if the target still differed from the cluster after a repair. */
     char unrepaired[SINK_WHY_MAX];
@@ -390,10 +395,12 @@ static int fail_permanently(struct runner *r, const char *why)
     return TARGET_FAILED;
 }
 
-/* True if the target was filled by an earlier cluster with the same ID (one that was recreated with
- * the same members). The sign is that this cluster has no record of the sink, and its revision is
- * below the one stored at the target. That sign disappears as the revision grows, so the result is
- * saved in the sink's status key. */
+/* True if the target's data came from an earlier cluster with the same ID. A cluster that is
+ * recreated with the same members gets the same ID.
+ *
+ * This case is assumed if the cluster has no stored position for the sink, and the cluster's
+ * revision is below the one stored at the target. The cluster's revision will eventually catch up,
+ * so the result is saved in the sink's status key. */
 static bool is_from_earlier_cluster(struct runner *r)
 {
     char *recorded = r->session.report.position;
@@ -466,9 +473,10 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
     return status;
 }
 
-/* Compares the target with the cluster at the cursor's revision, or at the newest if that is 0.
- * Sets `verified` on each entry that has the cluster's version or, with any_version, whose name the
- * cluster has. Sets *gaps if the target lacks a config or flag. */
+/* Compares the target's entries with the cluster's data at r->cursor's revision (0 means the
+ * newest). Marks an entry as `verified` if a sink wrote it from that data. With `any_version`, it
+ * is enough that the cluster has a config or flag of the same name. Sets *gaps if the target lacks
+ * a config or flag. */
 static int compare(struct runner *r, bool any_version, bool *gaps)
 {
     const struct sink_entries *content = &r->target.content;
@@ -494,12 +502,14 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
     return EXIT_DONE;
 }
 
-/* Sets `verified` on the target's entries that the cluster has deleted after `position`, which
- * allows a snapshot to delete them. Following the change feed would have deleted them too.
+/* Allows a snapshot to delete the target's entries that the cluster has deleted since the feed
+ * position `position`, by marking them `verified`. The sink would have deleted them anyway if it
+ * had followed the change feed.
  *
  * The cluster may be unable to list its deletions, for example if its data directory was replaced
- * by an older copy. An entry is then assumed to be this sink's own if it has a version, it is not
- * newer than `position`, and the last comparison found no extra entries at the target. */
+ * by an older copy. Every entry that has a version and is not newer than `position` is then assumed
+ * to be this sink's own. That assumption is not made if the last comparison found entries that only
+ * the target had. */
 static int mark_deleted(struct runner *r, const struct feed_cursor *position)
 {
     struct feed_page page = { .more = true };
@@ -527,10 +537,11 @@ static int mark_deleted(struct runner *r, const struct feed_cursor *position)
     return EXIT_DONE;
 }
 
-/* Fails if a snapshot would overwrite or delete data that this sink did not write. The feed
- * position at the target normally shows who wrote the data, unless it is lost or the sink's
- * settings have changed. In that case an entry counts as the sink's own if it equals the cluster's
- * data, either the current data or that at the last known position. */
+/* Fails if a snapshot (a full copy) would overwrite or delete data that this sink did not write.
+ * Normally the feed position stored at the target shows who wrote the data. If that position is
+ * lost or the sink's settings have changed, each entry is compared with the cluster instead. An
+ * entry counts as the sink's own if it matches the cluster's data, either now or at the last known
+ * position. */
 static int check_ownership(struct runner *r)
 {
     struct sink_target *t = &r->target;
@@ -581,9 +592,11 @@ static int start_copying(struct runner *r)
     return write_batch(r, PHASE_SNAPSHOT_BEGIN, NULL, 0);
 }
 
-/* Starts a snapshot (a full copy) of the cluster's data. If a webhook receiver stores no feed
- * position, a new sink cannot tell whether it holds another cluster's data. An empty snapshot would
- * make the receiver delete all of that data, so the sink does not send one. */
+/* Starts a snapshot (a full copy) of the cluster's data.
+ *
+ * A new sink sends no empty snapshot to a webhook receiver that stores no feed position. The sink
+ * cannot tell whether such a receiver holds another cluster's data, and an empty snapshot would
+ * make the receiver delete everything. */
 static int begin_snapshot(struct runner *r)
 {
     struct sink_target *t = &r->target;
@@ -675,8 +688,10 @@ static int delete_orphans(struct runner *r)
 
 /* ---- comparing the target with the cluster ---- */
 
-/* True if it is time to compare the target with the cluster. A target that is marked `incomparable`
- * is compared only to finish an interrupted repair, whose own writes may have made it too large. */
+/* True if it is time to compare the target with the cluster. A target that is marked
+ * `incomparable`, for example because it is too large to list, is normally skipped. It is still
+ * compared to finish an interrupted repair, because the repair's own writes may have pushed it over
+ * the size limit. */
 static bool comparison_due(const struct runner *r)
 {
     return r->ops->list && (!r->target.incomparable || r->session.report.repairing) &&
@@ -796,8 +811,9 @@ static struct feed_page use_read_ahead(struct runner *r)
     return page;
 }
 
-/* Writes the next page of changes, without those that the target already has. If there are none,
- * it saves the advanced position when that is due. */
+/* Writes a page of changes to the target, skipping those that were already written. If nothing is
+ * left to write, it only advances the feed position. That position is saved at the target every
+ * CHECKPOINT_MS, or at once if `save_now` is set. */
 static int write_changes(struct runner *r, struct feed_page page, bool save_now)
 {
     size_t skipped = (uint64_t)r->written < page.n ? (size_t)r->written : page.n;
@@ -812,7 +828,8 @@ static int write_changes(struct runner *r, struct feed_page page, bool save_now)
     return EXIT_DONE;
 }
 
-/* Ends a sink with --until-caught-up. If writes may have been altered, it compares them first. */
+/* Stops a sink that runs with --until-caught-up. If the target may have altered some writes, as an
+ * SQL trigger can, the sink first compares the target with the cluster. */
 static int finish(struct runner *r)
 {
     r->finishing = true;

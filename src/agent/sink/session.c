@@ -185,10 +185,10 @@ static void load_report(struct sink_session *s, struct span text)
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
     }
-    /* A stored position with another cluster's ID means that this cluster was restored from a
-     * backup. A webhook sink has no other way to detect that, so keep the position. Keep it even if
-     * the URL has changed, because the new URL may lead to the same receiver. If nothing was sent
-     * yet, there is no position, and `prefix` supplies the cluster ID. */
+    /* For a webhook sink, keep a saved feed position that has another cluster's ID. It is the
+     * sink's only evidence that this cluster was restored from a backup. Keep it even if the
+     * webhook's URL has changed, because the new URL may lead to the same receiver. A sink that has
+     * sent nothing has no position, so the saved `prefix` supplies the cluster ID. */
     const char *origin = position[0] ? position : prefix;
     if (s->settings->type == SINK_WEBHOOK && strchr(origin, ':') &&
         !span_starts(span_text(origin), span_text(position_prefix(s))))
@@ -344,9 +344,9 @@ int sink_session_write_status(struct sink_session *s)
 
 /* ---- reading pages of the change feed ---- */
 
-/* Converts an error response of the change feed to an exit status, and prints the error. Returns
- * SESSION_COMPACTED instead for 410, and for the 400 with which older servers answer a request for
- * `deletions`. */
+/* Prints an error response of the change feed, and returns the exit status for it. In two cases it
+ * prints nothing and returns SESSION_COMPACTED. One is HTTP 410. The other is HTTP 400 to a request
+ * for deleted names (`deletions`), which older servers do not support. */
 static int page_error_status(struct span answer, bool deletions)
 {
     char why[JSONR_WHY_MAX];

@@ -15,7 +15,7 @@ enum { WAIT_STEP_MS = 100, PRINTED_MAX = 1000 };
 struct verifier {
     struct sink_target target;
     struct sink_session session;
-    struct arena arena; /* holds one page */
+    struct arena arena; /* holds one page of the change feed */
     struct feed_cursor cursor;
     /* The configs and flags that changed after the compared revision (`cursor`). */
     struct sink_entries changed;

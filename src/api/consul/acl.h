@@ -14,7 +14,8 @@
 enum { ACL_RULES_MAX = 4096 }; /* maximum number of rules of one token */
 
 enum acl_kind { ACL_KEY, ACL_SERVICE, ACL_NODE, ACL_SESSION, ACL_EVENT, ACL_QUERY, ACL_KINDS };
-/* In rising order of precedence. */
+/* The access that a Consul ACL rule gives. If two rules have the same kind and name, the later
+ * value in this list wins. */
 enum acl_policy { ACL_READ, ACL_LIST, ACL_WRITE, ACL_DENY, ACL_POLICIES };
 
 struct acl_rule {

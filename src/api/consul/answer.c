@@ -484,7 +484,8 @@ static void tag_set_open(struct consul_response_writer *t, const struct catalog_
     out->slots = ARENA_ARRAY(&t->own, struct span, out->size);
 }
 
-/* Consecutive instances usually share one tag set, which is then scanned only once. */
+/* Writes the service's name and the distinct tags of its instances that match the request.
+ * Consecutive instances usually point to the same tag set, which is then scanned only once. */
 void consul_write_service_tags(struct consul_response_writer *t, const struct catalog_service *s,
                                unsigned fields)
 {

@@ -2,7 +2,8 @@
 #include "api/consul/check.h"
 #include "base/format.h"
 
-/* Fields as parsed, before the numbers are range-checked. */
+/* The given_* structs hold the fields of a request body as parsed. Their numbers have not been
+ * range-checked yet. */
 
 struct given_address {
     struct span address;

@@ -134,8 +134,8 @@ static void note_unsupported(struct consul_request_parser *r, struct span name, 
             r->unsupported = rows[i].name;
 }
 
-/* Maps a parameter that selects a scope to one name, because Consul accepts a short and a long name
- * for each. */
+/* Returns the canonical name of a query parameter that has two names in Consul, such as "dc" for
+ * "datacenter". Other names are returned unchanged. */
 static struct span resolve_alias(struct span name)
 {
     static const struct {
@@ -551,7 +551,8 @@ void consul_build_error_response(enum err e, const char *detail, struct arena *a
             consul_build_text_response(known[i].status, span_text(known[i].text), out);
             return;
         }
-    /* The usual texts of these two errors advise paging, which Consul's API does not have. */
+    /* Replace the default messages of the two errors below. They advise the client to use
+     * pagination, which Consul's API does not have. */
     if (!detail && e == ERR_ANSWER_TOO_LARGE)
         detail = "the response is larger than the server sends at once; request less, for example "
                  "with a longer key prefix, a filter or a smaller transaction";

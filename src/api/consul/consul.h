@@ -136,8 +136,7 @@ struct consul_call {
     struct span separator;   /* listed keys are cut after this separator */
     struct consul_session session;
     struct span node; /* the session's node; empty for the caller's host */
-    /* The name of the prepared query. If the request body also has an ID, that is stored in
-     * `id`. */
+    /* The query parameter ?name, which limits /v1/event/list to the user events with that name. */
     struct span event;
     /* Fields for prepared queries. `id` is the ID in the body, if it has one. */
     struct span query_name;

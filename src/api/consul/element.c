@@ -49,9 +49,9 @@ static const struct catalog_record *node_record(struct consul_response_writer *t
     if (t->node == a)
         return &t->node_record;
     size_t stored = a->itself ? stored_bytes(a->itself) : 0;
-    /* Reading a record normally raises the CPU budget for ?filter= by the record's size. Make an
-     * exception for nodes in /v1/catalog/services. That route reads the same node once per service,
-     * which would raise the budget many times for the same data. */
+    /* The CPU budget for evaluating ?filter= grows with the size of each record that is read. Do
+     * not let node records add to it in /v1/catalog/services. That route reads a node again for
+     * each of its services, so the same record would be counted many times. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
     (void)consul_filter_charge_budget(&t->run, stored);

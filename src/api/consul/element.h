@@ -8,7 +8,8 @@
 struct consul_response_writer {
     const struct consul_call *call;
     const struct consul_view *view;
-    /* If set, a lookup lists this copy of its service instead of the one in view->catalog. */
+    /* A copy of the requested service, to be used instead of the one in view->catalog; may be
+     * NULL. */
     const struct catalog_service *service;
     struct arena *arena;
     /* Scratch arenas for the current instance, for short-lived values, and for filtering one
@@ -61,7 +62,8 @@ void consul_write_empty_object(struct consul_response_writer *t, const char *fie
 bool consul_node_meta_matches(struct consul_response_writer *t, const struct catalog_agent *a);
 void consul_write_node_fields(struct consul_response_writer *t, const struct catalog_agent *a,
                               const char *meta_field);
-/* Counts the node in the filter's budget as consul_write_node_fields does, but writes nothing. */
+/* Updates the CPU budget for ?filter= as if consul_write_node_fields had written this node. Writes
+ * nothing. */
 void consul_charge_filter_budget_for_node(struct consul_response_writer *t,
                                           const struct catalog_agent *a);
 void consul_write_node(struct consul_response_writer *t, const struct catalog_agent *a);
@@ -140,7 +142,8 @@ bool consul_node_is_visible(const struct consul_response_writer *t, const struct
 /* Writes the checks of the node, and of those of its instances that the caller may read. */
 void consul_write_checks_of_node_and_its_services(struct consul_response_writer *t,
                                                   const struct catalog_agent *a);
-/* Returns the groups of an instance's fields that the filter reads. */
+/* Returns a bit mask (the FIELDS_ constants in answer.c) of the instance fields that the ?filter=
+ * expression reads. */
 unsigned consul_instance_fields_used_by_filter(const struct filter *filter);
 /* Writes the service's name and the union of the selected instances' tags, or nothing if none is
  * selected. `fields` comes from consul_instance_fields_used_by_filter. */

@@ -230,8 +230,8 @@ bool consul_parse_entry_register(struct consul_request_parser *r)
 }
 
 /* True if a catalog/deregister body has fields that belong in a registration, such as Service or
- * Check. Such a client probably wants to remove only that service or check, not the whole node.
- * NodeMeta and TaggedAddresses are treated as such fields only if the body has no Address. */
+ * Check. The client then probably wants to remove only that service or check, not the whole node.
+ * NodeMeta and TaggedAddresses count as registration fields only if the body has no Address. */
 static bool describes_part(const struct given_entry *g)
 {
     return g->id.len || (!g->address.len && (g->facts.n_meta || g->facts.n_tagged)) ||

@@ -894,8 +894,9 @@ static bool missing_key_result(const struct filter *f)
     return f->match == MATCH_EMPTY ? !f->negated : f->negated;
 }
 
-/* Evaluates a match whose selector component is missing from the element. An omitted field has its
- * type's zero value, so an omitted map has no keys and an omitted list has no items. */
+/* Evaluates a filter condition on a field that the JSON omits. `part` is the index of the missing
+ * component in the selector, such as 0 for Meta in Meta.version. An omitted field has its type's
+ * zero value: a map has no keys, and a list has no items. */
 static bool matches_omitted(const struct filter *f, size_t part, struct consul_filter_state *run)
 {
     struct jdoc zero = { .type = JDOC_NULL };

@@ -90,7 +90,7 @@ bool consul_request_is_for_large_list(const struct consul_call *c, const struct 
 struct snapshot_builder {
     struct consul_response_writer reader; /* used only to check the caller's permissions */
     struct catalog_copier copier;
-    struct map readable; /* the services that the caller may read, by their address */
+    struct map readable; /* the services that the caller may read, keyed by pointer */
     struct element **end;
 };
 
@@ -146,7 +146,8 @@ static void add_nodes(struct snapshot_builder *b)
     }
 }
 
-/* The copy has no instances if the caller may not read the service. */
+/* Returns a copy of the requested service and its instances. Returns an empty service if it does
+ * not exist or the caller may not read it. */
 static const struct catalog_service *copy_requested_service(struct snapshot_builder *b)
 {
     static const struct catalog_service none;

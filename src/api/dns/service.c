@@ -411,8 +411,8 @@ enum dns_code dns_zone_lookup_service(struct dns_lookup *l, size_t n_labels)
     struct span name, tag;
     split(l, n_labels, &name, &tag, room);
     if (l->catalog != l->view->catalog && span_is(name, CATALOG_MEMBERS))
-        /* Answer SERVFAIL for the service that lists cluster members, because this region does not
-         * know another region's members. */
+        /* The query asks for another region's "consul" service, which lists that region's cluster
+         * members. This region does not know them, so answer SERVFAIL. */
         return DNS_SERVFAIL;
     const struct catalog_service *s = find_service(l, name, tag, worst);
     bool visible = s && (!l->view->may || l->view->may(l->view->context, s));

@@ -178,8 +178,9 @@ static enum dns_code below(struct dns_lookup *l, size_t n, bool needs_datacenter
     struct span last = dns_name_label_at(&l->name, n - 1);
     const struct catalog_region *other = catalog_find_region(v->regions, last);
     bool alias = span_equal(last, l->zone->datacenter);
-    /* If the local datacenter's alias is also another region's name, the label means that region.
-     * Answer SERVFAIL until its catalog is loaded. */
+    /* The datacenter label in the query can be both this server's configured datacenter and the
+     * name of another region. The other region then wins. Answer SERVFAIL until its catalog is
+     * loaded. */
     if (alias && !other && v->is_other_region && v->is_other_region(v->context, last))
         return DNS_SERVFAIL;
     l->catalog = other ? other->catalog : v->catalog;

@@ -6,18 +6,20 @@
 #include "wire/xml/xml.h"
 
 /* Records that a service owns a VIP address (a name by which Eureka clients look up instances). A
- * service owns the address if one of its instances lists it, and the user who registered that
- * instance is allowed to register a service with the address as its name. */
+ * service owns the VIP address "pay" if two conditions hold. One of its instances lists "pay", and
+ * the user who registered that instance is allowed to register a service named "pay". */
 struct vip_owner {
     struct span vip; /* the VIP address, escaped and lower-cased by catalog_escape_name */
     const struct catalog_service *service;
     struct vip_owner *next;
 };
 
-/* An instance in a struct eureka_remainder. */
+/* A copy of one instance of a large response, which another thread encodes later; see struct
+ * eureka_remainder. */
 struct eureka_listed_instance {
     struct eureka_instance_snapshot copy;
-    /* The permitted plain and secure VIP addresses, or NULL to keep those of the record. */
+    /* Two strings: the instance's vipAddress and secureVipAddress, without the addresses that it is
+     * not allowed to use. If NULL, the registered values are used. */
     const struct span *vips;
     bool deleted;
     bool begins_app; /* true for the first instance of an application element */
@@ -36,7 +38,8 @@ struct response_writer {
     size_t counts[EUREKA_STATUSES];
     bool open; /* an application element is open */
     bool owners_found;
-    /* NULL unless the rest of the list is being copied instead of written. */
+    /* Set once the response has grown large. The remaining instances are then copied here, for
+     * another thread to encode. */
     struct eureka_remainder *remainder;
     /* Maps the hash of a VIP address to a list of struct vip_owner. Filled on first use. */
     struct map owners;
@@ -402,7 +405,8 @@ static void write_listed(struct response_writer *t, struct eureka_info *info, bo
     object_end(t, "instance");
 }
 
-/* Adds an instance to the remainder. `info` is NULL if the record has not been parsed. */
+/* Copies an instance into t->remainder, so that another thread can encode it later. `info` is the
+ * instance's parsed registration, or NULL if it has not been parsed. */
 static void copy_listed(struct response_writer *t, const struct catalog_instance *i,
                         const struct eureka_info *info, bool deleted)
 {
@@ -423,7 +427,9 @@ static void copy_listed(struct response_writer *t, const struct catalog_instance
     t->open = true;
 }
 
-/* Changes from writing instances to copying them, if the view allows it and the body is large. */
+/* Stops encoding instances on this thread once the response body is large. The remaining instances
+ * are then copied into view->remainder, for another thread to encode. Does nothing if
+ * view->remainder is NULL. */
 static void begin_remainder_if_large(struct response_writer *t)
 {
     struct eureka_remainder *r = t->view->remainder;

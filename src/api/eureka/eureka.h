@@ -145,16 +145,20 @@ const struct catalog_instance *eureka_find_instance(const struct catalog *c, str
 
 /* ---- responses ---- */
 
-/* The unwritten part of a large list of applications. It holds copies of the instances and the
- * counts for apps__hashcode, all from the same state as the written part, so another thread can
- * finish the list while the catalog changes. */
+/* The rest of a large list of applications, which another thread encodes. It holds copies of the
+ * remaining instances, and the counts for apps__hashcode. They come from the same catalog state as
+ * the start of the response, so the list stays consistent even if the catalog changes. */
 struct eureka_remainder {
-    /* Set by the caller. Once the body exceeds this size, instances are copied, not written. */
+    /* Once the response body exceeds this size, the remaining instances are copied into this struct
+     * to be encoded later. The caller sets this field. */
     size_t after_bytes;
-    struct eureka_listed_instance *first, *last; /* NULL if the body is complete */
-    size_t bytes;                                /* the approximate size of the copies */
+    /* The instances that have yet to be encoded; NULL if the response is complete. */
+    struct eureka_listed_instance *first, *last;
+    size_t bytes; /* approximate size of the copied instances */
     size_t counts[EUREKA_STATUSES];
-    bool open, comma; /* the writer's state at the end of the written part */
+    /* The state in which encoding resumes: whether an application element is open, and whether the
+     * next JSON item needs a comma. */
+    bool open, comma;
 };
 
 struct eureka_view {
@@ -173,8 +177,8 @@ struct eureka_view {
      * incomplete. May be NULL. */
     bool (*charge)(void *context, size_t bytes);
     void *context;
-    /* If not NULL, a list of applications may be left unfinished; see eureka_finish_list. The
-     * copies are allocated in the arena. */
+    /* If not NULL, only the start of a large list of applications is encoded at once. The remaining
+     * instances are copied into the arena and linked here, for eureka_finish_list to encode. */
     struct eureka_remainder *remainder;
 };
 
@@ -194,8 +198,9 @@ bool eureka_service_has_vip(const struct catalog_service *s, struct span vip, st
  * exist. */
 bool eureka_build_read_response(const struct eureka_call *c, const struct eureka_view *view,
                                 struct arena *arena, struct buf *body);
-/* Appends the remainder to the written part of the list, which is in `body`. Reads neither the
- * store nor the catalog. Returns false, and leaves the list incomplete, if it exceeds bytes_max. */
+/* Completes a large list of applications by appending the instances in `remainder` to `body`. Reads
+ * neither the store nor the catalog. Returns false, and leaves the list incomplete, if the body
+ * exceeds bytes_max. */
 bool eureka_finish_list(const struct eureka_call *c, const struct eureka_remainder *remainder,
                         size_t bytes_max, struct buf *body) MUST_CHECK;
 /* Appends a cache key. Requests with equal keys get the same response from the same state. */

@@ -7,7 +7,8 @@ extern const char *const eureka_text_names[EUREKA_TEXTS]; /* such as "instanceId
 
 /* ---- info.c ---- */
 
-/* Everything that an InstanceInfo is made from. It does not point into the store or the catalog. */
+/* A copy of all the data about one instance that is needed to build Eureka's InstanceInfo. It has
+ * no pointers into the store or the catalog. */
 struct eureka_instance_snapshot {
     struct span record, agent, id;
     struct span maintenance_reason;

@@ -99,7 +99,8 @@ void http_build_eureka_error(enum err e, const char *detail, struct arena *arena
 {
     struct buf b;
     struct jsonw w;
-    /* The usual texts of these two errors advise paging, which Eureka's API does not have. */
+    /* Replace the default messages of the two errors below. They advise the client to use
+     * pagination, which Eureka's API does not have. */
     if (!detail && e == ERR_ANSWER_TOO_LARGE)
         detail = "the response is larger than the server sends at once; request one application, "
                  "VIP address or instance, or raise the server's --answer-bytes-max";

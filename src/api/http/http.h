@@ -24,8 +24,8 @@ struct http_answer {
     /* A body that a network thread encodes later, used instead of `body`. Set only if the caller
      * allows it. */
     const struct deferred *deferred;
-    /* If set, the body is still to be written (encoder.h). Only rest_encode_response and
-     * rest_respond_services set it. */
+    /* If not NULL, the caller must run this encoder to produce the body (see encoder.h). Only
+     * rest_encode_response and rest_respond_services set it. */
     struct encoder *encoder;
 };
 
@@ -77,8 +77,9 @@ struct http_path_pattern {
     bool variable;
 };
 struct http_path_pattern http_path_pattern_parse(const char *text);
-/* True if the path matches the pattern. *parameter is still percent-encoded, and can be empty only
- * at the end of the path. */
+/* True if the path matches the pattern. Sets *parameter to the text that matched the pattern's
+ * {placeholder}, still percent-encoded. That text may be empty only if the placeholder ends the
+ * pattern. */
 bool http_path_pattern_match(const struct http_path_pattern *pattern, struct span path,
                              struct span *parameter);
 /* True if the method is in a list such as "GET, HEAD". */

@@ -68,9 +68,9 @@ bool rest_list_caller_may_read_name(const struct rest_call *call, const struct k
         buf_span(&key, name);
         exists = kv_get_from_retained_history(kv, buf_all(&key), call->revision, &v) != ERR_OK ||
                  rollout_select_key_version_for_client(view, buf_all(&key), v);
-        /* Check the permission in the environment that has the flag. A flag that a rollout is
-         * creating may not exist in any environment yet. For that case, also check the requested
-         * environment, which is first in the chain. */
+        /* Check read permission in the nearest environment of the inheritance chain that has the
+         * config or flag. If none has it, as when a rollout is still creating it, the permission in
+         * the requested environment (i == 0) decides. */
         if (exists || i == 0)
             allowed = rest_list_caller_may_read_key(call, buf_all(&key));
     }

@@ -202,7 +202,8 @@ static struct item *insert_item(const struct rest_page *page, struct item *items
     return &items[at];
 }
 
-/* Passes the items of the JSON array to insert_item, and returns how many `out` then has. */
+/* Fills `out` with the items of the JSON array that belong on the requested page, sorted by key.
+ * One extra item is included if another page follows. Returns the number of items. */
 static size_t select_items(const struct rest_page *page, struct span array, struct arena *arena,
                            struct item *out)
 {
@@ -285,7 +286,7 @@ const struct http_answer *rest_convert_to_paged_response(const struct rest_call 
 struct rest_page_window {
     const struct rest_page *page;
     struct arena *arena;
-    struct item *items; /* These have only keys. */
+    struct item *items; /* The items selected for the page so far; only their `key` field is set. */
     size_t n;
 };
 
@@ -300,7 +301,8 @@ struct rest_page_window *rest_page_window_open(const struct rest_call *call, str
     return window;
 }
 
-/* Returns the key as key_of reads it from the response, in which invalid UTF-8 is replaced. */
+/* Returns a list item's key as it will appear in the JSON response, where invalid UTF-8 is
+ * replaced. The result matches what key_of later reads from that response. */
 static struct span key_in_response(struct span key, struct arena *arena)
 {
     struct buf b;

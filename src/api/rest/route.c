@@ -30,7 +30,8 @@ static const struct route {
 /* Offset of the first byte after "/v1/". Comparing it rules out most routes quickly. */
 enum { DISPATCH_OFFSET = 4 };
 static struct http_path_pattern forms[REST_ROUTES];
-/* For each value of that byte, a linked list of its routes. REST_ROUTES ends a list. */
+/* Linked lists of route indexes, one list for each value of the path's first byte after "/v1/". The
+ * value REST_ROUTES ends a list. */
 static uint16_t first_route[UINT8_MAX + 1], next_route[REST_ROUTES];
 
 /* Runs once before main. The table is read-only afterwards. */
@@ -108,7 +109,7 @@ static enum err check_body_dry_run(const struct http_request *http, const struct
     struct jdoc *body;
     struct jdoc_fault fault;
     if ((document && !c->deletes) || !http->body.len ||
-        !memchr(http->body.data, '_', http->body.len) || /* memmem is slow to start */
+        !memchr(http->body.data, '_', http->body.len) || /* a cheap test that often avoids memmem */
         !memmem(http->body.data, http->body.len, name, sizeof(name) - 1) ||
         jdoc_read(http->body, arena, &body, &fault) != ERR_OK || body->type != JDOC_OBJECT)
         return ERR_OK;
@@ -230,9 +231,9 @@ static bool has_common_consistency(const struct rest_call *c)
            !c->deletes;
 }
 
-/* Parses and removes the query parameters that are common to all routes. ?consistency=linearizable
- * and ?consistency=serializable are left in the query if the route's own parser accepts or rejects
- * them. */
+/* Parses the query parameters that are common to all routes, and removes them from the query. Some
+ * routes handle ?consistency=linearizable and ?consistency=serializable in their own parser, so for
+ * them those two stay in the query. */
 static enum err extract_common_params(struct http_request *http, struct arena *arena,
                                       struct rest_call *out, const char **detail)
 {

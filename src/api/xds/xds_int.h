@@ -48,7 +48,9 @@ struct xds_service {
     size_t users;
     bool stale, config_stale;
     uint64_t version; /* incremented on every change */
-    uint64_t shape;   /* incremented when clusters, listeners or routes may change too */
+    /* Like `version`, but incremented only by changes that may affect xDS clusters, listeners or
+     * routes. */
+    uint64_t shape;
     struct arena config_memory, memory;
     struct mesh_traffic traffic;
     struct xds_source source;
@@ -96,7 +98,8 @@ struct xds_session_resource {
     bool subscribed, implied;
     bool owed; /* true if the resource must be sent even if it is unchanged */
     bool in_flight, rejected;
-    bool listed; /* temporary mark while handling one request */
+    /* Temporary mark: the resource is in the list of subscribed names that is being processed. */
+    bool listed;
 };
 
 struct xds_watch {

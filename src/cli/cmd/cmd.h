@@ -14,9 +14,9 @@ int cli_print_man_page(void);      /* prints the commands' part of the man page 
 /* True for the commands that need no running confman server: `snapshot status`, `snapshot verify`,
  * `snapshot restore`, and `import etcd` if further arguments follow. */
 bool cli_is_offline_subcommand(int argc, char **argv);
-/* Removes the global options from a command line for which cli_is_offline_subcommand is true.
- * Appends
- * --json if they ask for JSON output. Prints errors and warnings, and returns an exit status. */
+/* Removes the global options from the command line of an offline command, such as `snapshot
+ * restore`. If those options ask for JSON output, appends --json instead. Prints errors and
+ * warnings, and returns an exit status. */
 int cli_strip_global_options(int *argc, char **argv);
 
 /* An import uses these two functions to query a running etcd. cli_etcd_snapshot saves etcd's
@@ -64,7 +64,7 @@ int flag_rollback(const struct options *o, struct arena *arena);
 int flag_export(const struct options *o, struct arena *arena);
 int cli_run_can_i_command(const struct options *o, struct arena *arena);
 int cli_grant(const struct options *o, struct arena *arena); /* `role grant` and `role revoke` */
-/* Names the regions that did not answer a request about conflicts. */
+/* Prints a warning with the regions that did not respond to a request about write conflicts. */
 void region_warn_unreachable(const json_t *answer);
 /* Prints the stored write conflicts that would disappear if a region failed permanently.
  * `data_loss_report` is the server's response to `region what-if-lost`. */

@@ -297,9 +297,10 @@ static void relay_warnings(const struct init *x)
     }
 }
 
-/* Restores the backup. First verifies that the backup can be unsealed, because the member must
- * decrypt the CA key to get its certificate. If key shares are given, this step is skipped, and the
- * server checks them later. A few damaged records do not stop the restore. */
+/* Restores the backup. First runs `snapshot verify` to check that the backup can be unsealed,
+ * because the member must decrypt the CA key to get its certificate. If the user gave unseal key
+ * shares, the verification is skipped, and the server checks the shares later. A few damaged
+ * records do not stop the restore. */
 static int restore_backup(const struct init *x)
 {
     const struct setup *s = &x->setup;
@@ -459,9 +460,10 @@ static int import_seal(struct init *x, struct span config)
     return status;
 }
 
-/* Creates the data directory for the first member of a new region. Root gets a random password that
- * is never shown, so that nobody can write keys that would prevent this cluster from being added as
- * a region. Once it is added, the other regions' root user replaces this one. */
+/* Creates the data directory for the first member of a new region. The user root gets a random
+ * password that is never shown. This keeps anyone from writing keys, which could prevent the
+ * cluster from being added as a region. Once the cluster is added, it takes over the root user of
+ * the existing regions. */
 int setup_init_data_dir_for_new_region(const struct setup *s, struct span seal_config)
 {
     struct init x = { .setup = *s,

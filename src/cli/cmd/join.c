@@ -212,9 +212,9 @@ static const char *list_members(const struct join *j, const char *field)
     return arena_take_text(j->arena, &b);
 }
 
-/* Checks that this member's seal settings fit the cluster's seal. This cannot be done before the
- * cluster has admitted the member, because only then does it send its seal configuration, which
- * includes the encrypted key. */
+/* Checks that this member's seal settings match the cluster's seal. The check needs the cluster's
+ * seal configuration, which includes the encrypted key. The cluster sends that configuration only
+ * after it has admitted the member, so the check cannot run earlier. */
 static int check_own_seal(const struct join *j)
 {
     struct span seal = jsonr_get_text(j->answer, "seal");

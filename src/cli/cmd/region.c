@@ -316,7 +316,8 @@ static int run_region(const struct options *o, struct arena *arena)
     return cli_usage(o);
 }
 
-/* Lists the regions that `region share --force` removes from those that share the prefix. */
+/* Appends to `out` the regions that replicate the key prefix now, but will no longer do so after
+ * `region share --force`. */
 static void list_dropped_regions(const struct options *o, struct buf *out)
 {
     struct buf path;

@@ -136,7 +136,8 @@ int cli_print_conflicts_lost_if_region_fails(const struct options *o,
     return status;
 }
 
-/* Sets *incomplete if some region did not answer, and so may still list the conflict. */
+/* Resolves a write conflict in all regions, by restoring the losing write or discarding it. Sets
+ * *incomplete if a region did not respond, because that region may still list the conflict. */
 static int resolve_conflict(const struct options *o, const json_t *c, bool restore,
                             bool *incomplete)
 {
@@ -157,9 +158,10 @@ static int resolve_conflict(const struct options *o, const json_t *c, bool resto
     return status;
 }
 
-/* Restores one write that was set aside for manual review. If one key has several such writes, the
- * first decides for the rest. If it was restored, the later ones overwrite it in turn. If it was
- * not, they are not restored either. */
+/* Restores the losing write of the conflict `c`, and returns true on success. One key can have
+ * several conflicts, so `outcomes` records the last result for each key. After a successful
+ * restore, the key's next write overwrites the restored value. After a failure, the key's later
+ * writes are skipped. */
 static bool restore_write(const struct options *o, const json_t *c, json_t *outcomes,
                           bool *incomplete)
 {
@@ -213,9 +215,9 @@ static void order_deletions_last(json_t *conflicts)
     json_decref(deletions);
 }
 
-/* Handles secrets that were removed and then written again. Restoring the removal would erase the
- * secret's versions that the later conflicts hold. Each such removal is therefore marked
- * "recreated" and moved to the end of the list, where it is discarded after the later writes are
+/* Handles a secret whose conflicts contain a deletion followed by new writes. Restoring the
+ * deletion would erase the secret versions that those writes hold. The deletion is therefore marked
+ * "recreated" and moved to the end of the list. It is discarded once the writes have been
  * restored. */
 static void defer_removals_of_recreated_secrets(json_t *conflicts)
 {
@@ -250,9 +252,9 @@ static void move_to_front(json_t *conflicts, const char *prefix, bool exact)
     }
 }
 
-/* Adds the conflicts that only the connected region's own list shows. The combined list of all
- * regions hides a conflict while its key's current value equals the losing value. If such a
- * conflict were not resolved now, it would reappear when the key changes. */
+/* Adds the conflicts that the connected region lists, but that the combined list of all regions
+ * omits. The combined list omits a conflict while the key's current value equals the losing value.
+ * Such a conflict must be resolved too, or it would reappear when the key changes. */
 static int add_hidden_conflicts(const struct options *o, json_t *found, bool *incomplete)
 {
     json_t *local = json_array(), *ids = json_object();

@@ -613,10 +613,10 @@ static void note_entry(void *context, const char *name)
                              space_separated_list_contains(". .. lost+found " MARKER_FILE, name));
 }
 
-/* Fails if the directory is not empty, unless its files were left by an interrupted setup. That is
- * recognized by two files: the marker file "unfinished", and the pending settings file, which is
- * written first and removed last. The marker alone would not prove that the other files are ours,
- * because a failed join leaves it behind when it cleans up. */
+/* Fails if the directory is not empty, unless an interrupted setup left its files. An interrupted
+ * setup leaves both the marker file "unfinished" and the pending settings file, which is written
+ * first and removed last. The marker alone is not enough evidence, because a failed join removes
+ * its other files but keeps the marker. */
 static int check_unused(const struct setup *s)
 {
     struct contents c = { 0 };

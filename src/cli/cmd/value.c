@@ -72,7 +72,8 @@ static int check_policy(const struct options *o, const struct verb *v, struct bu
     char policy[32] = " local ";
     json_t *a;
     struct options local = *o;
-    /* --consistency applies to keys shared between regions, not to the region table. */
+    /* Do not send --consistency with GET /v1/regions. The option applies only to keys that are
+     * replicated between regions. */
     local.consistency = NULL;
     buf_text(path, "/v1/regions");
     int status = door_read(&local, "GET", path, SPAN_NONE, &a);

@@ -65,9 +65,9 @@ static enum outcome_of_write write_object(struct directory_command *r, struct pl
         cli_error(EXIT_REFUSED, "%s was changed by someone else", label_of(r, c));
         return WRITE_REFUSED;
     }
-    /* To undo the creation of a Vault policy, delete its key in the store directly. Vault's delete
-     * route has side effects: it saves the deleted policy's restrictions so that they stay in
-     * force, and so overwrites any that were saved from an earlier policy of that name. */
+    /* To undo the creation of a Vault policy, delete its store key directly instead of using the
+     * Vault API. That API saves a deleted policy's restrictions so that they stay in force. It
+     * would thereby overwrite the restrictions saved from an earlier policy with the same name. */
     if (undo && c->kind == KIND(POLICY) && !to.len) {
         int deleted = directory_delete_raw_key(r, c->kind, c->name);
         c->written = deleted != EXIT_DONE;
@@ -398,7 +398,7 @@ static int write_all(struct directory_command *r)
 
 /* ---- drafts and rollouts ---- */
 
-/* Returns "draft", "rollout" or NULL. */
+/* Returns "draft" if --draft is given, "rollout" if --rollout is given, and otherwise NULL. */
 static const char *proposal_kind(const struct options *o)
 {
     return option_flag(o, "draft") ? "draft" : option_flag(o, "rollout") ? "rollout" : NULL;

@@ -91,7 +91,9 @@ static int get_path(struct directory_command *r, const char *text, const struct 
     return get(r, &path, out);
 }
 
-/* Returns why the read that catches up with the home region has failed, or NULL if it has not. */
+/* Interprets the response to the request that directory_catch_up_with_home_region sends. Returns a
+ * message that says why this region's data may be stale, or NULL if the request served its
+ * purpose. */
 static const char *catch_up_failure(struct directory_command *r, int status,
                                     const struct jdoc *answer)
 {
@@ -108,8 +110,9 @@ static const char *catch_up_failure(struct directory_command *r, int status,
                         r->http_status, detail.len ? ": " : "", SPAN_ARG(detail));
 }
 
-/* Only the session token of the response matters, which the client sends with all later requests.
- * A 403 or 404 carries that token too. */
+/* Makes later reads see all writes that the home region has acknowledged. It sends one read to the
+ * home region, only to get the session token in the response. The client sends that token with all
+ * later requests. A 403 or 404 is not a failure, because it carries the token too. */
 int directory_catch_up_with_home_region(struct directory_command *r, const char **why_stale)
 {
     const struct jdoc *answer;

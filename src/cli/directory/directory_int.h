@@ -134,7 +134,8 @@ struct planned_change {
     struct managed_object *before, *after;
     size_t lookups;     /* number of keys that the server reads to resolve the value's references */
     bool needs_earlier; /* the new value may be valid only after another change is applied */
-    /* True if this change and another change in the plan can both affect the same value. */
+    /* True if the validity of some config or flag may depend on both this change and another change
+     * in the plan. */
     bool entangled;
     /* State for ordering the changes (order.c): */
     struct watch *watches;
@@ -233,7 +234,7 @@ struct span directory_split_env_and_name(const struct object_kind *kind, struct 
 /* Returns a text such as "config prod/app/timeout", with an unusual name in quotes. */
 const char *directory_object_label(const struct object_kind *kind, struct span name,
                                    struct arena *arena);
-/* NULL if invalid */
+/* Parses JSON into the arena. Returns NULL if the text is invalid. */
 const struct jdoc *directory_parse_json(struct span json, struct arena *arena);
 
 /* ---- kinds.c ---- */
@@ -273,7 +274,7 @@ void directory_report_error(struct directory_command *r, const struct managed_ob
                             struct directory_error error);
 /* Copies the message into r->warnings. */
 void directory_warn(struct directory_command *r, const char *message);
-/* EXIT_USAGE if any error was reported */
+/* Returns EXIT_USAGE if any validation error was reported, and otherwise EXIT_DONE. */
 int directory_exit_status_for_errors(const struct directory_command *r);
 
 /* ---- cluster.c ---- */
@@ -283,7 +284,8 @@ int directory_exit_status_for_errors(const struct directory_command *r);
  * is not printed until directory_print_server_error is called. */
 int directory_send_request(struct directory_command *r, const char *method, const char *path,
                            struct span body, const struct jdoc **out);
-/* Returns `status` unchanged. */
+/* Prints the server's error response if the last request was refused. Returns `status`
+ * unchanged. */
 int directory_print_server_error(struct directory_command *r, int status);
 void directory_disconnect(struct directory_command *r);
 void directory_sleep_before_retry(void); /* waits before a request is retried */
@@ -299,9 +301,9 @@ int directory_fetch_roles(struct directory_command *r, struct object_selector s,
                           struct directory_objects *out);
 int directory_fetch_quotas(struct directory_command *r, struct object_selector s,
                            struct directory_objects *out);
-/* Makes the following reads see every write that the home region has acknowledged, unless the user
- * has chosen a consistency level. If that fails, sets *why_stale to the reason, and otherwise to
- * NULL. */
+/* Makes later reads see every write that the home region has acknowledged. Does nothing if the user
+ * has chosen a consistency level. Sets *why_stale to NULL on success, or to the reason why reads
+ * may be stale. */
 int directory_catch_up_with_home_region(struct directory_command *r, const char **why_stale);
 /* Reads the cluster's objects that the directory owns or defines into r->current. */
 int directory_fetch_current_state(struct directory_command *r);
@@ -317,8 +319,9 @@ int directory_fetch_object(struct directory_command *r, const struct object_kind
 const struct managed_object *directory_fetch_object_cached(struct directory_command *r,
                                                            const struct object_kind *kind,
                                                            struct span name);
-/* Sets object->version, or fails if the object has changed since it was read. Like
- * directory_send_request, it does not print a refusal for lack of permission. */
+/* Fetches the object's version from the server into object->version. Fails if the object has
+ * changed since it was read. A permission error is not printed until the caller calls
+ * directory_print_server_error. */
 int directory_fetch_object_version(struct directory_command *r, struct managed_object *object);
 
 /* ---- model.c ---- */
@@ -337,8 +340,8 @@ void directory_validate_changes(struct directory_command *r);
 struct directory_error directory_find_schema_violation(struct managed_object *schema,
                                                        const struct kv_put *config,
                                                        struct arena *arena);
-/* True if the first len bytes of a config's key can name one of its schemas: the whole key, a
- * prefix that ends in a slash, or the empty name. */
+/* True if a schema named by the first `prefix_len` bytes of `key` would apply to that config. For
+ * the key "a/b", such names are "", "a/" and "a/b". */
 bool directory_key_prefix_can_name_schema(struct span key, size_t prefix_len);
 void directory_fetch_schemas(struct directory_command *r); /* fills r->schemas */
 /* Returns a bit mask with one bit for each schema that the config violates. `after_apply` selects

@@ -161,7 +161,8 @@ static bool shares_file(const struct managed_object *a, const struct managed_obj
     return a->kind == b->kind && span_equal(environment_of(a), environment_of(b));
 }
 
-/* Returns the document that starts with object *at, and advances *at. */
+/* Returns the content of the next export file as JSON. The file starts with the object at index *at
+ * of r->current. Advances *at past the file's last object. */
 static struct span build_document(struct directory_command *r, size_t *at)
 {
     const struct managed_object *first = &r->current.items[*at];

@@ -84,9 +84,10 @@ static bool has_target(struct view *v, struct span at, struct target t)
     return false;
 }
 
-/* True if `t`, a shared rule or prerequisite flag, exists for a flag in the environment `at`. That
- * is also so if `at` lacks it but all of its child environments have it, because a child evaluates
- * an inherited flag with the child's own rules and flags. */
+/* True if a flag in the environment `at` can use `t`, a shared rule or prerequisite flag that it
+ * depends on. Either `at` has `t`, or `at` has child environments that all have `t`. The second
+ * case is enough, because a child evaluates an inherited flag with the child's own rules and
+ * flags. */
 static bool is_provided(struct view *v, struct span at, struct target t, int depth)
 {
     const struct directory_objects *lists[] = { &v->run->desired, &v->run->environments };

@@ -6,7 +6,8 @@
 #include "core/config/config.h"
 #include "core/mesh/mesh.h"
 
-/* The state after the apply. */
+/* An in-memory model of the cluster's objects as they will be after `confman apply`, used for
+ * validation. */
 struct model {
     struct directory_command *run;
     const struct directory_objects *objects;
@@ -48,10 +49,12 @@ static bool defines_objects_in(const struct directory_command *r, struct span na
     return false;
 }
 
-/* Warns if an environment's parent is not declared. That is valid, but may be a typing error that
- * leaves nothing to inherit. There is no warning for the parent "default" or a parent that has
- * configs, because those are often undeclared, as in an export. Without a server connection, it
- * warns only if the directory owns the parent, because an apply might then have to delete it. */
+/* Warns if an environment's parent is not declared. That is valid, but the name may be mistyped,
+ * which leaves nothing to inherit. The parent "default" and parents that have configs get no
+ * warning, because they are often undeclared, as in an export.
+ *
+ * Without a server connection, it warns only if "owns" in confman.yaml covers the parent. An apply
+ * might then have to delete the parent, because it is owned but not declared. */
 static void check_parent(struct model *m, const struct managed_object *x, struct span parent)
 {
     struct directory_command *r = m->run;

@@ -10,8 +10,8 @@ void directory_init_command_state(struct directory_command *r, const struct opti
 {
     *r = (struct directory_command){ .options = *o, .arena = arena };
     r->options.quiet = true;
-    /* An explicit consistency level is sent with every request, but some routes refuse
-     * "serializable" and "linearizable". So these two levels are not sent. Neither is needed: these
+    /* Drop --consistency if it is "serializable" or "linearizable". The option would be sent with
+     * every request, and some routes refuse those two values. Neither value is needed: these
      * commands request linearizable reads themselves, and the server's default is serializable. */
     r->serializable = o->consistency && strcmp(o->consistency, "serializable") == 0;
     if (r->serializable || (o->consistency && strcmp(o->consistency, "linearizable") == 0))

@@ -44,7 +44,8 @@ static bool fits(const struct directory_command *r, struct load l)
 
 struct tracked {
     const struct simulated_value *value;
-    uint64_t faults; /* the value's FAULT_ bits after the changes scheduled so far */
+    /* The value's validation errors (FAULT_ bits) once the changes scheduled so far are applied. */
+    uint64_t faults;
     struct watch *watches;
 };
 
@@ -66,8 +67,9 @@ struct orderer {
     struct planned_change *group[CHANGES_MAX + 1];
     size_t n_group, pass;
     enum tolerance tolerance, reported;
-    /* A value that will be invalid between two steps, to show to the user as an example. It is one
-     * of those with the most serious errors, as ranked by `enum tolerance`. */
+    /* A config or flag that will be invalid between two steps of the apply, shown to the user as an
+     * example. If there are several, this is one with the most serious errors (see enum
+     * tolerance). */
     const struct simulated_value *broken;
     bool changes_schemas;
 };
@@ -100,8 +102,9 @@ static struct simulation_result evaluate(struct orderer *o, struct tracked *t,
     return e;
 }
 
-/* Returns the lowest level of `enum tolerance` that permits a value's validation errors. Errors
- * that the value had before this step do not count, unless the step writes the value itself. */
+/* Rates how serious a value's validation errors are, by returning the strictest `enum tolerance`
+ * level that allows them. Errors that the value already had are ignored, unless the current step
+ * writes that value. */
 static enum tolerance tolerance_for(const struct tracked *t, struct simulation_result e)
 {
     bool written = e.source && e.source->after && e.source->simulated && !e.source->ordered;
@@ -129,9 +132,10 @@ static void join_group(struct orderer *o, struct planned_change *c, struct load 
     plan_simulate_or_undo_change(&o->state, c, true);
 }
 
-/* Adds pending changes to the current group (the changes that must share one transaction) until the
- * value `t` is valid again. Returns false if it stays invalid, or if the group becomes too large.
- * It gives up early if it needs a change whose own group has already failed in this pass. */
+/* Tries to make the config or flag `t` valid again, by adding pending changes to the transaction
+ * that is being formed (o->group). Returns false if `t` stays invalid or the transaction becomes
+ * too large. It gives up early if it needs a change that could not be scheduled earlier in this
+ * pass. */
 static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, struct load *load)
 {
     for (struct planned_change *c; (c = find_needed(o, t)) != NULL;) {
@@ -144,9 +148,9 @@ static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, st
     return true;
 }
 
-/* Calls repair_value for each value that the change `c` can affect, and returns false if one stays
- * invalid. Values that needed a repair move to the front of c->watches, so that the next attempt to
- * schedule `c` tests the likely failures first. */
+/* Calls repair_value for each config or flag that the change `c` can affect; c->watches lists them.
+ * Returns false if one stays invalid. Those that were invalid move to the front of the list, so
+ * that the next attempt to schedule `c` tests the likely failures first. */
 static bool repair_values(struct orderer *o, struct planned_change *c, bool may_grow,
                           struct load *load)
 {

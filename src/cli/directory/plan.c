@@ -101,8 +101,10 @@ static int read_change_log(struct directory_command *r)
     return EXIT_DONE;
 }
 
-/* A copy that may be outdated cannot show that nothing has to change. A plan with changes goes on,
- * so that the user sees them. Its changes to shared objects then fail their dry run. */
+/* Handles a plan that was computed from this region's data, which may lag behind the home region.
+ * An empty plan is an error, because stale data cannot prove that nothing has to change. A plan
+ * with changes gets only a warning, so that the user still sees them. Its changes to objects that
+ * are shared between regions will then fail their dry run. */
 static int check_stale_plan(const struct directory_command *r, const char *why)
 {
     if (!r->changes.n)
@@ -241,8 +243,8 @@ static void add_reach(struct directory_command *r, struct reaches *list, struct 
     while (at && compare_reach(&list->items[at - 1], &x) > 0)
         at--;
     if (at && compare_reach(&list->items[at - 1], &x) == 0) {
-        /* Merge with the existing entry. It may be for a different guard if the caller is not
-         * allowed to see guards' names. */
+        /* Merge with the existing entry, keeping the stricter requirements. Two different guards
+         * can compare as equal if the caller is not allowed to see their names. */
         struct reach *same = &list->items[at - 1];
         same->approvals = x.approvals > same->approvals ? x.approvals : same->approvals;
         same->rollout |= x.rollout;
@@ -390,8 +392,8 @@ static int check_transaction(struct checker *k, struct plan_step step, bool is_f
         return status;
     read_reaches(r, answer, &r->reaches);
     directory_collect_dependent_configs(r, step, answer, &k->dependents);
-    /* Count any change to an existing environment as a deletion too, because a new parent can
-     * remove inherited values. */
+    /* Find out whether this step can delete config values. Any change to an existing environment
+     * counts too, because a new parent can remove inherited values. */
     for (size_t i = 0; i < step.n; i++)
         deletes |= step.changes[i]->kind == KIND(CONFIG)
                        ? !step.changes[i]->after

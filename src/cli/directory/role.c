@@ -9,7 +9,8 @@
 
 struct permissions {
     struct auth_permission items[REST_GRANTS_MAX];
-    /* For each permission: true once the output has a grant that gives exactly this permission. */
+    /* granted[i] is true once a grant in the role's normal form gives exactly the permission
+     * items[i]. */
     bool granted[REST_GRANTS_MAX];
     size_t n;
 };

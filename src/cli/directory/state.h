@@ -5,8 +5,9 @@
 #include "cli/directory/directory_int.h"
 
 enum {
-    FAULT_VARIANT = 1, /* a prerequisite lacks the required variant */
-    FAULT_ABSENT = 2,  /* the value does not exist yet, but will after the last change */
+    FAULT_VARIANT = 1, /* a prerequisite flag lacks the required variant */
+    /* The config or flag does not exist yet, but will once the whole plan is applied. */
+    FAULT_ABSENT = 2,
     FAULT_REFERENCE = 4,
     FAULT_CYCLE = 8,
     FAULT_RULE = 16,   /* a shared rule selects a variant that the flag does not define */
@@ -35,7 +36,8 @@ struct simulated_value {
 struct simulation_result {
     uint64_t faults;
     bool uncertain; /* the result depends on an object that was not read */
-    /* The planned change to this value in its own environment (not in an ancestor), or NULL. */
+    /* The planned change to the validated config or flag itself, or NULL. A change in a parent
+     * environment does not count. */
     struct planned_change *source;
 };
 
@@ -55,7 +57,8 @@ struct plan_simulation {
 
     /* Results of the last call of plan_simulation_validate_value: */
     struct simulation_result result;
-    /* The planned changes that could alter that evaluation, including those not simulated yet. */
+    /* The planned changes that could affect the result of the last validation, including changes
+     * that the simulation has not applied yet. */
     VEC(struct planned_change *) consulted;
     int steps; /* remaining budget for following flags' prerequisites */
 };

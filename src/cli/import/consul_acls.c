@@ -195,10 +195,10 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     return span_text(name);
 }
 
-/* Reports the node write rules of Consul's ACLs that would have no effect in confman, and so are
- * not imported. confman maps some node names, such as a member's name, to an IP address. Such a
- * node is stored under that address, or under NAME-agent if it runs an agent, but never under the
- * name in the rule. */
+/* Reports each Consul ACL rule for writing a node that is not imported because it would have no
+ * effect. confman maps some node names, such as a cluster member's name, to an IP address. It
+ * stores such a node under that address, or under NAME-agent if the node runs an agent. A rule for
+ * NAME would match neither. */
 static void omit_rules_on_addresses(struct migration *m, const struct consul_acl *a)
 {
     struct catalog_address ip;

@@ -43,9 +43,9 @@ struct repository {
     json_t *stems, *profiles; /* JSON objects used as sets */
     /* The property values as JSON text, keyed by profile, application and property name. */
     json_t *values;
-    /* An index of `values`, so that the time to add a document depends only on that document's
-     * size. Its four levels of keys are the profile, the property name before its first list index
-     * ("hosts" for "hosts[0].port"), the application, and the full property name. */
+    /* An index that finds the entries of `values` that a new property overrides, without scanning
+     * them all. Its form is index[profile][root][application][name]. `name` is a property name such
+     * as "hosts[0].port", and `root` is its part before the first list index, "hosts". */
     json_t *index;
     /* The properties that were set by documents with a profile condition. Keyed by application (or
      * ANY), then by the property name before its first list index, such as "hosts" for
@@ -254,9 +254,9 @@ static void remove_overridden(json_t *properties, json_t *indexed, const char *n
         json_object_clear(indexed);
 }
 
-/* Calls remove_overridden for every application in one profile. This is needed when the property
- * `name` is shared by all applications, because it then overrides the value that each application
- * has set so far. */
+/* Removes the values that the property `name` overrides from every application of one Spring
+ * profile. Used for a property that all applications share, because it overrides the value that
+ * each application has set so far. */
 static void remove_from_all(json_t *applications, json_t *holders, const char *name)
 {
     const char *application;
@@ -297,11 +297,12 @@ static void add_document(struct repository *r, const char *profile, const char *
 
 /* ---- documents ---- */
 
-/* Records, for each property of the document, a number that identifies the document and its
- * precedence. An application's documents are numbered from 1, lowest precedence first. There are
- * two exceptions. Documents in a profile's own file, such as shop-dev.yml, get 0. Documents for the
- * profile "default" get -1, so that they override no other profile. `profile` is NULL for a
- * document that always applies. */
+/* Records in r->numbers which document of a Spring file set each property. An application's
+ * documents are numbered from 1, and a higher number takes precedence.
+ *
+ * There are two special numbers. Documents in a profile's own file, such as shop-dev.yml, get 0.
+ * Documents for the profile "default" get -1, so that they override no other profile. `profile` is
+ * NULL for a document that always applies. */
 static void record_number(struct repository *r, const char *profile, const struct source_file *f,
                           json_t *document)
 {
@@ -322,8 +323,9 @@ static void record_number(struct repository *r, const char *profile, const struc
                                      root_len(name), json_true());
         json_object_setn_new_nocheck(object_at(r->conditional, ANY), name, root_len(name),
                                      json_true());
-        /* Create the application's entry in the profile "default", even if it stays empty, so that
-         * add_numbers runs for it. */
+        /* Create the application's entry in the profile "default", even if it stays empty.
+         * add_numbers then writes the config "@on-profile" there, which tells the server that the
+         * application has documents with a profile condition. */
         object_at(object_at(r->values, BASE), f->application);
     }
 }

@@ -47,14 +47,17 @@ struct import_state {
     struct import_session h;
     const char *below, *mark, *reason;
     bool mirrors;
-    /* The configs and flags that this import keeps identical to the source, as a set of
-     * "FORMAT/ENVIRONMENT" names. The set is saved in the import's marker key on the server. */
+    /* The environments whose configs or flags this import keeps identical to the source, as a set
+     * of names such as "json/prod" or "flags/prod". The set is saved in a key on the server (the
+     * marker key). */
     json_t *owned;
     /* The data of the last successful pass, by format and environment; NULL if the next pass must
      * compare everything. */
     json_t *written;
     unsigned passes;
-    int64_t added, removed; /* values that this pass would add and remove in the `owned` sets */
+    /* Number of configs and flags that this pass would add to and remove from the environments in
+     * `owned`. */
+    int64_t added, removed;
 };
 
 /* ---- the marker key, which records the environments that this import mirrors ---- */

@@ -112,15 +112,17 @@ void ca_encode_join_token(const struct ca_join_token *j, struct buf *out);
  * Until then the shared issuer signs. */
 
 enum {
-    /* The most intermediate CAs that a region has. It needs one for each shared issuer, and there
-     * are up to three of those: the old and the new one during a rotation, and the retired one. */
+    /* The most intermediate CAs (issuers) that one region has of its own. A region has one for each
+     * issuer that all regions share. Up to three shared issuers exist at once: the old and the new
+     * one of a running rotation, and the one that the previous rotation retired. */
     AUTHORITY_ISSUERS_MAX = 3,
     AUTHORITY_KNOWN_MAX = 64,
     AUTHORITY_REGION_REVOKED_MAX = 100,
 };
 
 struct ca_regional_issuer {
-    /* Hash of the shared (all-region) issuer that this regional issuer belongs to. */
+    /* Each regional intermediate CA is paired with one that all regions share, and is trusted and
+     * removed together with it. This is the hash of that shared CA's certificate. */
     int64_t parent;
     struct span certificate, key, revocations;
     /* The time from which this issuer may sign. It is 0 until all regions distribute this issuer's
@@ -131,7 +133,9 @@ struct ca_regional_issuer {
 /* A region's own CA record. The fields whose names end in "_mark" are hashes. */
 struct ca_region_record {
     struct span name;
-    bool stored;     /* false if the region has no record, as with an older release */
+    /* False if the region has not stored a CA record, for example because it runs an older
+     * release. */
+    bool stored;
     int64_t version; /* increases when the revocation lists that this region distributes change */
     int64_t lists_mark;   /* hash of all the revocation lists that this region distributes */
     int64_t serials_mark; /* hash of the serial numbers on this region's own revocation lists */
@@ -192,8 +196,8 @@ struct ca_serial_list ca_list_revoked_serials(const struct ca_state *a,
 void ca_prune_obsolete_issuers_and_serials(const struct ca_state *ca,
                                            struct ca_region_record *regional);
 /* Updates this region's CA record from the shared CA state `ca` and the other regions' records.
- * Returns true if the only thing that the current rotation step may still need from this region is
- * delivery to its sidecars. */
+ * Returns true if this region's waiting time for the current CA rotation step is over, but the step
+ * is not marked as done yet. The step is done once the region's sidecars have received it. */
 bool ca_update_local_region_rotation_state(const struct ca_state *ca,
                                            struct ca_region_records *regions, int64_t now_s);
 /* True if a rotation is waiting for this region. */

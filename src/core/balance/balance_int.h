@@ -27,7 +27,9 @@ struct balance_table {
     uint32_t n, n_points;
     struct balance_slot *slots;
     struct balance_point *points; /* sorted; for BALANCE_HASH and BALANCE_ROUND */
-    /* For BALANCE_HASH: the first point at or after the start of each bucket of the ring. */
+    /* For the policy BALANCE_HASH, the hash ring is divided into equal buckets. For each bucket,
+     * this array holds the index in `points` at which a lookup starts: that of the first point at
+     * or after the bucket's start. */
     uint32_t *first;
     int part_bits; /* how many high bits of a hash ring position select its bucket in `first` */
     /* A lookup table for a large hash ring: for each sector of the ring, the index in `slots` of

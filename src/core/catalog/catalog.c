@@ -215,9 +215,11 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     free_instance(c, i);
 }
 
-/* True if the record's name and its Eureka VIP addresses all equal the service's name, ignoring
- * case. The result is false if the service's key has an escaped byte, because the name could then
- * contain a comma or a space, which has another meaning in a list of VIP addresses. */
+/* True if the name and the Eureka VIP addresses in the registration `r` all equal the name of the
+ * service `s`, ignoring case.
+ *
+ * Returns false if the service's name contains a byte that needs escaping. That byte could be a
+ * comma or a space, which has a special meaning in a list of VIP addresses. */
 static bool has_only_service_name(const struct catalog_service *s, const struct catalog_record *r)
 {
     if (catalog_compare_ignoring_case(r->name, s->key) != 0)
@@ -289,9 +291,9 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
     catalog_list_add(hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_compare_by_agent);
 }
 
-/* Raises the service's revision to that of `node`, a host that runs one of its instances, if the
- * host's keys are newer. Normally touch_all does this when the host changes. During a rebuild of
- * the index it cannot, because the host may be loaded before its services. */
+/* Raises the revision of the service `s` to at least that of `node`, a host that runs one of its
+ * instances. Normally a change to a host raises the revisions of all its services (touch_all). That
+ * is not enough while the index is rebuilt, because a host may be loaded before its services. */
 static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
                                    const struct catalog_instance *node)
 {
@@ -332,8 +334,9 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     i->has_only_service_name = has_only_service_name(s, r);
     bool was_hidden = !fresh && i->hidden;
     place_instance(c, i, s, fresh, h.hidden);
-    /* Invalidate the service list hash only if it may change, because recomputing it visits all of
-     * the service's instances. */
+    /* A hash of all service names and tags is used to wake blocking queries on the list of
+     * services. Invalidate this service's part of the hash only if that part may change, because
+     * recomputing it visits all of the service's instances. */
     if (fresh ? h.hidden || !catalog_adjacent_instance_has_same_tags(i)
               : !had_record || !same_tags || h.hidden != was_hidden)
         catalog_invalidate_service_list_hash(c, s);
@@ -498,8 +501,8 @@ static void list_changed(struct catalog *c, struct span name, const struct kv_ve
         name.len > suffix.len && span_equal(span_from(name, name.len - suffix.len), suffix);
     name.len -= is_floor ? suffix.len : 0;
     struct catalog_ns *ns = catalog_find_or_add_namespace(c, name);
-    /* The floor key (see CATALOG_FLOOR_SUFFIX) only raises the revisions that queries report.
-     * Writing it changes no response, so it wakes no blocking query. */
+    /* The namespace's "/floor" key is written only to set a minimum for the revisions that queries
+     * report. It changes the content of no response, so do not wake any blocking query. */
     if (is_floor) {
         ns->floor = now->mod_revision;
         ns->newest = ns->floor > ns->newest ? ns->floor : ns->newest;

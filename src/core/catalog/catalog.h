@@ -229,8 +229,9 @@ struct catalog_service {
     struct catalog_list hidden;
     struct catalog_list by_id; /* visible and hidden instances, by ID and agent */
     int64_t revision;
-    /* The value of catalog.turn when this service was last added to the list of changed queries, so
-     * that it is added only once per batch of changes. */
+    /* The sequence number (catalog.turn) of the last batch of store changes that affected this
+     * service. It ensures that the service's blocking queries are queued for waking only once per
+     * batch. */
     uint64_t touched;
     uint32_t n_tombstones; /* number of recently deregistered instances */
     /* Each namespace stores a hash of its list of services, and a change of that hash wakes
@@ -408,7 +409,9 @@ struct catalog_check_timer {
     uint8_t at; /* index of the check in its instance */
     uint8_t via;
     bool active; /* true if members probe the check, false if the check waits for heartbeats */
-    bool soon;   /* an early probe is scheduled because the last result is not stored yet */
+    /* True if the probe is scheduled to be repeated early, because its last result has not been
+     * stored yet. */
+    bool soon;
     bool busy;   /* set by the caller while a probe is in flight */
 };
 
@@ -579,10 +582,12 @@ int64_t catalog_service_list_revision(const struct catalog *c, struct span ns);
 /* Returns the revision of the namespace's list of nodes. Its lists of checks use the same
  * revision. */
 int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
-/* Returns the blocking-query index for a response about the service, if the response includes
- * provisional (uncommitted) writes, and otherwise 0. An empty `service` means the whole namespace.
- * A committed revision R has the index R << 8, which leaves the numbers between two revisions free
- * for provisional writes. */
+/* Returns the blocking-query index (X-Consul-Index) for a service that has provisional writes,
+ * which were accepted without a quorum and are not committed yet. Returns 0 if no such write
+ * affects the service. An empty `service` means the whole namespace.
+ *
+ * A committed revision R has the index R << 8. Provisional writes use the numbers between the
+ * indexes of two revisions. */
 uint64_t catalog_provisional_blocking_index(const struct catalog *c, struct span ns,
                                             struct span service);
 /* Returns the blocking-query index of a response with this revision. The index rises whenever the
@@ -742,8 +747,9 @@ struct catalog_write {
     /* One check for CATALOG_CHECK_ADD, or an array of n_checks for CATALOG_PUT. */
     const struct catalog_check *check;
     size_t n_checks;
-    /* The name of the instance's service, if the client gave it. Leave it empty in a registration
-     * that is allowed to take over its instance ID from another service. */
+    /* The name of the instance's service, if the client gave it. A registration must leave this
+     * empty if it is allowed to replace an instance of another service that has the same instance
+     * ID. */
     struct span service;
     /* True if the write must fail without a quorum instead of being accepted provisionally. */
     bool strict;

@@ -79,7 +79,9 @@ struct catalog_ns {
     struct span name;
     struct tree services, agents;
     struct tree spellings; /* the hosts that have a node name, sorted by that name in lower case */
-    int64_t newest;        /* highest revision of any instance key; at least `floor` */
+    /* The highest revision of any instance's key in this namespace. It is never below the field
+     * `floor`. */
+    int64_t newest;
     /* The revision that queries for a nonexistent service report. It is the revision at which an
      * instance was last deregistered or hidden. */
     int64_t missing;
@@ -110,7 +112,7 @@ struct catalog_heap { /* min-heap by due time */
 
 struct catalog_overlay_entry {
     struct tree_node node;
-    /* Links the uncommitted values that one instance's provisional writes have produced. */
+    /* The next entry in the list of one service instance's uncommitted values. */
     struct catalog_overlay_entry *next;
     struct kv_version *version; /* an empty value means that the key is deleted */
     int64_t late_ms;
@@ -119,7 +121,9 @@ struct catalog_overlay_entry {
 struct catalog_overlay {
     struct tree shadows;
     struct map marks, floors;
-    VEC(struct kv_version *) retired; /* replaced versions that the index may still point at */
+    /* Uncommitted values that have been replaced. They are freed only once the catalog's index no
+     * longer points at them. */
+    VEC(struct kv_version *) retired;
     uint64_t index; /* the highest blocking-query index given to an uncommitted change */
     uint8_t place;
 };
@@ -155,9 +159,12 @@ struct catalog {
     size_t n_tags, cap_tags;
     size_t n_instances;
     VEC(struct catalog_invalidated_query) touched;
-    struct arena told;  /* holds the names that the entries of the `touched` array point to */
+    /* Holds the namespace and service names of the blocking queries to wake (`touched`). */
+    struct arena told;
     struct arena spare; /* scratch memory for parsing one record */
-    uint64_t turn;      /* incremented whenever the `touched` array is cleared */
+    /* Sequence number of the current batch of store changes. It is incremented whenever the list of
+     * blocking queries to wake (`touched`) is cleared. */
+    uint64_t turn;
     struct buf at;      /* the next key to scan during a rebuild */
     bool ready, replays;
 };

@@ -156,8 +156,9 @@ static bool set_add(struct set *set, struct arena *arena, uint64_t hash)
     return is_new;
 }
 
-/* Hashes the service's name and the union of its instances' tags. Returns 0 if its only instances
- * are the built-in ones of cluster members, because those change without a write. */
+/* Hashes the service's name and the union of its instances' tags. Returns 0 if the service has only
+ * the built-in "consul" instances that stand for cluster members. Those instances come and go
+ * without a write to the store. */
 static uint64_t service_hash(struct catalog *c, const struct catalog_service *s)
 {
     uint64_t name = catalog_stable_hash(s->key, UINT64_C(0xcbf29ce484222325)), sum = name | 1;

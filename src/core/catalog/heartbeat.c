@@ -263,8 +263,9 @@ void catalog_set_check_timers(struct catalog *c, struct catalog_instance *i,
         note_output(c, t, check, is_new);
         t->next = first;
         first = t;
-        /* Disregard a running probe if the check has moved or the record was rewritten, because the
-         * check may have been redefined. */
+        /* Ignore the result of a probe in flight if the check may have been redefined. That is
+         * possible if the registration was rewritten, or if the check has a new index in the
+         * instance's list of checks. */
         t->busy = t->busy && t->at == k && !just_written;
         t->at = (uint8_t)k;
         t->ttl_ms = every < UINT32_MAX ? (uint32_t)every : UINT32_MAX;

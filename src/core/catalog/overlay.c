@@ -7,7 +7,8 @@
 #include "base/format.h"
 #include "core/catalog/catalog_int.h"
 
-/* Marks a service or a whole namespace whose responses differ from the committed state. */
+/* Tracks the blocking-query index of a service, or of a whole namespace, while its responses
+ * include uncommitted writes. `shadows` is the number of uncommitted values. */
 struct mark {
     size_t shadows;
     uint64_t index;   /* the blocking-query index when the uncommitted values last changed */
@@ -21,7 +22,7 @@ struct mark {
  * back. */
 struct index_floor {
     uint64_t index;
-    int64_t revision; /* the namespace's newest revision when the limit was set */
+    int64_t revision; /* The namespace's newest revision at the time when `index` was set. */
     size_t ns_len, service_len;
     uint8_t names[]; /* the escaped namespace, followed by the service */
 };
@@ -93,9 +94,10 @@ static uint64_t mark_key(struct span ns, struct span service)
  * includes uncommitted values.
  *
  * A committed revision R normally has index(R) = R << INDEX_SHIFT. If R was committed after the
- * last uncommitted write, the result lies between index(R - 1) and index(R). It must be above the
- * first, which a client may have received from another member for an older response. It stays below
- * the second, so that the index rises again when the last uncommitted value is removed. */
+ * last uncommitted write, the result lies between index(R - 1) and index(R). It must exceed index(R
+ * - 1), because a client may have received that index from another member for an older response. It
+ * stays below index(R), so that the index rises again when the last uncommitted value is
+ * removed. */
 static uint64_t mark_index(const struct mark *m, int64_t revision)
 {
     if (revision <= m->revision)
@@ -145,9 +147,10 @@ static void mark(struct catalog *c, struct span key, int more)
     if (more >= 0 && c->overlay.index < lowest)
         c->overlay.index = lowest;
     c->overlay.index++;
-    /* Update the blocking-query index of the namespace (i = 0), then that of the service. `highest`
-     * keeps the namespace's index. While a host's own checks or maintenance are uncommitted, every
-     * service reports that index, and so must not report a lower one later. */
+    /* Update two blocking-query indexes: the namespace's (i = 0) and then the service's. The
+     * namespace's index is saved in `highest`, because services can report it too. They do so while
+     * a host's own checks or maintenance are uncommitted, and their indexes must not fall
+     * afterwards. */
     uint64_t highest = 0;
     for (int i = 0; i < 2; i++) {
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
@@ -193,12 +196,12 @@ uint64_t catalog_provisional_blocking_index(const struct catalog *c, struct span
     return mark_index(m, service.len ? catalog_service_revision(c, ns, service) : in->newest);
 }
 
-/* Returns the lowest blocking-query index that a response with this revision may report: f->index,
- * plus 1 for each revision since `f` was set.
+/* Returns the lowest blocking-query index that a response with this revision may report. That is
+ * the saved minimum f->index, plus 1 for each revision committed since it was saved.
  *
- * The normal indexes of consecutive revisions are 256 apart, so after more than 255 uncommitted
- * changes, f->index exceeds those of the next commits. Without the increment, these commits would
- * leave the reported index unchanged, and would not wake blocking queries. */
+ * The increment matters after more than 255 uncommitted changes. A commit normally raises the index
+ * by only 256, so the next commits would stay below f->index. The reported index would then not
+ * change, and blocking queries would not wake. */
 static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 {
     return f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
@@ -254,16 +257,17 @@ void catalog_build_txn_to_align_blocking_index(struct catalog *c, struct txn *ou
         if (map_get(&c->overlay.marks, mark_key(ns, ALL_SERVICES)))
             continue;
         const struct catalog_ns *in = catalog_find_or_add_namespace(c, ns);
-        /* The list of services reports the revision of the key that holds its hash. Write that key
-         * again, with the same value, to raise the list's blocking-query index on all members. If
-         * the value is outdated, the leader corrects it later. */
+        /* Raise the blocking-query index of the list of services on all members. That index comes
+         * from the revision of the key that stores the list's hash, so write that key again with
+         * the same value. If the stored hash is outdated, the leader corrects it later. */
         if (span_equal(service, ALL_SERVICES) && floor_is_ahead(f, in->list))
             catalog_add_service_list_hash_to_txn(in, in->told, out);
         if (floor_is_ahead(f, lowest_revision(in, service)))
             lagging = in;
     }
-    /* Write the namespace's floor key, which raises its blocking-query indexes on all members. Each
-     * call does this for one namespace; later calls handle the others. */
+    /* Write the namespace's "/floor" key. Queries never report a revision below that key's, so this
+     * raises the namespace's blocking-query indexes on all members. Each call handles one
+     * namespace; later calls handle the others. */
     if (lagging) {
         struct buf empty;
         buf_open(&empty, out->arena->alloc);

@@ -1,4 +1,5 @@
-/* Stores a member's provisional entries, grouped by instance. */
+/* Stores the service registry writes that were accepted without a quorum and are not committed yet
+ * (provisional writes), grouped by service instance. */
 #include "base/check.h"
 #include "base/text.h"
 #include "core/catalog/provisional_int.h"
@@ -180,9 +181,9 @@ static bool is_full(const struct provisional *p, const struct provisional_instan
     return p->stats.entries >= PROVISIONAL_ENTRIES_MAX || p->stats.bytes >= PROVISIONAL_BYTES_MAX;
 }
 
-/* True if this member already has a copy of the pending write. There is one exception: if the
- * existing copy's age is an estimate and the new copy's age is exact, removes the existing copy and
- * returns false, so that the new one replaces it. */
+/* True if this member already has a copy of the pending write `head`. The exception is when our
+ * copy has only an estimate of when the write was accepted, and `head` has the exact time. Our copy
+ * is then removed and the result is false, so that the caller stores `head` instead. */
 static bool is_known(struct provisional *p, struct provisional_instance_writes *g,
                      const struct provisional_entry *head)
 {
@@ -294,7 +295,8 @@ void provisional_on_heartbeat(struct provisional *p, const struct catalog_instan
     if (!g)
         return;
     g->alive_ms = p->now.clock_ms;
-    /* A heartbeat overrides the result of probing the instance's port. */
+    /* While its heartbeat was overdue, the instance's port may have been probed instead. Now that a
+     * heartbeat has arrived, drop the results of those probes. */
     for (size_t k = g->entries.n; k-- > 0;)
         if (g->entries.items[k]->verdict &&
             provisional_decode_write_from_entry(p, g->entries.items[k]).write.on)

@@ -15,7 +15,7 @@
 enum {
     PROVISIONAL_ENTRIES_MAX = 50000,
     PROVISIONAL_BYTES_MAX = 32 << 20,
-    PROVISIONAL_GROUP_MAX = 80,  /* entries per instance */
+    PROVISIONAL_GROUP_MAX = 80,  /* Maximum number of pending writes for one service instance. */
     PROVISIONAL_ROUND_MAX = 500, /* maximum number of entries merged in one batch */
 };
 
@@ -49,14 +49,15 @@ const struct provisional_stats *provisional_get_stats(const struct provisional *
 
 struct provisional_origin {
     struct span author;
-    /* When this member accepted the write, on the monotonic clock of provisional_now. */
+    /* When this member accepted the write, on the monotonic clock
+     * (provisional_context.clock_ms). */
     int64_t accepted_ms;
     /* If this write was also proposed to Raft, `stamp` is the wall clock time in the proposed
      * command. It is used to recognize the write if that proposal commits. Otherwise it is 0. */
     int64_t stamp;
-    /* If true, the entry stores two more facts: `credential`, and whether the client named the
-     * instance's service. Set this only from cluster version MACHINE_LEVEL_CALLERS on, because
-     * older members cannot read such an entry. */
+    /* True to store two more facts with the pending write: `credential`, and whether the client's
+     * request included the service name. Set this only from cluster version MACHINE_LEVEL_CALLERS
+     * on, because older members cannot decode these fields. */
     bool extended;
     struct span credential; /* identifies the author's credential; empty if there is none */
 };
@@ -116,9 +117,10 @@ void provisional_record_ttl_update_time(struct provisional *p, const struct cata
 void provisional_record_health_check_edit_time(struct provisional *p, const struct catalog_write *w,
                                                const struct catalog_key_parts *key_parts,
                                                int64_t accepted_ms);
-/* Limits the next merge to the entries that exist now. Call it before requesting the read index for
- * that merge. When the merge authorizes an entry, this member has then applied every revocation
- * that was acknowledged before the entry was accepted. */
+/* Makes the next merge into the store cover only the pending writes that exist now. Call it before
+ * requesting the Raft read index for that merge. The merge checks each write's permissions again,
+ * and this order ensures that the check sees every revocation that was acknowledged before the
+ * write was accepted. */
 void provisional_limit_merge_to_existing_writes(struct provisional *p);
 /* Selects the next batch of pending writes to merge, and appends a request for the other members to
  * `peer_request`. The request names the committed writes that may conflict with the batch, and asks

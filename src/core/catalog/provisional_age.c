@@ -44,10 +44,10 @@ struct provisional_write_time provisional_get_write_accept_time(const struct pro
 
 /* ---- events, which leave no version if they repeat the committed state ---- */
 
-/* Kinds of client action whose time is recorded, to resolve conflicts with provisional writes. This
- * enum continues enum catalog_status: a value up to CATALOG_CRITICAL means that a client reported
- * that status for a check. CHECK_DEFINED applies to one check. CHECKS_REPLACED and
- * MAINTENANCE_REPLACED apply to a whole instance. */
+/* The kinds of client action whose time is recorded, to resolve conflicts with writes that were
+ * accepted without a quorum. An action can define one check, replace all checks of an instance, or
+ * replace its maintenance setting. The lower numbers, up to CATALOG_CRITICAL, are values of enum
+ * catalog_status, and mean that a client reported that status for a check. */
 enum { CHECK_DEFINED = CATALOG_CRITICAL + 1, CHECKS_REPLACED, MAINTENANCE_REPLACED };
 
 static uint64_t event_id(const struct catalog_key_parts *at, struct span id, int event)
@@ -90,12 +90,12 @@ void provisional_record_health_check_edit_time(struct provisional *p, const stru
 }
 
 /* Lists the client actions that would cancel the pending write `b` if they happened after it. For
- * example, defining a check again cancels its pending removal. Stores their IDs in `out` and
+ * example, defining a check again cancels its pending removal. Stores the actions' IDs in `out` and
  * returns their number.
  *
- * A later definition of a check normally also cancels a pending write that adds the same check. The
- * exception is when an earlier pending registration of the instance will be merged (`registered`).
- * That registration may remove the later definition, so the check would be lost entirely. */
+ * Set `registered` if a pending registration of the instance will be committed before `b`. If `b`
+ * adds a check, a later definition of that check then does not cancel `b`. The registration may
+ * remove the later definition, and without `b` the check would be lost entirely. */
 static size_t list_overrides(const struct provisional_write *b, bool registered, uint64_t out[2])
 {
     const struct catalog_write *w = &b->write;

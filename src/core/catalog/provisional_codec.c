@@ -1,5 +1,5 @@
-/* Encodes and decodes entries. See docs/internals/formats/disk.md, "The journal of provisional
- * writes". */
+/* Encodes and decodes the service registry writes that were accepted without a quorum. See
+ * docs/internals/formats/disk.md, "The journal of provisional writes". */
 #include "base/check.h"
 #include "base/take.h"
 #include "core/catalog/provisional_int.h"

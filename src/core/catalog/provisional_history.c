@@ -1,4 +1,5 @@
-/* Searches the history of an instance's record for writes that are newer than a pending entry. */
+/* Searches the stored history of a service instance's registration for changes that are newer than
+ * a pending write, that is, one that was accepted without a quorum. */
 #include "core/catalog/provisional_int.h"
 
 enum { HISTORY_MAX = 32 }; /* maximum number of versions searched in a record's history */
@@ -66,7 +67,8 @@ static bool is_same_definition(struct provisional *p, struct catalog_check a,
     return same;
 }
 
-/* Notes the checks of `a` that `b` lacks or defines differently. */
+/* Compares two versions of an instance's registration. Adds to h->edits each health check of `a`
+ * that `b` lacks or defines differently. */
 static void note_edits(struct provisional *p, const struct catalog_record *a,
                        const struct catalog_record *b, struct provisional_history *h)
 {
@@ -129,17 +131,20 @@ provisional_read_instance_history(struct provisional *p, const struct provisiona
                               &(struct catalog_health){ .hidden = false });
     h.health_changed = health && health->mod_revision != e->seen;
     for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++, v = before) {
-        /* Step back to the previous version, following the instance across a change of service
-         * name. `own` is its record under the old name. If `own` was written in the same revision
-         * as `v`, that write was the rename, so skip to the version before `own`. If `v` has no
-         * predecessor and `own` is older, continue with `own`, which is the old name's
-         * tombstone. */
+        /* Step back to the version of the registration before `v`. If the instance has changed its
+         * service name, its history spans two keys, and `own` is the last version under the old
+         * name.
+         *
+         * If `own` and `v` have the same revision, that write was the rename, so continue with the
+         * version before `own`. If `v` is the first version of its key and `own` is older, continue
+         * with `own`, which is the old name's tombstone. */
         before = previous_version(p, own && own->mod_revision == v->mod_revision ? own : v);
         if (!before && own && own->mod_revision < v->mod_revision)
             before = own;
-        /* If `e` is a registration, stop at the first committed version that changed more than
-         * checks. Such a version competes with `e` as a whole, and `e` has already beaten it, so it
-         * must not count as newer whatever its timestamp says. */
+        /* If the pending write `e` is a registration, stop at the first committed version that
+         * changed more than health checks. Conflict resolution has already decided that `e` wins
+         * over that version. So the version must not count as newer than `e`, whatever its
+         * timestamp says. */
         if (e->op == CATALOG_REGISTER && !provisional_only_health_checks_changed(p, before, v))
             break;
         if (!provisional_is_stored_version_newer(p, v, e))

@@ -1,4 +1,5 @@
-/* provisional_int: entries and groups, shared by the provisional*.c files. */
+/* provisional_int: the data structures for service registry writes that were accepted without a
+ * quorum, shared by the provisional*.c files. */
 #pragma once
 #include "base/prng.h"
 #include "core/catalog/catalog_int.h"
@@ -13,8 +14,8 @@ struct provisional_entry {
     struct provisional_entry *before, *after;
     uint64_t id;     /* random ID that identifies this entry on every member */
     uint64_t number; /* sequence number, local to this member */
-    /* A hash of the operation and its check IDs. A newer entry of the same instance can replace
-     * this entry if it has the same hash. */
+    /* A hash of this write's operation type and health check IDs. A newer pending write to the same
+     * instance can replace this one if their hashes are equal. */
     uint64_t slot;
     uint64_t caller;     /* hash of the author, the credential and the service */
     int64_t accepted_ms; /* when the write was accepted, on this member's monotonic clock */
@@ -48,10 +49,14 @@ struct provisional_instance_writes {
     VEC(struct provisional_entry *) entries; /* oldest first */
     struct catalog_overlay_entry *shadows;
     int64_t alive_ms;   /* time of the last heartbeat or passed check */
-    int64_t waiting_ms; /* when the merge started to wait for a heartbeat */
+    /* When the pending registration began to wait for a heartbeat, as proof that its instance is
+     * still alive. PROVISIONAL_NEVER if no wait has begun. */
+    int64_t waiting_ms;
     /* Wall clock time and monotonic time at which the last merge transaction was built. */
     int64_t merge_stamp, merged_ms;
-    bool stale; /* the catalog does not reflect the current entries */
+    /* True if the instance's pending writes have changed, and catalog queries do not show that
+     * yet. */
+    bool stale;
     size_t size;
     uint8_t name[];
 };
@@ -114,7 +119,9 @@ struct provisional_write provisional_decode_write_from_entry(struct provisional 
 
 /* provisional_age.c */
 struct provisional_write_time {
-    int64_t at_ms; /* PROVISIONAL_NEVER if unknown */
+    /* When the client's write was accepted, on this member's monotonic clock; PROVISIONAL_NEVER if
+     * unknown. */
+    int64_t at_ms;
     bool exact;    /* true if the time comes from the member that accepted the write */
 };
 struct provisional_write_time provisional_get_write_accept_time(const struct provisional *p,
@@ -166,8 +173,9 @@ const struct kv_version *provisional_find_last_registration_version(struct provi
                                                                     const struct kv_version *v);
 int64_t provisional_entry_accept_time_wall_ms(const struct provisional *p,
                                               const struct provisional_entry *e);
-/* True if the committed version v has a later timestamp than the pending write e. This compares the
- * wall clocks of two members, so use it only if v's age is unknown. */
+/* True if the committed version `v` has a later timestamp than the pending write `e`. This compares
+ * the wall clocks of two members. So use it only if it is unknown how long ago the write of `v` was
+ * accepted. */
 bool provisional_is_stored_version_newer(const struct provisional *p, const struct kv_version *v,
                                          const struct provisional_entry *e);
 

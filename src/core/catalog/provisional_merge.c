@@ -1,9 +1,11 @@
-/* Decides which provisional entries win against the committed state, and builds the transactions
- * that merge them. */
+/* Resolves conflicts between committed registry writes and those that were accepted without a
+ * quorum. Builds the transactions that commit the winners among the latter. */
 #include "base/check.h"
 #include "core/catalog/provisional_int.h"
 
-enum { GRACE_MS = 5000 }; /* The wait for a heartbeat lasts two check periods plus this margin. */
+/* If the instance of a pending registration may have died, the registration is committed only after
+ * a heartbeat. It waits for two health check periods plus this margin. */
+enum { GRACE_MS = 5000 };
 
 /* ---- conflict resolution ---- */
 
@@ -61,9 +63,10 @@ static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
 }
 
 /* Decides whether the pending write `e` overwrites the committed version of `key`, is dropped, or
- * must wait. The write that was accepted later wins. The committed write's time may be only an
- * estimate, which another member can still correct. *sure is set if `e` loses whatever that
- * correction is. */
+ * must wait. The write that was accepted later wins.
+ *
+ * We may have only an estimate of when the committed write was accepted, until another member
+ * reports the exact time. *sure is set if `e` loses and no such report can change that. */
 static enum provisional_fate compete(struct provisional *p,
                                      const struct provisional_instance_writes *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
@@ -92,8 +95,8 @@ static bool is_check_edit(const struct provisional_entry *e)
     return e->op == CATALOG_CHECK_ADD || e->op == CATALOG_CHECK_REMOVE;
 }
 
-/* True if an earlier pending write registered the instance or added a check, and has lost its
- * conflict with the committed state. */
+/* True if a pending write before `e` registered the same instance or added a check to it, but lost
+ * its conflict with a committed write. */
 static bool follows_lost_definition(const struct provisional_instance_writes *g,
                                     const struct provisional_entry *e)
 {
@@ -240,7 +243,8 @@ static void authorize(struct provisional *p, const struct provisional_entry *e,
 static void authorize_txn(struct provisional *p, const struct provisional_entry *e,
                           const struct provisional_write *b, const struct txn *t)
 {
-    /* An entry that holds no write is a step of the merge itself, and not from a client. */
+    /* If e->size is 0, the server generated `e` itself while merging. It is not a client's write,
+     * so it needs no authorization. */
     for (size_t i = 0; e->size && i < t->n_ops; i++)
         authorize(p, e, b, t->ops[i].type == KV_OP_PUT ? t->ops[i].put.key : t->ops[i].del.key);
 }
@@ -409,7 +413,9 @@ static bool was_deregistered_later(struct provisional *p, const struct provision
     return (!v || catalog_is_tombstone(kv_value(v))) && was_written_later(p, gone, e);
 }
 
-/* Applies a registration, and then the check edits and statuses that were committed later. */
+/* Applies the pending registration `e`. Then reapplies the changes to health checks and their
+ * statuses that were committed after `e` was accepted, so that the registration does not undo
+ * them. */
 static void merge_registration(struct provisional *p, struct provisional_instance_writes *g,
                                struct provisional_entry *e, const struct provisional_write *b,
                                const struct catalog_key_parts *committed)
@@ -627,9 +633,9 @@ void provisional_limit_merge_to_existing_writes(struct provisional *p)
     p->round_newest = p->stats.newest;
 }
 
-/* Returns how many of the instance's oldest entries belong to the current batch of merges. Returns
- * 0 if an entry outside the batch is older than one inside it, because entries must be merged in
- * order. */
+/* Returns how many of the instance's pending writes, counted from the oldest, are in the batch that
+ * is now being committed. Returns 0 if the batch skips a write but includes a later one, because an
+ * instance's writes must be committed in order. */
 static size_t count_in_batch(const struct provisional *p,
                              const struct provisional_instance_writes *g)
 {
@@ -665,8 +671,9 @@ static enum merge_step plan_batch_entries(struct provisional *p,
     size_t all = g->entries.n, covered = count_in_batch(p, g);
     if (!covered)
         return MERGE_POSTPONED;
-    /* The entries that are newer than the batch are hidden while the transaction is built. They
-     * still prove that the instance is alive, so first record the time of its last activity. */
+    /* Only the first `covered` pending writes are committed now, so the list is cut to that length
+     * while the transaction is built. The later writes still prove that the instance is alive, so
+     * first save the time of its last activity. */
     if (covered < all)
         g->alive_ms = last_activity_ms(g);
     g->entries.n = covered;

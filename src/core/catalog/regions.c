@@ -120,7 +120,8 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
             if (i->record && !nodes) {
                 write_instance(i, &scratch, &pieces[at]);
             } else if (i->record && last[at] != i->agent) {
-                /* The instances are sorted by node, so each node is written once per piece. */
+                /* Write each node only once per published key (pieces[at]). Comparing with the last
+                 * node written is enough, because the instances are sorted by node. */
                 write_node(i->agent, &scratch, &pieces[at]);
                 last[at] = i->agent;
             }
@@ -245,8 +246,9 @@ static bool node_is_used(const struct catalog_mirror *m, struct span ns, struct 
     return false;
 }
 
-/* Updates the remote nodes listed in one published key. Call it after updating that key's
- * instances, in the same transaction. */
+/* Updates the nodes in our copy of another region's catalog, after a key that the region publishes
+ * has changed from `before` to `now`. Nodes that have no instances left are deleted. So call this
+ * after updating the key's instances, in the same transaction. */
 static void update_nodes(struct catalog_mirror *m, const struct catalog_chunk_id *p,
                          struct span before, struct span now, int64_t revision, struct arena *arena)
 {

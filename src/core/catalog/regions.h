@@ -21,7 +21,8 @@ enum {
     /* A service is published to other regions in several keys, called pieces. This is the limit on
      * the average number of instances in a piece. */
     CATALOG_PIECE_INSTANCES = 64,
-    /* Limit on the average size of a piece. */
+    /* Limit on the average size of the keys (pieces) in which a service is published to other
+     * regions. */
     CATALOG_PIECE_BYTES = 64 << 10,
     /* Limit on the number of keys (pieces) over which one service is published. */
     CATALOG_PIECES_MAX = 1 << 16,
@@ -77,7 +78,9 @@ struct catalog_regions {
     size_t n;
     bool avoided; /* the local region should receive no traffic */
     bool degraded;
-    bool unsettled; /* true if traffic was recently turned off or on for some region */
+    /* True if traffic to some region was recently turned off or on. GeoDNS answers then get a short
+     * TTL. */
+    bool unsettled;
 };
 
 /* Returns the remote region with this name, or NULL. r may be NULL. */

@@ -75,8 +75,8 @@ void catalog_change_check_status(struct catalog_check *c, struct catalog_health 
 
 /* ---- damping ---- */
 
-/* Counts the check's recent transitions to critical. The current status acts as the last entry of
- * the history. */
+/* Counts how often the check became critical within the last DAMP_WITHIN_MS. Both its past statuses
+ * and its current status are examined. */
 static unsigned count_recent_failures(const struct catalog_check *c, const struct catalog_health *h,
                                       int64_t now_ms)
 {

@@ -20,9 +20,9 @@ static bool remembers(const struct clock_verdict *v, const struct clock_readings
     return v->trusted_at_ms && poll->now_ms - v->trusted_at_ms < CLOCK_MEMORY_MS;
 }
 
-/* True if a majority of voters agrees on a time that differs from our clock. If our own clock has
- * jumped, we count as agreeing with the time that it would show without the jump. That lets a
- * cluster of two members reach a majority. */
+/* True if a majority of voters agrees on a time that differs from our wall clock. If our clock has
+ * jumped, our own vote goes to the time that the clock would show without the jump. Otherwise a
+ * cluster of two members could never outvote a wrong clock. */
 static bool find_majority(struct clock_verdict *v, const struct clock_readings *poll, size_t needed)
 {
     for (size_t i = 0; i < poll->n_bases; i++) {

@@ -1,11 +1,12 @@
-/* Storage of batches: the head record, the pending steps and the record of completed steps. */
+/* Stores batches. A batch is an import, rollback or undo that is split into several transactions
+ * (steps). It has one key for its metadata, and one for each pending or completed step. */
 #include <stdio.h>
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "wire/protobuf/protobuf.h"
 
-/* Maximum changes per step. A transaction could hold more, but would delay other requests for
- * longer. */
+/* Maximum changes in one transaction (step) of a large import or rollback. A transaction could hold
+ * more, but would delay other requests for longer. */
 enum { STEP_CHANGES = 40 };
 enum { FORMAT = 1, DELETES = 0xff, ID_DIGITS = 10, STEP_DIGITS = 6, IDS_PER_ERA = 10000 };
 /* After a forced move of the home region, batch IDs start at a new base (config_id_base). The base
@@ -143,8 +144,8 @@ int64_t batch_find_id_with_overlapping_keys(const struct change_set *c, const st
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);
     size_t n = c->dry_run ? 0 : batch_list(kv, 0, 2 * BATCHES_KEPT, arena, all);
     for (const struct batch *b = all; b < all + n; b++) {
-        /* Ignore the batch that `c` undoes. If that batch is still running, the planner refuses the
-         * undo, so there is no point in waiting for it. */
+        /* A running batch does not count if `c` is a request to undo that batch. Undoing a running
+         * batch is refused anyway, so there is no point in making `c` wait for it. */
         bool runs = b->state == BATCH_RUNNING && b->id != c->undoes;
         bool ended = b->state >= BATCH_DONE && b->head->mod_revision > since_revision;
         if ((runs || ended) && (span_starts(scope, b->scope) || span_starts(b->scope, scope)))
@@ -153,8 +154,9 @@ int64_t batch_find_id_with_overlapping_keys(const struct change_set *c, const st
     return 0;
 }
 
-/* True if the transaction at `revision` changed a key below one of the prefixes. Only the first
- * KV_OPS_MAX changes are read, because an import or rollback in one transaction has no more. */
+/* True if the transaction at `revision` changed a key below one of the prefixes. The transaction
+ * belongs to an import or rollback, and so has at most KV_OPS_MAX changes. No more than that are
+ * read. */
 static bool revision_changes_prefixes(const struct kv *kv, int64_t revision,
                                       const struct span *prefixes, size_t n_prefixes)
 {
@@ -167,8 +169,9 @@ static bool revision_changes_prefixes(const struct kv *kv, int64_t revision,
     return false;
 }
 
-/* An import or rollback in one transaction is recognized by its put of the fence key. Ordinary
- * writes are ignored, because a steady writer would keep a large import from finishing. */
+/* Detects concurrent imports and rollbacks. A small one has no batch record, but it puts the key
+ * "confman/fence", so it is found in that key's history. Ordinary writes are ignored, because a
+ * client that writes steadily would keep a large import from ever finishing. */
 bool batch_change_set_overlaps_concurrent_writes(const struct change_set *c, const struct kv *kv,
                                                  int64_t since_revision, struct arena *arena)
 {
@@ -496,8 +499,9 @@ bool batch_author_wrote_key(const struct pending_writes *index, struct span key)
 
 /* ---- quotas ---- */
 
-/* Adds a put or a delete of one key to the planned usage. The key is read as of the copied counts,
- * unless that revision has been compacted since. */
+/* Adds the effect of one put or delete to the predicted quota usage. The key's old size is read at
+ * q->revision, when the usage counters were copied. If that revision has been compacted, the
+ * current size is used. */
 static void plan_op(struct batch_quota_check *q, const struct kv *kv, const struct kv_op *op)
 {
     struct span key = op->type == KV_OP_PUT ? op->put.key : op->del.key;
@@ -509,7 +513,8 @@ static void plan_op(struct batch_quota_check *q, const struct kv *kv, const stru
         limit_plan(q->limits, key, 1, (int64_t)(key.len + op->put.value.len));
 }
 
-/* Plans the creation (sign 1) or deletion (sign -1) of a pending or completed step's record. */
+/* Each step of a batch has a bookkeeping key, which marks it as pending or completed. Adds the
+ * creation (`sign` is 1) or deletion (`sign` is -1) of that key to the predicted quota usage. */
 static void plan_record(struct batch_quota_check *q, enum batch_key_kind kind, int sign,
                         const struct change *items, size_t n, struct arena *arena)
 {
@@ -530,7 +535,9 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
     *q = (struct batch_quota_check){ .limits = limit_copy_prefixes(m->limit, arena->alloc),
                                      .revision = kv_revision(m->kv),
                                      .id = b->id };
-    /* Usage only grows until the batch starts, so these keys can count with its first step. */
+    /* Count the batch's metadata key and "confman/fence" against the quotas together with the first
+     * step. They need no check of their own, because usage only grows until the batch starts to
+     * run. */
     batch_build_txn_to_store_metadata(b, arena, &txn);
     if (m->level >= MACHINE_LEVEL_GUARDS)
         fence_key_add_put_to_txn(&txn, arena);

@@ -165,7 +165,9 @@ enum rewrite {
 
 struct rewriter {
     enum rewrite when;
-    struct change_set *scheduled; /* see draft_find_scheduled_flags; loaded on first use */
+    /* The flags that scheduled drafts will delete or write in the enabled state. NULL until first
+     * needed. */
+    struct change_set *scheduled;
 };
 
 static bool is_scheduled(struct rewriter *r, const struct kv *kv, const struct change *x,
@@ -333,8 +335,9 @@ static void make_txn(struct change_set *c, struct arena *arena)
                               .n_success = n_ops + more->n_success };
 }
 
-/* True if the transaction also has room for the request's service registry changes. Room is kept
- * for the compares that config_validate_txn adds for schemas and guards. */
+/* True if the request's service registry changes (c->more) fit in one transaction together with its
+ * other changes. The count includes the compares that config_validate_txn will add for schemas and
+ * guards. */
 static bool fits_in_txn(const struct change_set *c)
 {
     size_t ops = c->n * (c->log.len ? 2 : 1) + c->n_ops + c->more.n_success;

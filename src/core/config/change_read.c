@@ -96,7 +96,8 @@ static void read_flagset(struct change_parser *r)
         add_field_error(r, "value", detail);
 }
 
-/* An environment's record, which names its parent. */
+/* Parses a change that sets an environment's parent. Its value is {"parent": NAME}, or {} for no
+ * parent. */
 static void read_environment(struct change_parser *r)
 {
     const struct jdoc *value = jdoc_get(r->item, "value");

@@ -312,9 +312,11 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
            is_invalid(c, schema, value);
 }
 
-/* True if the config `v` already violated the schema before the transaction. If v's environment
- * only starts to inherit the config with this transaction, it had no value before. The config is
- * then tested as two other environments saw it: the one that stores it, and the new parent. */
+/* True if the config `v` already violated the schema before the transaction.
+ *
+ * If the transaction makes v's environment inherit the config for the first time, there is no old
+ * value in that environment. The old config is then resolved and validated in the environment that
+ * stores it, and in the new parent. A violation in either one counts. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
 {
@@ -433,7 +435,9 @@ static const struct rollout_set *other_rollouts(struct validator *c)
                 config_lookup_after_txn(c->kv, c->impact.txn, NULL, x->key, 0, &written, &value);
             ends = ends || (written && (puts || kv_get(c->kv, x->key, 0)));
         }
-        /* A batch (over KV_OPS_MAX operations) ends a rollout only after its first steps. */
+        /* A write of more than KV_OPS_MAX operations is split into several transactions. The
+         * rollout keeps running until one of them writes its key, so it must still count as
+         * running. */
         if (!ends || c->impact.txn->n_success > KV_OPS_MAX)
             others->items[others->n++] = all->items[i];
     }
@@ -448,8 +452,9 @@ static bool find_review_guard(struct guard_iterator *w)
     return false;
 }
 
-/* Called for a value `v` that the write changes for the clients of rollout `r`. Refuses it if `v`
- * needs approvals or a rollout. The error names no key, since the caller may not see `r`. */
+/* Called if the write would change the value `v` for the clients that get the new values of rollout
+ * `r`. Refuses the write if a guard requires approvals or a rollout for `v`. The error names no
+ * key, because the caller may lack permission to view the rollout. */
 static void on_staged_reader(void *context, const struct rollout *r, struct impact *staged,
                              const struct impact_value *v)
 {
@@ -465,7 +470,8 @@ static void on_staged_reader(void *context, const struct rollout *r, struct impa
     add_error(c, ERR_ROLLOUT_OVERLAPS, &f);
 }
 
-/* The error omits the key, because the caller may not be allowed to see the rollout. */
+/* Reports that the write would cause the problem `what` for the clients of the running rollout `r`.
+ * The error names no key, because the caller may lack permission to view the rollout. */
 static void add_staged_error(struct validator *c, enum err e, const struct rollout *r,
                              const char *what)
 {
@@ -559,7 +565,8 @@ static void check_new_ancestors(struct validator *c)
         add_error(c, ERR_PERMISSION_DENIED, &f);
 }
 
-/* Checks the values affected by the operations from..to-1. */
+/* Enforces guards and schemas on every value that is affected by the transaction's operations with
+ * an index in [from, to). */
 static void check_impact(struct validator *c, size_t from, size_t to)
 {
     struct impact *m = &c->impact;
@@ -614,7 +621,9 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
     ranges[0] = config_build_prefix_unchanged_compare(c->kv, KEYS_SCHEMA);
     ranges[1] = config_build_prefix_unchanged_compare(c->kv, KEYS_GUARD);
-    /* Fail if an environment changes meanwhile. A compare of "confman/fence" would cover that. */
+    /* Make the transaction fail if an environment's record is written concurrently. This is
+     * unnecessary if `fenced` is set: the transaction then compares the key "confman/fence", which
+     * every change of an environment puts. */
     if (c->changes_environments && !fenced)
         ranges[fixed++] = config_build_prefix_unchanged_compare(c->kv, KEYS_ENV);
     if (links || !fenced)
@@ -726,7 +735,9 @@ static void check_variants(struct validator *c, const struct kv_put *put)
         add_error(c, ERR_FLAG_INVALID, &f);
 }
 
-/* Checks one operation. Sets *configs if guards can cover it. Returns false to stop checking. */
+/* Validates one operation of the transaction. Sets *configs to true if the key is of a kind that
+ * guards can protect: a config, a flag, shared flag rules or an environment's record. Returns false
+ * if validation should stop. */
 static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
 {
     bool deletes = op->type == KV_OP_DELETE;
@@ -896,6 +907,8 @@ void config_validate_request(const struct config_callbacks *cb,
                 : e != ERR_OK ? OUTCOME_RULE_VIOLATED
                               : OUTCOME_PLANNED;
     out->err = may != ERR_OK ? may : e;
-    if (out->err == ERR_GUARD_RAW) /* the default message would blame a raw write */
+    /* The default message for this error is about writes through etcd's API, which is not the cause
+     * here. */
+    if (out->err == ERR_GUARD_RAW)
         out->detail = "a guarded value cannot depend on a key that has a lease";
 }

@@ -80,8 +80,8 @@ size_t environment_load_ancestry(const struct kv *kv, struct span name, int64_t 
 bool environment_ancestry_is_readable_at_revision(const struct kv *kv, int64_t revision,
                                                   struct arena *arena, const struct span *chain,
                                                   size_t n);
-/* Fills out with the environment and its current ancestors, nearest first, and returns their
- * number. core/flagset needs this signature. */
+/* Fills `out` with the environment and its current ancestors, nearest first, and returns their
+ * number. It has no revision parameter, so that it can be passed to flagsets_open as a callback. */
 size_t environment_load_current_ancestry(const struct kv *kv, struct span name, struct arena *arena,
                                          struct span out[ENVIRONMENT_LEVELS_MAX]);
 /* True if environment `name` inherits the key from `ancestor`, that is, no nearer
@@ -130,8 +130,8 @@ struct config_callbacks {
     bool guards_11;
     /* True if a draft's approval can store a digest of the values that the draft depends on. */
     bool approval_digests;
-    /* True if the cluster version is below 9. Mesh configs must then not use settings that older
-     * members would ignore (mesh_reader.before_9). */
+    /* True if the cluster version is below 9. Service mesh configs must then not use the settings
+     * "tls" and "connection_ms", which older members would ignore. */
     bool mesh_before_9;
     /* Authorizes a request for the caller. If NULL, everything is allowed. */
     enum err (*permits)(void *context, struct request *r);
@@ -275,7 +275,9 @@ struct resolve_context {
     struct read_set *seen;    /* records the keys that were read; may be NULL */
     const struct rollout_view *view; /* the rollout values that this reader gets, or NULL */
     bool secrets;          /* true to decrypt secrets, false to leave their references unresolved */
-    bool hashes_templates; /* compute the result's template_hash even if `secrets` is false */
+    /* True to compute template_hash, the hash of the configs' unresolved texts, even if secrets are
+     * not decrypted. */
+    bool hashes_templates;
     /* If set, references without an environment are looked up in this list of environments, instead
      * of in one environment and its parents. The caller must then pass chain[0] itself as the
      * `environment` argument of resolve(). */
@@ -567,11 +569,15 @@ enum {
     BATCH_BYTES_MAX = 256 << 20, /* total size of all keys and values */
     /* Size limit of one transaction of a batch. A larger value gets a transaction of its own. */
     BATCH_STEP_BYTES = 128 << 10,
-    BATCH_VALIDATED_KEYS = 20,     /* changes that share the work budget of one request */
-    BATCHES_RUNNING_MAX = 64,      /* batches that run at once, in turns; the others wait */
+    BATCH_VALIDATED_KEYS = 20, /* changes that share the work budget of one request */
+    /* The most batches (large imports or rollbacks) that run at once, with their transactions
+     * interleaved. Further batches wait. */
+    BATCHES_RUNNING_MAX = 64,
     BATCHES_KEPT = 100,            /* finished batches that are retained */
     BATCH_INLINE_BYTES = 64 << 10, /* files up to this size are parsed immediately */
-    BATCH_INLINE_KEYS = 1000,      /* changes of up to this many keys are planned immediately */
+    /* A request that covers up to this many keys is planned in one go. A larger one is planned in
+     * small steps, so that it does not block other requests. */
+    BATCH_INLINE_KEYS = 1000,
 };
 
 enum batch_state { BATCH_STORING, BATCH_RUNNING, BATCH_DONE, BATCH_STOPPED, BATCH_STATES };
@@ -618,10 +624,14 @@ int64_t batch_find_id_with_overlapping_keys(const struct change_set *c, const st
  * `since_revision`, or is writing them now. Always false for a dry run. */
 bool batch_change_set_overlaps_concurrent_writes(const struct change_set *c, const struct kv *kv,
                                                  int64_t since_revision, struct arena *arena);
-/* Makes the transaction fail if "confman/fence" is put before it is applied (see fence.c). */
+/* Adds a compare that fails if the key "confman/fence" is written before the transaction is
+ * applied. Imports, rollbacks and writes that change dependencies between configs put that key, so
+ * that concurrent writes can detect them (fence.c). */
 void fence_key_require_unchanged_in_txn(const struct kv *kv, struct kv_txn *txn,
                                         struct arena *arena);
-/* Appends the put of "confman/fence" that marks an import, rollback or undo. */
+/* Adds a put of the key "confman/fence" to the transaction of an import, rollback or undo.
+ * Concurrent writes compare that key, and so notice that this transaction committed first
+ * (fence.c). */
 void fence_key_add_put_to_txn(struct kv_txn *txn, struct arena *arena);
 /* Returns the number of changes still to be written. */
 int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena);
@@ -665,10 +675,13 @@ void batch_build_delete_txn(const struct batch *b, struct arena *arena, struct k
  * on a copy of the quotas and reserves nothing, so later writes can still stop the batch. */
 struct batch_quota_check {
     struct limit_table *limits;
-    int64_t revision; /* of the store when the quotas were copied */
+    /* The store's revision at the time when the quotas were copied into `limits`. */
+    int64_t revision;
     int64_t id, step;
-    size_t at;   /* index of the first change of `step` */
-    bool stored; /* false in the pass that stores the steps, true in the pass that applies them */
+    size_t at; /* Index in the change set at which the next transaction to check begins. */
+    /* A batch first stores all its changes as pending, and then applies them. This is false while
+     * the check simulates the first phase, and true during the second. */
+    bool stored;
 };
 void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
                             const struct machine *m, struct arena *arena);

@@ -41,8 +41,9 @@ struct kv_compare config_build_prefix_unchanged_compare(const struct kv *kv,
  * Compares for referenced keys are not included. */
 enum { CONFIG_RULE_COMPARES = 2 };
 
-/* The value type with which an import, rollback or undo puts the empty key "confman/fence". Other
- * writes put the key as KV_BYTES, so its history shows which revisions were such requests. */
+/* Some writes put the empty key "confman/fence", so that concurrent writes can detect them
+ * (fence.c). An import, rollback or undo puts it with this value type, and other writes use
+ * KV_BYTES. The key's history therefore shows which revisions were imports, rollbacks or undos. */
 #define FENCE_IMPORT_TYPE KV_STRING
 
 /* Iterates over the names of the schemas or guards that can apply to a config key: the key itself,
@@ -75,7 +76,9 @@ struct guard {
      * know. */
     bool names_rollout, names_reporters;
     bool flags;                      /* the guard also covers flags */
-    bool refuse_raw;                 /* raw writes need the permission "override" */
+    /* True if changing a guarded value through the plain key-value API (etcd's) needs the
+     * permission "override". */
+    bool refuse_raw;
     bool needs_version_11;           /* the guard's JSON contains "flags" or "refuse_raw" */
     const struct jdoc *environments; /* array of environment names; NULL for all */
 };

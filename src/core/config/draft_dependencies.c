@@ -73,7 +73,8 @@ static void add(struct closure *c, struct dependency d)
     c->last = added;
 }
 
-/* Adds a dependency of the current value. An empty environment means that of the current value. */
+/* Records that c->current, the value being examined, depends on the config, flag or shared rule
+ * `name`. If `environment` is empty, the environment of c->current is used. */
 static void add_target(struct closure *c, enum reference_kind kind, struct span environment,
                        struct span name)
 {
@@ -191,8 +192,8 @@ static void add_reader(struct closure *c, const struct impact_value *v)
     }
 }
 
-/* Collects the dependencies of the guarded values. The caller initializes the fields before
- * `by_name`, and must close the `by_name` map afterwards. */
+/* Collects everything that the guarded values depend on, directly or indirectly. The caller must
+ * first set c->impact, c->side and c->any_guard, and must close the map c->by_name afterwards. */
 static void build_closure(struct closure *c)
 {
     struct impact *m = c->impact;
@@ -367,7 +368,8 @@ static struct reached find_reached(const struct change_set *c, const struct kv *
 }
 
 /* Writes the JSON field "groups": for each environment, an array with the IDs of the guarded values
- * that the draft affects there. It is stored with an approval, for approval_is_split. */
+ * that the draft affects there. An approval stores this field. It later shows whether the draft
+ * would change only some of the values that were approved together (approval_is_split). */
 static void write_groups(struct jsonw *w, const struct reached *guarded, struct arena *arena)
 {
     jsonw_put_array(w, "groups");
@@ -512,7 +514,9 @@ struct staged_search {
     struct impact *write;
     struct map names; /* the names of all configs that the write may affect */
     struct map rules; /* the shared rules that the write changes, by environment and name */
-    bool named;       /* the result: true if a staged value may depend on `names` or `rules` */
+    /* The result of the search: true if one of a rollout's new values may depend on a config in
+     * `names` or on a shared rule in `rules`. */
+    bool named;
     staged_reader_callback *visit;
     void *context;
 };

@@ -51,8 +51,10 @@ static struct kv_compare span_of_reads_unchanged(const struct impact *m, struct 
     return fence_build_range_unchanged_compare(m->kv, first, ARENA_JOIN(arena, last, SPAN("\0")));
 }
 
-/* Builds at most `room` compares that cover the keys read. It uses the narrowest form that fits:
- * single keys, whole environments, one range, or everything. */
+/* Builds at most `room` compares that fail if a key which validation has read is written
+ * concurrently. Normally each key gets a compare, and each scanned environment gets range compares.
+ * If those do not fit, a single range compare is used. It spans either the keys that were read, or
+ * all configs and flags. */
 static size_t compare_reads(const struct impact *m, struct kv_compare *out, size_t room,
                             struct arena *arena)
 {

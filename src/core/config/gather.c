@@ -9,7 +9,8 @@ enum { PAGE_KEYS = 500, MESSAGE_MAX = 500 };
 struct batch_planner {
     struct change_set *c;
     struct arena *arena, scratch;
-    size_t at;        /* index of the next import item or rollback scope */
+    /* Index of the next item to process in an import, or of the next key prefix in a rollback. */
+    size_t at;
     struct span from; /* key at which the scan resumes; empty at the start */
     struct buf place; /* owns the bytes of the resume key `from` */
     /* True once the import file has been compared and the store is being scanned for keys that the

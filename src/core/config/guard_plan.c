@@ -56,12 +56,14 @@ struct plan_list {
 
 /* The guards that cover one value and require a rollout. */
 struct value_guards {
-    /* The guards' rollout plans. Those of guards that cover the value only indirectly (see
-     * guard_covers) come first, then those of guards whose name matches it. Within each part, the
-     * guard with the longest prefix is first. */
+    /* The guards' rollout plans, in two groups. First come the guards of other configs that clients
+     * read merged with this value (see guard_covers). Then come the guards on the value's own name
+     * or a prefix of it. Within each group, the guard with the longest prefix is first. */
     struct plan_list *plans;
     struct setting innermost; /* the plan of the innermost guard whose name matches the value */
-    struct origin minimum;    /* any guard that has "rollout": true instead of a plan */
+    /* One of the guards that require a rollout but prescribe no plan ("rollout": true), if there
+     * are any. */
+    struct origin minimum;
 };
 
 struct wave_list {
@@ -78,9 +80,9 @@ struct merged_plan {
     /* The plan of the guard with the longest prefix that matches a key which the rollout writes. */
     struct setting written;
     struct wave_list *lists; /* the wave lists prescribed for the values, without duplicates */
-    /* Guards that have "rollout": true instead of a plan, and so only impose minimum requirements.
-     * `minimum` is any one of them. `unplanned` is one whose value gets no plan from another guard
-     * either. Error messages name them. */
+    /* A guard with "rollout": true prescribes no plan, and only imposes minimum requirements.
+     * `minimum` is any one such guard. `unplanned` is one that covers a value for which no other
+     * guard prescribes a plan either. Error messages name these two guards. */
     struct origin minimum, unplanned;
     struct jdoc gates; /* the merged "gates" array; its elements are in `items` */
     struct jdoc items[ROLLOUT_GATES_MAX + 1];
@@ -141,8 +143,9 @@ static bool is_stricter(size_t field, const struct jdoc *a, const struct jdoc *b
 
 /* ---- waves ---- */
 
-/* True if the wave `a` is certainly no larger than the wave `b`. If `flags` is set, a wave of one
- * client is treated as 1%, because the users of a flag cannot be counted. */
+/* True if the rollout wave `a` is certainly no larger than the wave `b`. Set `flags` if the waves
+ * roll out feature flags. A wave with "count": 1 is then treated as 1%, because the users of a flag
+ * cannot be counted. */
 static bool is_within(const struct jdoc *a, const struct jdoc *b, bool flags)
 {
     if (!b->n || is_equal(a, b))
@@ -397,10 +400,10 @@ bool guard_wave_is_small_enough_for_canary(const struct rollout_wave *w)
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
 }
 
-/* Handles a rollout in which a guard prescribes a plan for one value, while another value's guard
- * has only "rollout": true. The prescribed plan leaves the user no choice of settings. So the
- * second guard is treated as prescribing the default settings, and those are merged in. The bake
- * time is left out, because apply_minimum enforces its minimum. */
+/* Handles a rollout of two values, where guard A prescribes a plan for one, and guard B has only
+ * "rollout": true for the other. A's plan leaves the user no choice of settings. So B is treated as
+ * prescribing the default settings, and those are merged with A's. The wait per wave (bake time) is
+ * not merged, because apply_minimum enforces its minimum. */
 static const char *merge_unplanned(struct merged_plan *all)
 {
     const char *why = NULL;
@@ -420,10 +423,13 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
     if (p->bake_s < GUARD_BAKE_MIN_S && !p->n_gates)
         p->bake_s = GUARD_BAKE_MIN_S;
     if (p->n_waves && rollout_wave_targets_all_clients(p->waves))
-        p->n_waves = 0; /* the default waves satisfy both guards */
-    /* If no guard prescribes a plan for some value, its clients may lack the labels that the plan's
-     * waves select. The first wave for those clients is then the first one that does not select by
-     * label, so check the size of that one. */
+        /* The prescribed plan updates all clients at once, which a guard with "rollout": true
+         * forbids. Use the default waves instead, which satisfy that guard as well as the plan. */
+        p->n_waves = 0;
+    /* Find the wave that must be small enough to serve as a canary. Normally it is the first wave.
+     * But if the rollout includes a value for which no guard prescribes a plan, that value's
+     * clients may lack the labels that the waves select. In that case, use the first wave that does
+     * not select by label. */
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
     if (!p->n_waves ||

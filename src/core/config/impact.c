@@ -463,8 +463,9 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
 {
     if (!v)
         return;
-    /* If a config is deleted, Spring clients may get the one in "default" instead. What they then
-     * see depends on that config, so concurrent writes must conflict with this one (fence.c). */
+    /* If a config is deleted, Spring clients may fall back to the config of the same name in the
+     * environment "default". The deletion's effect then depends on that config. So make concurrent
+     * writes conflict with this one and be validated again (fence.c). */
     m->structural |= deletes && v->environment->spring_view_of;
     if (direct) {
         v->direct = true;
@@ -495,8 +496,9 @@ static void visit_op(struct impact *m, const struct kv_op *op, struct span key)
     struct span environment, name = SPAN_NONE;
     bool record = !link_parse_store_key(key, &kind, &environment, &name);
     if (record && deletes && !kv_get(m->kv, key, 0))
-        /* Deleting an environment record that does not exist affects no value. If another write
-         * creates it meanwhile, the compare on "confman/fence" fails (fence.c). */
+        /* Deleting an environment record that does not exist affects no value. This is safe even if
+         * a concurrent write creates the record. That write also puts the key "confman/fence",
+         * which makes this transaction's compare fail (fence.c). */
         return;
     struct impact_environment *owner =
         environment_of(m, record ? span_from(key, keys_prefix(KEYS_ENV).len) : environment);

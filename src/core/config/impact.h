@@ -83,7 +83,9 @@ struct impact_value {
     /* True if the value changes only for Spring clients. `source` and `stored` then describe what
      * those clients get. */
     bool spring;
-    bool traced; /* impact_mark_changes_affecting_value has visited it */
+    /* True once impact_mark_changes_affecting_value has visited this value, so that it is not
+     * visited twice. */
+    bool traced;
     bool queued;
     struct impact_value *next, *next_queued, *same_hash;
 };
@@ -99,9 +101,9 @@ struct impact {
      * transactions, where it is not known which branch will run.
      */
     bool ignore_values;
-    /* The running rollouts, or NULL. They matter with ignore_values, when an environment gets a new
-     * ancestor: the keys that are being rolled out in that ancestor then count as changed, even if
-     * they are not stored yet. */
+    /* The running rollouts, or NULL. They matter if `ignore_values` is set and the transaction
+     * gives an environment a new ancestor. The environment then inherits the keys that are being
+     * rolled out in that ancestor. Those keys count as changed, even if they are not stored yet. */
     const struct rollout_set *rollouts;
     const struct guard *new_guard; /* a guard that is about to be stored, or NULL */
 
@@ -121,7 +123,8 @@ struct impact {
     struct impact_value *last, *queue;
     struct map by_name, environments_by_name;
     struct arena scratch;
-    struct guard_cache *guard_cache; /* created by the first guard_walk */
+    /* A cache of parsed guards. It is NULL until the guards of some value are first looked up. */
+    struct guard_cache *guard_cache;
     /* Cache for impact_find_spring_fallback_envs: the last old and new value that it compared, and
      * the result. */
     struct {
@@ -152,8 +155,9 @@ void impact_charge_work_budget(struct impact *m, size_t work);
 /* Computes the impact of a change set's items. */
 struct impact *impact_compute_for_change_set(const struct change_set *c, const struct kv *kv,
                                              struct arena *arena);
-/* Sets marks[i] if item i of the change set affects v, directly or through v's dependencies. Each
- * value is visited only once, so all calls for one impact must share `change_affects_value`. */
+/* Sets change_affects_value[i] if item i of the change set affects `v`, directly or through v's
+ * dependencies. Values that an earlier call has visited are skipped. So all calls for the same
+ * impact analysis must pass the same array. */
 void impact_mark_changes_affecting_value(struct impact_value *v, const struct change_set *c,
                                          bool *change_affects_value);
 /* Resolves a config regardless of the caller's permissions. Secrets stay unresolved. */
@@ -256,10 +260,12 @@ bool schema_validation_would_leak_value(struct impact *m, const struct impact_va
 /* True if the guard requires approvals or a rollout, or refuses raw writes. */
 bool guard_restricts_changes(const struct guard *g);
 
-/* Iterates over the guards that cover a value, innermost first. Initialize the first three fields.
- * Yields nothing for a value that the transaction neither writes nor changes. The walk ends early
- * if it exceeds the limit on work, so the caller must check impact->over afterwards. Only one walk
- * of an impact can be in progress. */
+/* Iterates over the guards that cover a value, longest prefix first. The caller sets `impact`,
+ * `value` and `arena`. No guards are returned for a value that the transaction neither writes nor
+ * changes.
+ *
+ * The iteration ends early if it exceeds the work budget, so check impact->over afterwards. Only
+ * one iterator can be active on a struct impact at a time. */
 struct guard_iterator {
     struct impact *impact;
     const struct impact_value *value;
@@ -270,7 +276,8 @@ struct guard_iterator {
     const struct parsed_guard *at;
     struct span name;
     struct guard guard; /* the current guard; its pointers point into the impact's arena */
-    /* true if an earlier iteration over this impact has already returned the guard */
+    /* True if the current guard was already returned earlier in the same impact analysis, for
+     * example for another value. */
     bool repeated;
     bool invalid; /* true if the stored guard cannot be parsed */
     bool merged;  /* true if the guard covers the value only indirectly; see guard_covers */
@@ -424,11 +431,10 @@ struct kv_compare fence_build_range_unchanged_compare(const struct kv *kv, struc
 
 enum { FENCE_COMPARES_MIN = 2 };
 
-/*
- * Appends up to `capacity` compares that fail if a concurrent write invalidates the computed
- * impact, and returns their number. `capacity` is at least FENCE_COMPARES_MIN. If m->structural is
- * set, also adds a put of the fence key to the transaction.
- */
+/* Appends up to `capacity` compares that fail if a concurrent write invalidates the impact analysis
+ * `m`, and returns their number. `capacity` is at least FENCE_COMPARES_MIN. If m->structural is
+ * set, also adds a put of the key "confman/fence", which makes the compares of concurrent writes
+ * fail (fence.c). */
 size_t impact_build_txn_compares(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
                                  size_t capacity, struct arena *arena);
 /* Like impact_build_txn_compares, for a raw write. deleted..deleted_end must cover all ranges

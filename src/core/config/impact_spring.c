@@ -136,9 +136,9 @@ static bool has_reference(const struct jdoc *a)
  * be an object with fields. An empty object or list is one property, like a scalar. */
 static bool hides(const struct jdoc *override, const struct jdoc *a)
 {
-    /* An object with fields has other property names than `a`, so it does not replace `a`. An empty
-     * object does, unless `a` contains a reference, which could resolve to an object with
-     * fields. */
+    /* If the override is an object with fields, Spring gives them names such as "db.port". Those do
+     * not replace `a`, whose name is just "db". An empty object does replace `a`. The exception is
+     * if `a` contains a reference, which could resolve to an object with fields. */
     if (jdoc_is(override, JDOC_OBJECT))
         return !override->n && !has_reference(a);
     return override && (override->type != JDOC_ARRAY || !override->n || a->type == JDOC_ARRAY);
@@ -275,8 +275,9 @@ static void check_override(struct impact *m, const struct impact_environment *e,
 static void visit_overrides(struct impact *m, const struct impact_value *hidden)
 {
     if (!hidden->direct && !span_equal(hidden->environment->name, BASE))
-        /* Outside "default", only configs that the transaction writes are handled here. The others
-         * change through a reference or a new ancestor, which visit_overridden handles. */
+        /* Skip an overridden config that the transaction does not write itself, unless it is in the
+         * environment "default". Such a config changes through a reference or a new ancestor
+         * environment, and visit_overridden handles those cases. */
         return;
     for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
         if (!has_ancestor(e, IMPACT_AFTER, hidden->environment))
@@ -315,9 +316,10 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     const struct impact_dependency *d = v->hidden_dependencies;
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
         impact_charge_work_budget(m, hidden.stored[IMPACT_AFTER].value.len);
-    /* If `d` is NULL, the override seems to replace every field that refers to a changed value.
-     * Check that again with the references resolved. A reference may resolve to an object, whose
-     * fields Spring merges with the override's instead of replacing them. */
+    /* If `d` is NULL, every field that refers to a changed value seems to be overridden, so that
+     * Spring clients would see no change. Verify that with the references resolved. A reference may
+     * resolve to an object, and Spring then merges that object with the override instead of
+     * replacing it. */
     if (!d && (m->ignore_values || !shows_through(m, &hidden, own, v->environment)))
         return;
     hidden.dependencies = d ? d : v->hidden_dependencies;

@@ -14,7 +14,9 @@
 
 struct level {
     struct span name;
-    struct span chain[2][ENVIRONMENT_LEVELS_MAX]; /* indexed by enum impact_side */
+    /* The environment and its ancestors, before and after the write (indexed by enum
+     * impact_side). */
+    struct span chain[2][ENVIRONMENT_LEVELS_MAX];
     size_t n_chain[2];
     bool flags_readable, rules_readable;
     /* True if the write changes a parent so that this environment becomes an ancestor or descendant
@@ -340,7 +342,9 @@ static bool flag_write_is_denied(struct prerequisite_checker *c, const struct le
     if (!flag_is_denied(c, text, kv_value(old), own))
         return false;
     struct span staged = staged_definition(c, kv_key(old));
-    c->scopes++; /* reset the visited marks that the failed search left */
+    /* Start a new search, so that the shared rules which the first comparison visited are examined
+     * again. */
+    c->scopes++;
     return !staged.len || flag_is_denied(c, text, staged, own);
 }
 
@@ -477,14 +481,16 @@ size_t prerequisite_build_compares(const struct prerequisite_checker *c, struct 
         if (!l->linked)
             continue;
         if (n == PARENT_COMPARES_MAX || used + n + FENCE_COMPARES_MIN >= KV_OPS_MAX)
-            return 1; /* no room: use only out[0], which covers all flags and shared rules */
+            /* There is no room for one compare per environment. Use only out[0], a range compare
+             * over all flags and shared rules. */
+            return 1;
         struct span prefix = flagset_key(arena, l->name, SPAN_NONE);
         out[n++] = fence_build_range_unchanged_compare(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
-    /* out[0] still covers all flags and shared rules. The flags that matter now have their own
-     * compares, so shrink out[0] to the shared rules, by starting it after the last flag. Its start
-     * key must keep the flag prefix: is_fence_compare recognizes the compare by that prefix, and
-     * exempts it from the check for read permission. */
+    /* out[0] is a range compare over all flags and shared rules. The relevant environments' flags
+     * now have their own compares, so narrow out[0] to the shared rules, which sort after the
+     * flags. Its start key must still begin with the flag prefix. By that prefix, is_fence_compare
+     * recognizes a compare that needs no read permission. */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }

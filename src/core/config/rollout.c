@@ -281,8 +281,8 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
     return true;
 }
 
-/* Returns the number of waves in the first part of the plan. That part is the waves for configs, or
- * the waves for flags if the plan changes no configs. */
+/* A plan lists its waves for configs first, and then its waves for flags. Returns the number of
+ * waves for configs, or the number for flags if the plan changes no configs. */
 static size_t count_leading_waves(const struct rollout_plan *p)
 {
     size_t n = 0;
@@ -300,10 +300,12 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
         (flags_from < p->n_waves && !guard_wave_is_small_enough_for_canary(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
-    /* With "reporters", a wave's hash range is sized by counting only those users' clients, so it
-     * could include all the other clients at once. An upgraded cluster prevents that by limiting
-     * the number of clients per wave. An older one cannot, so there the first wave must select by
-     * label. */
+    /* If the plan names "reporters", only those users' clients are counted when a wave is sized. A
+     * wave selects clients by a range of hashes, so even a small wave could include all the
+     * uncounted clients at once.
+     *
+     * An upgraded cluster prevents that by limiting the number of clients per wave (`wave_limits`).
+     * On an older cluster, the first wave must select clients by label instead. */
     if (!wave_limits && p->reporters && rollout_plan_has_change_of_kind(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
@@ -572,8 +574,9 @@ static const struct kv_version *staged_value(const struct rollout *r, struct spa
     return v;
 }
 
-/* Builds the final write of the keys. It validates again, since schemas and guards may have
- * changed. */
+/* Builds the transaction that completes a rollout by writing its new values to their keys. The
+ * values are validated again, because schemas and guards may have changed since the rollout
+ * started. Returns an error message, or NULL. */
 static const char *build_final_txn(const struct rollout *r, struct change_set *c,
                                    const struct kv *kv, struct arena *arena, struct kv_txn *txn)
 {

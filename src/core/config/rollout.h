@@ -13,7 +13,8 @@ struct rollout_start {
     const struct jdoc *body; /* the request body */
     int64_t draft;           /* id of the draft to roll out, or 0 */
     int64_t draft_edit;      /* required edit number of the draft; 0 for any */
-    bool wave_limits;        /* the cluster version allows waves with limits */
+    /* True if the cluster version supports a limit on the number of clients in a wave. */
+    bool wave_limits;
     struct rollout rollout;  /* output: the rollout to be started */
     size_t n_guard_gates;    /* output: the plan's first n_guard_gates gates come from guards */
 };
@@ -45,8 +46,9 @@ void rollout_build_txn_to_delete_staged_values(const struct rollout *r, struct a
 bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *arena,
                              struct kv_txn *out);
 
-/* True if the caller may bypass the rollout by writing `key` with now=true. The guards that require
- * the rollout decide this, even if the write does not change the stored value. */
+/* True if the caller may bypass the running rollout `r` by writing `key` with now=true. If a guard
+ * requires a rollout for that key's change, the caller needs the "approve" permission. That holds
+ * even if the write leaves the stored value unchanged. */
 bool rollout_caller_may_bypass(const struct rollout *r, struct span key,
                                const struct config_callbacks *callbacks, const struct kv *kv,
                                struct arena *arena);

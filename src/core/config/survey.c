@@ -36,7 +36,7 @@ static bool may_read(struct surveyor *s, const struct kv_range *range)
     return may;
 }
 
-/* Returns true if the value violates the schema, and then completes *f. */
+/* Returns true if the value violates the schema, and then stores the details of the error in *f. */
 static bool find_violation(struct surveyor *s, struct typed_value value, struct config_error *f)
 {
     struct jdoc_fault fault = { .why = "it is too large" };

@@ -30,8 +30,8 @@ struct variant_checker {
 
 struct search {
     struct variant_checker *check;
-    /* The shared rules in which $ref is looked up. If NULL, every $ref is assumed to return an
-     * undefined variant. */
+    /* The shared targeting rules that a "$ref" can refer to. If this is NULL, the search assumes
+     * the worst: that every "$ref" returns a variant which the flag does not define. */
     struct rule_scope *scope;
     struct span environment, missing;
     /* The flag's variants. They are not rules, but struct shared_rules offers lookup by name. */

@@ -46,8 +46,8 @@ struct consul_session {
      * host and to services on that host. */
     const struct span *node_checks, *service_checks;
     size_t n_node_checks, n_service_checks;
-    /* True if the session depends on a "serfHealth" check that was in the store when the session
-     * was created. */
+    /* True if the session depends on its node's "serfHealth" check, and that check was really
+     * registered when the session was created, rather than just implied. */
     bool has_heartbeat;
     int64_t created, modified; /* the session's create and modify revisions */
 };

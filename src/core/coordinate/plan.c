@@ -16,14 +16,17 @@ enum {
     WRITES_PER_OP = 5,
     COMPARES_PER_OP = 4,
     NESTED_OPS_MAX = 32,
-    /* Limits that keep a transaction's compares and nested operations within KV_OPS_MAX. A key that
-     * is written without being read normally gets up to three compares (guard_slot), but only one
-     * if the transaction has more than BLIND_SLOTS_MAX keys. At most SESSION_GUARDS_MAX sessions
-     * get a compare. */
+    /* These two limits keep a transaction's compares and nested operations within KV_OPS_MAX.
+     *
+     * A key that is written without being read normally gets three compares, which tolerate
+     * concurrent writes to its value (guard_slot). In a transaction with more than BLIND_SLOTS_MAX
+     * keys, it gets one stricter compare instead. At most SESSION_GUARDS_MAX sessions get a compare
+     * that checks that they still exist. */
     BLIND_SLOTS_MAX = 8,
     SESSION_GUARDS_MAX = 16,
-    /* Limits the results that repeat keys of an earlier get-tree. Otherwise a small request could
-     * block the event loop while it encodes the same tree 64 times. */
+    /* Limit on the total size of the results for keys that an earlier get-tree in the same
+     * transaction has already covered. Without it, a small request could read the same large tree
+     * 64 times and block the event loop. */
     REPEATED_BYTES_MAX = 64 << 20,
 };
 
@@ -42,7 +45,9 @@ struct slot {
     /* True to store the key's metadata without the key's lease, so that the lock delay survives
      * when the key expires. */
     bool outlives;
-    bool orphaned; /* see consul_kv_key_has_orphaned_metadata */
+    /* True if the key was deleted but has left metadata behind, such as flags or a lock, that must
+     * be cleaned up. */
+    bool orphaned;
 };
 
 struct plan {

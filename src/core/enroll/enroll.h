@@ -38,7 +38,8 @@ bool enroll_is_valid_host(struct span text);
 
 /* ---- the token, as the operator gets it ---- */
 
-enum enroll_kind { ENROLL_MEMBER = 1, ENROLL_REGION }; /* what a token admits */
+/* Whether a join token admits a new member of this cluster or a new region. */
+enum enroll_kind { ENROLL_MEMBER = 1, ENROLL_REGION };
 
 struct enroll_token {
     uint8_t kind;

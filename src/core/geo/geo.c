@@ -9,7 +9,9 @@
 #include "core/catalog/catalog.h"
 #include "core/region/table.h"
 
-#define LEAF (UINT32_C(1) << 31) /* set if a link is a rule index rather than a node index */
+/* This bit marks a child link in the trie as a leaf. The link then holds the index of a geo map
+ * rule instead of the index of a node. */
+#define LEAF (UINT32_C(1) << 31)
 enum { CODES = 26 * 26, JUMP_BITS = 16, STRIDE_BITS = 4, SPARE_SHIFT = 28 };
 
 struct list {
@@ -32,8 +34,9 @@ struct trie {
     uint32_t root;
 };
 
-/* A 16-way node, which stands for four levels of the binary trie. A leaf may lie fewer than four
- * levels down. Its link then holds the number of unused levels, in the bits from SPARE_SHIFT up. */
+/* A trie node that consumes four address bits at once, and so has 16 child links. A lookup may
+ * reach a leaf with fewer than four bits. The leaf's link then also holds the number of address
+ * bits that were not needed, shifted left by SPARE_SHIFT. */
 struct stride {
     uint32_t link[1 << STRIDE_BITS];
 };
@@ -58,7 +61,9 @@ struct geo {
      * indexing `jumps` with the first 16 bits of the address. */
     VEC(struct stride) strides;
     uint32_t root, jumps[1 << JUMP_BITS];
-    uint8_t jump_bits[1 << JUMP_BITS]; /* address bits consumed to reach each link in `jumps` */
+    /* For each entry of the IPv4 shortcut table `jumps`, the number of address bits that a lookup
+     * has consumed when it continues from there. */
+    uint8_t jump_bits[1 << JUMP_BITS];
 };
 
 bool geo_is_ipv4(const uint8_t address[16])

@@ -11,7 +11,9 @@
 #include "core/kv/kv_int.h"
 
 struct birth {
-    int64_t create_revision; /* identifies which creation of the key this describes */
+    /* The revision that created the key. It tells the creations apart if the key was deleted and
+     * created again. */
+    int64_t create_revision;
     int64_t at_ms;
     uint32_t author;
     bool known;

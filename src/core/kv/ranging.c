@@ -9,7 +9,9 @@ struct kv_ranging {
     struct buf bytes;
     struct kv_range_plan plan;
     const struct kv_key *next; /* NULL once the scan is finished */
-    bool counted;              /* the count was computed before the scan */
+    /* True if result.count, the number of keys in the range, was computed in advance, so that the
+     * scan need not count them. */
+    bool counted;
     VEC(const struct kv_version *) found;
     struct kv_range_result result;
 };

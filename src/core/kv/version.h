@@ -22,9 +22,13 @@ struct kv_version {
      * version plus that offset (kv_cumulative_version). */
     bool based : 1;
     bool stamped : 1; /* a replication timestamp is stored, as the key is shared by regions */
-    /* distance back to the key, in words; 0 if the version has a kv_detail */
+    /* If this version shares one allocation with its key, this is its offset from the key, in units
+     * of 8 bytes. It is 0 for a separately allocated version, which is preceded by a struct
+     * kv_detail. */
     uint32_t embedded : 5;
-    /* The author's id. In an embedded version, the low KV_SUB_BITS hold kv_sub_revision. */
+    /* The id of the user who wrote this version. If `embedded` is nonzero, the id is shifted left
+     * by KV_SUB_BITS, and the low bits hold the write's position within its revision
+     * (kv_sub_revision). */
     uint32_t writer : 20;
     uint8_t value[];
 };
@@ -32,7 +36,9 @@ struct kv_version {
 enum { KV_SUB_BITS = 8 };
 
 struct kv_detail {
-    uint32_t key_low, older_low; /* low bits of two 48-bit addresses; see key_of and key_older */
+    /* The low 32 bits of two 48-bit pointers: to the version's key, and to that key's older
+     * versions. See key_of and key_older. */
+    uint32_t key_low, older_low;
     uint16_t key_high, older_high;
     uint32_t sub;
     int64_t create_revision, version, updated_at_ms;

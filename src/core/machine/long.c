@@ -150,7 +150,9 @@ static bool write_step(struct machine *m, struct machine_long *l, size_t budget)
     return true;
 }
 
-/* Classifies the new changes now, while they are still in the CPU cache. */
+/* Sorts the key changes made since the last call into lists: puts, changes to confman's own keys,
+ * and deletions of keys with a lease. This is done after each step, while the changes are still in
+ * the CPU cache. */
 static void classify_changes(struct machine *m, struct machine_long *l)
 {
     struct machine_done *d = &l->done;

@@ -5,8 +5,9 @@
 
 /* creates the replication state if there is none */
 void machine_open_region_replication_state(struct machine *m);
-/* Enables the replication rules of the cluster version. A checkpoint does not store them, and the
- * leader may need them before it applies a command. */
+/* Turns on the cross-region replication features that the current cluster version supports. A
+ * checkpoint does not store these switches, and the leader may need them before it applies its next
+ * command. */
 void machine_set_region_rules_for_cluster_version(struct machine *m);
 /* Call at the start of each command if the machine has a replication state. `err` is the result of
  * the earlier checks. Operations on CRDT keys in the request are replaced by their results. */

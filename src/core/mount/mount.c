@@ -194,9 +194,9 @@ static bool add_record(void *context, struct span key, const struct kv_version *
     return true;
 }
 
-/* True if mount record a wins a conflict with b. The record that the newer home region wrote
- * (higher era) wins. On a tie the path that sorts first wins, so a path beats the paths below
- * it. */
+/* True if the Vault mount record `a` wins a conflict with `b`. If two home regions wrote them, the
+ * region that became the home later wins; its record has the higher `era`. On a tie the path that
+ * sorts first wins, so "a" beats "a/b". */
 static bool wins(const struct mount *a, const struct mount *b)
 {
     return a->era != b->era ? a->era > b->era : strcmp(a->path, b->path) < 0;

@@ -1,5 +1,6 @@
-/* Encodes and receives beats, the heartbeat payloads in which regions report their replication
- * positions. The beats decide which streams may flow and which tombstones can be dropped. */
+/* Encodes and receives the heartbeats ("beats") between regions. In a heartbeat, a region reports
+ * which replication records it has applied. These reports decide whether records may be exchanged
+ * with that region, and which tombstones can be dropped. */
 #include "core/region/sync_int.h"
 
 enum { BEAT_FORMAT = 1 };
@@ -55,8 +56,9 @@ struct sync_peer *sync_peer_find(const struct region_sync *sync, struct span nam
     return NULL;
 }
 
-/* Adds a peer for each new region. Peers are kept after they leave the table, because status
- * requests still report how many of their records were lost. */
+/* Creates a struct sync_peer for each region that is new in the region table. The struct is kept
+ * after its region is removed, because status requests still report how many of that region's
+ * replication records were lost. */
 void sync_add_peers_from_table(struct region_sync *sync)
 {
     const struct region_state *s = *sync->state;
@@ -163,10 +165,13 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
            !sync_lookup_chain_hash(y, group, origin, number, &chain);
 }
 
-/* True if the peer's records from the writer `origin` may differ from ours. `tail` is the last such
- * record that the peer has. The usual sign is a different chain hash. If the records are our own
- * and we no longer have the hash to compare, a fork is assumed too, because only this region can
- * detect a rollback of its own disk (BRANCH_UNKNOWN in renew.c). */
+/* True if a peer region's replication records from the writer id `origin` may differ from our
+ * copies. `tail` is the last such record that the peer has. Normally this compares the cumulative
+ * hashes of the records up to `tail`.
+ *
+ * If we wrote the records ourselves and no longer have that hash, they are assumed to differ. Our
+ * disk may have been rolled back, and no other region can detect that (BRANCH_UNKNOWN in
+ * renew.c). */
 static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_t origin,
                             struct history_position tail)
 {

@@ -2,8 +2,9 @@
  * picks the source region. */
 #include "core/region/sync_int.h"
 
-/* How long to delay anti-entropy, so that the streams can deliver the missing records or a source
- * region appears that has all of our records. */
+/* How long a region that lacks replication records waits before it starts anti-entropy. Meanwhile
+ * normal replication may deliver the records. Or a better region to copy from may appear: one that
+ * has all the records that we have. */
 enum { SOURCE_WAIT_MS = 3000 };
 /* How long a region that must catch up waits for a better source, when the available one has
  * outdated data. The better source may be busy switching to a new writer id. */
@@ -94,9 +95,9 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
         bool outdated = is_outdated_source(y, g, group);
         if (outdated && y->now_ms - y->needy_ms[group] < NEWER_SOURCE_WAIT_MS)
             return 0;
-        /* If some of our writes were discarded (`voids`), we need back the values that they
-         * overwrote. Those can come from any record, so prefer a source that has all the records
-         * that we have. */
+        /* `voids` means that some writes in this region were discarded. We must then get back the
+         * values that those writes overwrote, which can come from any earlier replication record.
+         * So prefer a source region that has every record that we have. */
         bool covers = region_vector_dominates(&g->heads.applied, &s->groups[group].applied);
         return covers || waited || !s->groups[group].voids
                    ? 1 + 4 * covers + 2 * !outdated + !g->comparing

@@ -85,10 +85,10 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
     return c->prefix.len && region_prefix_has_leases(s, c->prefix) ? ERR_REGION_LEASE : ERR_OK;
 }
 
-/* Prevents the table change `c` from adding regions to a replication group that some prefix is
- * moving out of. The regions of that group still answer reads for the moving prefix, and a newly
- * added region would not have its keys. With `force` set, `c` moves its own prefix to a different
- * group instead of extending this one. */
+/* Keeps the region table change `c` from adding regions to a replication group while some key
+ * prefix is moving out of that group. The group's regions still answer reads for the moving prefix,
+ * and an added region would not have its keys. Setting c->force makes `c` put its own prefix in a
+ * different group instead. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
     if (region_has_copy_recovery(s) && region_change_only_adds_to_reused_group(state_table(s), c))
@@ -113,8 +113,9 @@ static enum err apply_table_change(struct execution *x, const struct regions_cal
         return ERR_REGION_PENDING; /* the region table changed after the proposal */
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
-    /* With `force`, another region takes over the prefixes whose existing keys we have not finished
-     * replicating, because our own copies may be outdated. */
+    /* REGION_CHANGE_RENEW gives this region a new writer id, for example after a restore, so our
+     * data may be outdated. We may still have the task of sending a prefix's existing keys to the
+     * other regions. Setting `force` hands that task to another region. */
     if (c.kind == REGION_CHANGE_RENEW)
         c.force = region_has_copy_recovery(x->s);
     protect_previous_groups(x->s, &c);
@@ -147,18 +148,19 @@ static enum err do_table(struct execution *x)
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         region_update_streams_on_table_change(
             s, s->recovery_rules ? before : (struct state_before_table_change){ 0 });
-    /* This cluster was restored from a backup, so record the restore as the reason why it needs a
-     * new writer id. If the backup predates the region's current id or its rejoin, the new table
-     * looks like evidence of a fork. But there is no fork, because the restored cluster has written
-     * nothing. */
+    /* If this cluster was restored from a backup, record the restore as the reason why it needs a
+     * new writer id. The code above may have recorded a forked history as the reason instead. That
+     * happens if the backup is older than the region's current writer id or its last rejoin. But
+     * nothing has forked, because the restored cluster has not written anything. */
     if (s->table->restore_rules && (new_cluster || before.restored) &&
         s->table->renewing != REGION_END_RESTORED &&
         region_self_is_in_replication_group(s, AUTH_GROUP))
         region_table_pause_shared_writes(s->table, REGION_END_RESTORED, around.now_ms);
     if (cut != state_table(s)->cut) {
-        /* Check whether a disk rollback made us forget that we confirmed this rule change. Our own
-         * proposal is exempt: it takes effect immediately only if there is no other region, and
-         * then it was never confirmed. */
+        /* A prefix's sharing rule has changed, which every region must confirm first. If we do not
+         * remember confirming it, our disk was rolled back. Skip this check for our own proposal
+         * (REGION_DO_CHANGE). That takes effect here only if there is no other region, and so
+         * without any confirmation. */
         if (x->c->kind != REGION_DO_CHANGE)
             region_pause_writes_if_disk_rolled_back(s, confirmed, x->now_ms);
         region_move_crdt_parts_to_new_group(s);

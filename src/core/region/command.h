@@ -11,8 +11,9 @@
 enum region_command_kind {
     /* The commands from here to REGION_DO_RESTAMP are proposed by node/replication. The first three
      * also carry the cluster id and the seal key's fingerprint (`cluster`, `proof`). */
-    /* Changes the region table. bytes: from region_change_encode; chain: for REGION_CHANGE_SWITCH,
-     * the table version on which the leader based the change. */
+    /* Changes the region table. `bytes` is the change, encoded by region_change_encode. If the
+     * change activates a prefix's new sharing rule (REGION_CHANGE_SWITCH), `chain` is the version
+     * that the table must still have. */
     REGION_DO_CHANGE = 1,
     /* Applies another region's gossip about the region table. `bytes` is the message. `flag` says
      * to adopt the sender's table after a split brain. `number` is a bit mask of the groups whose
@@ -32,11 +33,13 @@ enum region_command_kind {
      * with corrected timestamps. */
     REGION_DO_RESTAMP,
     /* The leader's replication loop (sync.h) proposes the kinds from here on. */
-    /* Advances the vector of records that all regions have. group: the replication group; number:
-     * regions_change_counter; bytes: the vector. */
+    /* Advances the version vector of the records that all regions of `group` have. `bytes` is the
+     * new vector. `number` is the value of regions_change_counter when the vector was computed, to
+     * detect a change of the region table since. */
     REGION_DO_STABLE,
-    /* Rewrites a key in a new record. number: enum region_space; bytes: the key; chain: after
-     * REGION_DO_RESTAMP, the new timestamp. */
+    /* Replicates an existing key again, in a new replication record. `bytes` is the key, and
+     * `number` is its kind (enum region_space). If timestamps from a wrong clock are being
+     * corrected (REGION_DO_RESTAMP), `chain` is the key's new timestamp. */
     REGION_DO_REISSUE,
     /*
      * Begins an anti-entropy comparison of `group`. chain: the comparison's id, or 0 to abort it;
@@ -77,8 +80,9 @@ enum region_command_kind {
     /* Deletes an entry left over from an earlier sharing rule of its prefix (reshare.c). number:
      * enum region_space; bytes: the key; flag: from region_value_is_from_stale_backup. */
     REGION_DO_LEFTOVER,
-    /* Cancels a restamp before the switch to a new writer id, and resumes writes. number:
-     * regions_change_counter. Since cluster version 24. */
+    /* Cancels the correction of timestamps from a wrong clock (REGION_DO_RESTAMP), and resumes
+     * writes. This is possible only before the region switches to a new writer id. `number` is the
+     * value of regions_change_counter. Added in cluster version 24. */
     REGION_DO_CANCEL_RESTAMP,
     REGION_DO_KINDS
 };

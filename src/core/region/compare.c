@@ -121,7 +121,9 @@ void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t 
     sync_start_or_end_exchange_with_peer(sync, p);
     region_encode_group_replication_positions(*sync->state, group, !p,
                                               sync_get_scratch_buffer(sync));
-    if (!p) { /* we are alone in the group, so just remove our discarded entries */
+    if (!p) {
+        /* The replication group has no other region to compare with, so this run only removes our
+         * discarded writes. */
         propose(sync, REGION_DO_COMPARE, 0, buf_all(&sync->bytes));
         c->phase = BEGUN;
         return;
@@ -334,9 +336,10 @@ static bool needs_command(const struct region_state *s, const struct comparison 
                       : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
 
-/* Undoes a discarded local write before the source region's entry `theirs` is merged. If the value
- * that the discarded write overwrote is newer than `theirs`, this proposes to restore that value.
- * `theirs` then loses to it, and becomes a conflict unless we had already seen `theirs`. */
+/* Call this before merging `theirs`, the source region's entry for a key. Our last write to that
+ * key may have been discarded. If the value that it overwrote is newer than `theirs`, this proposes
+ * to restore that value first. `theirs` then loses to the restored value, and is stored as a
+ * conflict unless we had already seen `theirs`. */
 static void restore_hidden_winner(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -439,9 +442,10 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
-    /* An entry from the prefix's previous sharing rule was once in every region, so the source can
-     * lack it only because the key was deleted. That is not a conflict. Replacing the entry with a
-     * tombstone avoids storing one, and reshare.c removes the tombstone later. */
+    /* If our entry was replicated under the prefix's previous sharing rule, every region once had
+     * it. The source region can then lack it only because the key was deleted, which is not a
+     * conflict. Replace the entry with a tombstone, so that no conflict is stored. reshare.c
+     * removes the tombstone later. */
     if (region_entry_replicated_by_old_prefix_rule(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
                                                region_entry_find_prefix_rule(*y->state, &here))) {

@@ -237,10 +237,10 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         write.number = 0;
     }
     arena_open_small(&arena, s->alloc);
-    /* A conflict must not keep the data of a secret's destroyed versions, so erase them. The
-     * exception is a conflict that arose from enforcing a revocation. That enforcement leaves
-     * revocation markers for versions that the conflict must keep, and erasing would remove those
-     * too. */
+    /* If the losing write is a secret, erase its destroyed versions, so that the conflict does not
+     * keep their data. The versions to erase are found by their revocation markers. Skip this if
+     * the conflict comes from enforcing a revocation (`revoked`), because there are then also
+     * markers for versions that the conflict must keep. */
     if (!revoked)
         revocation_erase_destroyed_secret_versions(s, &write, &arena);
     struct region_entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);

@@ -148,9 +148,10 @@ int region_entry_compare_write_order(const struct region_state *s, const struct 
                            a->number };
     const uint64_t y[] = { region_count_home_moves_before_entry(s, b), b->hlc, b->origin,
                            b->number };
-    /* For revocation markers, ignore the number of home moves, so that the later marker wins. An
-     * expelled region replicates its markers again when it is no longer the home region. They then
-     * have too low a number of moves, and could lose to older markers. */
+    /* Writes are normally ordered first by how often the home region had moved (index 0). Skip that
+     * for revocation markers, the tombstones that replicate a revocation, so that the later marker
+     * wins. An expelled region sends its markers again when it is no longer the home. Their count
+     * of moves is then too low, and they could lose to older markers. */
     for (size_t i = s->rejoin_rules && entry_is_marker(a) ? 1 : 0; i < 4; i++)
         if (x[i] != y[i])
             return x[i] < y[i] ? -1 : 1;
@@ -199,10 +200,11 @@ static void store_part(struct region_state *s, const struct region_entry *e)
     crdt_flush_merged_value_of_previous_key(s, crdt_key_from_part_name(e->key));
 }
 
-/* True if storing `e` would replace a revocation marker whose record was discarded, and which this
- * region must still replicate again. `e` is then either empty, because the other regions lack the
- * marker, or an older marker. An older one can exist because a region that revokes the same grant
- * twice uses the same marker key both times. */
+/* True if storing `e` would overwrite a revocation marker (a tombstone that replicates a
+ * revocation) that this region must still send again, because its replication record was discarded.
+ *
+ * There are two cases. `e` is empty, because the other regions lack the marker. Or `e` is an older
+ * marker with the same key, because this region revoked the same access twice. */
 static bool would_lose_revocation(const struct region_state *s, const struct region_entry *e)
 {
     if (!entry_is_marker(e) || !revocation_marker_will_be_resent(s, e->key))

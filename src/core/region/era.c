@@ -9,8 +9,9 @@
 
 enum {
     ERA_RANKS = REGIONS_MAX,
-    /* The most takeovers that one command records. A home region records extra takeovers of its own
-     * prefix to reach a higher range of version numbers (era.h). */
+    /* Each takeover by a home region moves a prefix to a higher range of version numbers (era.h).
+     * To skip ranges that are already used, a home region records dummy takeovers. This is the most
+     * that one command records. */
     ERA_TAKEOVERS_MAX = 1000,
     ERA_MAX = 90000000, /* keeps versions below 2^53, so that they are exact in JavaScript */
 };
@@ -139,9 +140,12 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
     return false;
 }
 
-/* Calling start_eras is enough to get an unused range of version numbers, even if the prefix
- * already uses ranges and the call does nothing. The range is computed from the region table's
- * version, and that version rose when the data loss retired a writer id. */
+/* Moves the prefix to an unused range of version numbers (era.h) if its home region may have lost
+ * writes.
+ *
+ * start_eras does nothing if the prefix already uses such ranges, but the range is new in that case
+ * too. It is computed from the region table's version, which rose when the region that lost data
+ * had its writer id retired. */
 void failover_epoch_bump_after_data_loss(struct region_state *s,
                                          const struct region_prefix_rule *rule,
                                          struct span earlier_home, int64_t now_ms)
@@ -156,9 +160,10 @@ void failover_epoch_bump_after_data_loss(struct region_state *s,
         start_eras(s, rule, now_ms);
 }
 
-/* The current range of version numbers (era.h) is unused on both sides of the fork, so `e` can take
- * a number from it. The range is computed from the region table's version, which rose when this
- * region switched to a new writer id. */
+/* Gives a new version number to `e`, a write that is replicated again after this region's history
+ * forked. The number comes from the current range of version numbers (era.h), which neither side of
+ * the fork has used. That range is new because it is computed from the region table's version,
+ * which rose when this region switched to a new writer id. */
 void region_assign_new_entry_version_after_fork(struct region_state *s, struct region_entry *e,
                                                 int64_t now_ms)
 {
@@ -273,8 +278,10 @@ void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms
             regions_get_key_failover_epoch(r, rule->prefix) ||
             !span_equal(regions_get_home_region_status(r, rule).region, regions_local_name(r)))
             continue;
-        /* If `heir` equals `founder`, this region took the prefix over from a failed region. That
-         * region may still be writing, so treat the takeover as a forced move. */
+        /* `founder` is the region that sends the prefix's existing keys to the others, and `heir`
+         * is its fallback. If they are equal, this region has taken over from a failed region. That
+         * region may still be writing, so start a separate range of version numbers, as after a
+         * forced move of the home. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
         failover_epoch_raise_above_existing_versions(s, rule, now_ms);

@@ -40,11 +40,12 @@ static struct entry_list entries_below(struct region_state *s, struct span prefi
     return list;
 }
 
-/* True if a deletion marker lists some of the transit key versions in `value`. Archiving those
- * versions would not keep them usable.
+/* `value` holds the versions of a Vault transit key. Returns true if a deletion marker (a key under
+ * KEYRING_DELETED) lists any of them. Archiving such a version would not keep it usable.
  *
- * If a key is deleted and created again, the deletion marker arrives before the new key. The
- * marker's record is older, and anti-entropy copies keys in ascending order. */
+ * If a transit key is deleted and created again, the marker always arrives before the new key.
+ * Normal replication sends the older write first, and anti-entropy copies keys in ascending
+ * order. */
 static bool has_deleted_version(struct region_state *s, struct span ring_key, struct span value)
 {
     struct secret_keys keys;
@@ -69,7 +70,9 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
         conflict_add(s, AUTH_GROUP, archived, marker, "revoked");
 }
 
-/* A marker's key is KEYRING_DELETED, the name of the transit key, two slashes and a hash. */
+/* Saves archived versions of a transit key as a conflict if a deletion marker makes them unusable.
+ * `key` can be either the archive entry or the marker. A marker's key consists of KEYRING_DELETED,
+ * the name of the transit key, two slashes and a hash. */
 void keyring_add_conflict_if_archive_deleted(struct region_state *s, struct span key)
 {
     enum { HASH_DIGITS = 16 };
@@ -135,8 +138,9 @@ bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct 
     return loss.only_keys;
 }
 
-/* The result is false below cluster version 24. Older releases store no conflict for a deleted
- * archive entry, and all members must compute the same state. */
+/* True if `e` holds archived versions of a Vault transit key. Always false below cluster version
+ * 24: older releases store no conflict when such an entry is deleted, and all members must compute
+ * the same state. */
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
                                                const struct region_entry *e)
 {

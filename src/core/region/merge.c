@@ -61,7 +61,8 @@ bool replication_positions_decode(struct span bytes, struct arena *arena,
     return decoder_consumed_all_input(&in);
 }
 
-/* True if this region may accept all records up to the peer's stream positions. */
+/* `heads` lists the last replication record that a peer region has from each writer. Returns true
+ * if this region is allowed to accept all records up to those. */
 static bool heads_acceptable(const struct region_state *s, uint32_t group,
                              const struct replication_positions *heads)
 {
@@ -182,7 +183,8 @@ bool anti_entropy_must_discard_entry(const struct region_state *s, uint32_t grou
            region_is_initial_sync_done(s->table, region_entry_find_prefix_rule(s, local));
 }
 
-/* Finds the newest valid value before the revision. Fails if a deletion lies in between. */
+/* Finds the key's newest value before `revision` that was replicated and has not been discarded.
+ * Returns false if there is none, or if the key was deleted between that value and `revision`. */
 static bool valid_before(const struct region_state *s, struct span key, int64_t revision,
                          struct region_entry *out)
 {
@@ -256,10 +258,10 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     } else if (here.fate) {
         replace(s, group, &here, theirs, false);
     } else if (!here.there) {
-        /* We have neither a value nor a tombstone for the key. If we have never applied the
-         * source's write, store it. If we have, the key was deleted here afterwards and must stay
-         * deleted. The exception is a deletion that was itself discarded after a fork
-         * (`gave_up`). */
+        /* We have neither a value nor a tombstone for the key. Store the source region's write if
+         * we have never applied it. If we did apply it, the key was deleted here afterwards and
+         * must stay deleted. The exception (`gave_up`) is when that deletion was discarded because
+         * a region's history had forked. */
         bool gave_up =
             g->voids && !theirs->past && region_vector_dominates(&g->theirs, &g->applied);
         if (!known_here || gave_up)

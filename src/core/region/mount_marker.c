@@ -1,4 +1,5 @@
-/* Maps between the records of Vault mounts and the keys of their markers (mount_marker.h). */
+/* Maps between a Vault mount's record, which is stored by path, and the UUID-based key under which
+ * restrictions of the mount are replicated (mount_marker.h). */
 #include "core/region/mount_marker.h"
 #include "base/format.h"
 #include "core/mount/mount.h"

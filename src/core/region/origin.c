@@ -150,9 +150,9 @@ void region_update_streams_on_table_change(struct region_state *s,
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
             reconcile_row_with_table(s, s->rows.items[i], before);
-    /* Rows marked FATE_REISSUE hold discarded writes that this region was going to replicate again.
-     * If the new table has cancelled that by retiring our writer id, report the remaining writes as
-     * conflicts instead. */
+    /* A writer state with FATE_REISSUE stands for discarded writes that this region was going to
+     * replicate again. The new region table may have cancelled that by retiring our writer id. In
+     * that case, report the remaining writes as conflicts instead (FATE_REVIEW). */
     for (struct writer_state *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate == FATE_REISSUE && !s->table->reissuing) {
             row->fate = FATE_REVIEW;

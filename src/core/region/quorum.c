@@ -8,8 +8,9 @@
 
 enum {
     SILENT_MS = 3000, /* a region that is silent for longer is not expected to vote */
-    /* The longest wait for the remaining regions' votes once a majority has voted (see quorum.h).
-     * The extra 100 ms allow for clock drift. */
+    /* While some region may be below cluster version 12, a request that has a majority still waits
+     * up to this long for the remaining regions' votes. quorum.h explains why. The extra 100 ms
+     * allow for clock drift. */
     LINGER_MAX_MS = REGION_FRESH_MS + 100,
 };
 

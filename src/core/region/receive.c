@@ -87,12 +87,13 @@ region_may_propose_remote_record(const struct region_state *s,
     return outcome == REGION_APPLIED ? REGION_PROPOSE : REGION_RESUBSCRIBE;
 }
 
-/* True if the region that wrote `op` had already applied the local entry `here`, so that the two
- * writes are not concurrent.
+/* True if the region that wrote `op` had already applied our entry `here`, so that the two writes
+ * are not concurrent.
  *
- * This is normally decided by record number. But if the writer of `here` has forked, both sides of
- * the fork use the same numbers. So for an `op` that was written before the fork was resolved,
- * `here` counts as seen only if it precedes the fork. */
+ * This is normally decided by record number. But the history of the region that wrote `here` may
+ * have forked, for example by a disk rollback. One number can then stand for two different records.
+ * So if `op` was written before the fork was resolved, `here` counts as applied only if it precedes
+ * the fork. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct region_entry *op,
                      const struct region_record *r, const struct region_entry *here)
 {

@@ -91,7 +91,8 @@ enum {
     REGION_REQUEST_BYTES = 16,
     /* A record is one command in the receiver's log, so it must stay below COMMAND_BYTES_MAX. */
     REGION_RECORD_BYTES_MAX = (30 << 20) - 1024,
-    /* The limit for a record's operations. The rest is reserved for the author and the vectors. */
+    /* Size limit for the operations in one replication record. The rest of REGION_RECORD_BYTES_MAX
+     * is reserved for the author's name and the version vectors. */
     REGION_OPS_BYTES_MAX = 29 << 20,
 };
 
@@ -323,7 +324,9 @@ struct region_conflict {
     struct span value; /* the losing value */
     /* For a secret: when the conflict was recorded, or 0 before cluster version 21. */
     int64_t recorded_ms;
-    bool after_removal; /* caches region_conflict_is_for_deleted_secret */
+    /* True if the conflict is about a secret that another region had already removed when the
+     * conflict was recorded. This is the saved result of region_conflict_is_for_deleted_secret. */
+    bool after_removal;
 };
 /* Decodes the value of a conflict key. Spans point into it or the arena. May return ERR_CORRUPT. */
 enum err region_conflict_decode(struct span bytes, struct arena *arena,

@@ -1,4 +1,5 @@
-/* Chooses the region from which the leader receives a stream; see relay.h. */
+/* Chooses the region from which the leader receives a writer's replication records: the writing
+ * region itself, or another that relays them. See relay.h. */
 #include "core/region/relay.h"
 
 enum {

@@ -36,7 +36,8 @@ struct region_relay {
     int64_t wanting_ms, stay_ms;
 };
 
-/* Returns the index of the offer to receive the writer's records from, or -1. Call every 100 ms. */
+/* Chooses the region from which to receive one writer's replication records. Returns its index in
+ * c->offers, or -1 if there is none. Call this every 100 ms. */
 int region_relay_choose_region_to_pull_from(struct region_relay *r,
                                             const struct region_relay_candidates *c,
                                             int64_t now_ms);

@@ -145,8 +145,9 @@ static struct history_position own_tail(const struct region_sync *y, uint32_t gr
                                   region_get_applied_chain_hash(s, group, s->table->origin) };
 }
 
-/* Whether a region's copy of our stream matches our own history. BRANCH_UNKNOWN means that a fork
- * was detected, but the chain hash needed to compare the two has since been lost. */
+/* Says whether another region's copy of the replication records that we wrote matches our own copy.
+ * BRANCH_UNKNOWN means that a fork was detected, but the cumulative hash needed to compare the two
+ * copies has since been lost. */
 enum branch { BRANCH_OURS, BRANCH_OTHER, BRANCH_UNKNOWN };
 
 static enum branch branch_of(const struct region_sync *y, const struct report *r)
@@ -176,8 +177,9 @@ static const struct report *furthest_report(const struct region_sync *y, uint32_
     return best;
 }
 
-/* Starts querying the next region that has the surviving history of our stream. The regions'
- * reports are searched from index `from`. Returns false if there is no such region. */
+/* Picks the next region to query in the binary search for the point where our history forked. The
+ * region must have the version of our records that will be kept. Candidates are taken from
+ * t->reports, starting at index `from`. Returns false if there is none. */
 static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t from)
 {
     const struct regions *t = (*y->state)->table;
@@ -225,10 +227,10 @@ static void end_group(struct region_sync *y, struct bisection *b)
     struct writer_final_position *e = &b->endings[b->group];
     e->common = (struct history_position){ b->common, e->last.chain };
     e->uncertain = b->high > b->common ? b->high : 0;
-    /* Make sure that the group stays marked as having discarded entries, because discarded users,
-     * roles and credentials are not replicated again (reissue.c). Any nonzero `uncertain` keeps
-     * that mark. We use 1, the smallest, because records up to that number also become conflicts
-     * (review_uncertain_records). */
+    /* After a fork, discarded users, roles and credentials are not replicated again (reissue.c). So
+     * their replication group must stay marked as having discarded entries, which any nonzero
+     * e->uncertain ensures. Use the smallest value, 1, because the discarded records up to that
+     * number also become conflicts (review_uncertain_records). */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
         regions_all_confirmed_min_cluster_version(t))
         e->uncertain = 1;

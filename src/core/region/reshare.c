@@ -80,10 +80,10 @@ bool region_conflict_loser_repeats_existing_value(const struct region_state *s,
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, loser);
     if (is_copy(s, rule, loser))
         return winner->there && winner->hlc > loser->hlc;
-    /* The rule may have changed a second time while this region was removed, so `loser` may be a
-     * copy that we made for the previous rule. Such a copy is redundant if that rule's fallback
-     * region (`heir`) has not failed since, because that region then finished the copying in our
-     * place. */
+    /* After a prefix's sharing rule changes, one region sends the prefix's keys again. `loser` may
+     * be a copy that we sent for the previous rule, if the rule changed once more while this region
+     * was removed. That rule's fallback region (`heir`) then finished sending in our place. So our
+     * copy is redundant, unless the fallback region has failed since. */
     const struct region_table *former = &s->table->former.table;
     const struct region_prefix_rule *was =
         rule ? region_get_prefix_rule(former, rule->prefix) : NULL;
@@ -225,9 +225,9 @@ static bool restore_is_only_failure(const struct region_state *s, struct backup_
            writer_ids_are_of_same_region(backup.origin, s->table->origin);
 }
 
-/* When a region is removed, all records of a group in which it was alone are discarded. That
- * includes writes to a prefix that had since moved to another group. Those writes are not lost if
- * their writer had already copied the prefix there. */
+/* When a region is removed, its writes are discarded in every replication group that had no other
+ * region. Some of those writes may be to a prefix that has since moved to another group. They are
+ * not lost if the removed region had already copied the prefix's keys to the new group. */
 bool region_entry_was_resent_after_rule_change(const struct region_state *s,
                                                const struct region_entry *e)
 {

@@ -14,9 +14,9 @@
 
 /* ---- the floor ---- */
 
-/* True if another region's last heartbeat shows that it has applied the record `dot`. A heartbeat
- * also reports the sender's highest timestamp, so we then know an upper bound for the record's
- * timestamp. */
+/* True if some other region has applied the replication record with the id `dot`, according to its
+ * last heartbeat. A heartbeat also carries the sender's highest timestamp, so we then know an upper
+ * bound for the record's timestamp. */
 static bool is_reported(const struct region_sync *y, uint32_t group, struct region_record_id dot)
 {
     for (size_t i = 0; i < y->peers.n; i++) {
@@ -89,11 +89,14 @@ static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64
     return p && !p->groups[group].comparing;
 }
 
-/* True if the heartbeats received so far give an upper bound (region_sync_max_replicated_hlc) for
- * the timestamps of all records that we keep. `endings` says how many of our own records are kept
- * in each group. If `fresh` is set, every region has sent a heartbeat since we stopped writing, and
- * the bound already covers each sender's own records. Groups that only this region stores are
- * skipped, because no other region can report or write their records. */
+/* True if the highest timestamp in the other regions' heartbeats (region_sync_max_replicated_hlc)
+ * is known to be an upper bound for all replication records that we keep. It is for each record
+ * that some heartbeat reports as applied.
+ *
+ * `endings` says how many of our own records are kept in each group. Set `fresh` if every region
+ * has sent a heartbeat since we stopped writing. The bound then already covers each sender's own
+ * records. Groups that only this region stores are skipped, because no other region can report or
+ * write their records. */
 static bool floor_is_complete(const struct region_sync *y,
                               const struct writer_final_position *endings, bool fresh)
 {
@@ -117,8 +120,9 @@ enum restamp_step clock_correction_check_ready_for_new_writer(
     struct region_sync *sync, const struct writer_final_position *last_record_by_group,
     uint64_t *valid_hlc)
 {
-    /* The wait needs a timeout, because some missing records can arrive only through anti-entropy,
-     * which does not run during a restamp. */
+    /* How long to wait for the other regions' missing records before giving up. Some records can
+     * arrive only through anti-entropy, which does not run while timestamps from a wrong clock are
+     * being corrected. */
     enum { PATIENCE_MS = 10000 };
     const struct region_state *s = *sync->state;
     struct restamp *r = &sync->restamp;
@@ -193,8 +197,9 @@ bool clock_correction_propose_queued_writes(struct region_sync *sync)
     bool any = r->queue.root != NULL;
     while (r->queue.root && sync->pending < REGION_SYNC_WINDOW / 2) {
         struct queued_write *w = (void *)tree_remove(&r->queue, tree_first(&r->queue));
-        /* If this leader does not know where the corrected timestamps start, it proposes the
-         * current time. next_timestamp overrides that if the start was stored. */
+        /* r->hlc is 0 if this leader does not know at which value the corrected timestamps start.
+         * Propose the current time in that case. If the replicated state has the starting value,
+         * next_timestamp uses that instead when the command is applied. */
         if (!r->hlc)
             r->hlc = region_next_hlc(*sync->state);
         r->hlc += w->hlc != r->replaced_hlc;
@@ -240,12 +245,14 @@ bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group
     }
     hlc = next_timestamp(s->table, e->hlc, hlc);
     if (region_find_saved_overwritten_entry(s, e, &rival)) {
-        /* Our write may have beaten `rival` only because our clock was ahead. It really is later
-         * only if it was made after the clock was corrected, so that e->time_ms is not in the
-         * future, and that time is after the timestamp of `rival`. */
+        /* `rival` is a write to the same key that lost to our write `e`, perhaps only because our
+         * clock was ahead. `e` counts as really later on two conditions. Its wall clock time is not
+         * in the future, which shows that it was made after our clock was corrected. And that time
+         * is after the timestamp of `rival`. */
         bool is_later = e->time_ms <= now_ms && e->time_ms > region_hlc_ms(rival.hlc);
-        /* If our write is not later, `rival` wins and our write becomes a conflict. A write to a
-         * reserved key always keeps winning, because it may be a logout. */
+        /* If our write is not really later, the competing write `rival` wins, and ours is stored as
+         * a conflict. A write to one of confman's own keys always remains the winner, because it
+         * may record a logout. */
         if (!is_later && e->space == REGION_KEY && !keys_is_reserved(e->key)) {
             region_entry_store(s, group, &rival);
             conflict_remove(s, &rival);

@@ -23,8 +23,8 @@
 /* Size limit for the revocation markers in one record. The first marker is always included. */
 enum { MARKER_BYTES_MAX = 256 << 10 };
 
-/* Flag in a marker's `space`: the marker records that a revoked grant was deliberately given
- * again. */
+/* A flag in the field `space` of a revocation marker (struct marker). It reverses the marker's
+ * meaning: access that had been revoked was deliberately granted again. */
 enum { REGRANTED = 0x80 };
 
 /* A decoded revocation marker. Its key consists of the marker prefix, the entry's space, the
@@ -233,8 +233,9 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
         add_marker(s, &m);
 }
 
-/* Adds the revocation marker of a deleted parent (parent.h) before all other markers, so that it is
- * in the same record as the deletions that it covers. */
+/* Queues the revocation marker of a deleted Vault mount or AppRole (parent.h). It goes before all
+ * other markers, so that it is in the same replication record as the deletions of the keys that it
+ * covers. */
 static void add_parent_marker(struct region_state *s, struct revocation_parent p)
 {
     add_marker(s, &(struct marker){ REGION_KEY, p.key, p.grant, SPAN_NONE });
@@ -313,9 +314,11 @@ static bool was_regranted(const struct region_state *s, const struct region_entr
     return regranted;
 }
 
-/* True if the writer of `e` certainly did not know of the revocation `marker`. `before` is
- * optional: it is our version vector as it was before the last record or anti-entropy run. If it
- * includes `e` but not the marker, `e` arrived first, so its writer cannot have seen the marker. */
+/* True if the region that wrote `e` certainly did not know of the revocation `marker`.
+ *
+ * `before` is our version vector from before the last replication record or anti-entropy run, or
+ * NULL. If it includes `e` but not the marker, `e` arrived here first. A write is applied only
+ * after everything that its writer had seen, so that writer cannot have seen the marker. */
 static bool was_unseen(const struct region_state *s, const struct region_entry *e,
                        const struct region_entry *marker, const struct region_vector *before)
 {
@@ -456,8 +459,9 @@ static void overwrite(struct region_state *s, const struct region_entry *lost,
     region_write_auth_replication_record(s, next->hlc, &op, 1, &about);
 }
 
-/* True if the secret `e` must be deleted, because a revocation has removed it and nothing in it is
- * newer: no versions are left, and its settings are the ones that were removed. */
+/* True if the secret `e` must be deleted, because another write removed the secret and `e` adds
+ * nothing new. That is the case if `e` has no versions left, and has the same settings as the
+ * removed secret. */
 static bool is_removed_secret(const struct region_state *s, const struct region_entry *e,
                               const struct map *revoked, struct arena *arena)
 {
@@ -673,8 +677,9 @@ static void enforce_on_mount(struct region_state *s, struct span key,
     arena_close(&arena);
 }
 
-/* Enforces one revocation marker on all entries that it covers. The collected items stay valid
- * meanwhile, because removed items are not freed until the next command. */
+/* Removes the access that the revocation marker `x` revokes from all keys, users and roles that it
+ * applies to. The pointers collected in `users` stay valid while users are rewritten, because
+ * removed items are not freed until the next command. */
 static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
                            const struct region_vector *before)
 {

@@ -11,8 +11,11 @@ enum {
 struct anti_entropy_server {
     struct region_sync *sync;
     struct region_name region;
-    uint64_t id, serial; /* identify the current request */
-    uint8_t kind;        /* kind of the pending reply, or 0 */
+    /* The id of the anti-entropy comparison, and the sequence number of the peer's current request
+     * in it. */
+    uint64_t id, serial;
+    /* The message type of the reply that is being prepared, or 0 if there is none. */
+    uint8_t kind;
     struct buf body;
 
     struct region_snapshot *pin; /* NULL if no comparison is open */
@@ -21,7 +24,9 @@ struct anti_entropy_server {
     bool repair;
     int64_t opened_ms, asked_ms;
     unsigned bits;
-    uint64_t *digests; /* per bucket: the peer's digest XOR ours; 0 if they are equal */
+    /* For each hash bucket of entries, the XOR of the peer region's digest and ours. It is 0 if the
+     * two digests are equal. */
+    uint64_t *digests;
     struct map hashes; /* the peer's hashes that have not been found here yet */
     size_t lacks_at;   /* the next slot of `hashes` to send */
     const struct kv_version **past;

@@ -20,7 +20,8 @@ enum {
     AUTH_LIST = 0,  /* index in `groups` of the list of users and roles; no real group has id 0 */
 };
 
-/* Flag in an item's `space`: the item saves an entry that anti-entropy overwrote (hidden.c). */
+/* A flag in non_kv_item.space. It marks the item as a backup copy of an entry that anti-entropy
+ * overwrote, kept so that the entry can be restored (hidden.c). */
 enum { SPACE_HIDDEN = 0x80 };
 
 /* Says what happens to a key, user or role whose record was discarded after a region's history
@@ -79,14 +80,18 @@ struct non_kv_item {
     struct tree_node node;
     struct non_kv_item *prev, *next; /* links in the replication group's item list, oldest first */
     struct kv_stamp stamp;
-    uint64_t since; /* the value of region_state.tick when the item was added */
+    /* When the item was added, by the counter region_state.tick. Snapshots that were opened earlier
+     * skip the item. */
+    uint64_t since;
     uint64_t until; /* the value of region_state.tick when the item was removed; 0 while live */
     int64_t time_ms;
     uint32_t key_len;
     uint32_t author_len;
     uint32_t value_len; /* 0 for a tombstone */
     uint8_t space, list;
-    bool held; /* a tombstone kept only for a removed region; counted in region_state.held */
+    /* True for a tombstone that is kept only in case a removed region returns. region_state.held
+     * counts these tombstones. */
+    bool held;
     uint8_t bytes[];
 };
 
@@ -156,7 +161,9 @@ struct region_state {
     VEC(struct region_applied_record) written;
     VEC(struct span) logged_out;
     struct span deleted_user; /* see region_last_user_deleted_by_anti_entropy */
-    VEC(struct span) markers; /* the revocation markers for the next record */
+    /* The keys of the revocation markers (revocation.c) that will be sent with this region's next
+     * replication record. */
+    VEC(struct span) markers;
     uint32_t writing;         /* the group being written to */
     struct kv_stamp stamp;
     struct crdt *plans;
@@ -176,9 +183,11 @@ uint32_t region_find_or_add_writer_state(struct region_state *s, uint32_t group,
  * `record_number`, so that it can later be compared with other regions' copies. */
 void region_save_chain_hash(struct region_state *s, struct writer_state *writer,
                             uint64_t record_number);
-/* Returns the kept hash of the record, or 0. */
+/* Returns the cumulative hash of the writer's replication records up to `record_number`, or 0 if
+ * that hash is not stored. */
 uint64_t region_find_chain_hash(const struct writer_state *writer, uint64_t record_number);
-/* Drops the kept hashes of the records up to `last_record_number`. */
+/* Drops the stored cumulative hashes for the writer's replication records up to
+ * `last_record_number`. */
 void region_drop_chain_hashes_up_to(struct region_state *s, struct writer_state *writer,
                                     uint64_t last_record_number);
 /* True if this region is a member of the replication group. */
@@ -498,8 +507,9 @@ void revocation_prepare_markers_for_local_write(struct region_state *s,
 void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
                                           const struct region_op *ops, size_t n,
                                           const struct region_write_info *write_info);
-/* True if the deletion `losing_deletion` takes effect although it lost to `winner`. Its writer also
- * deleted the enclosing Vault mount or AppRole, so the home region will delete `winner`. */
+/* True if a deletion takes effect although it lost a conflict to the write `winner`. That happens
+ * if the deleting region also deleted the Vault mount or AppRole that contains the key. The home
+ * region will then delete `winner` too. */
 bool revocation_of_mount_or_approle_covers_winner(const struct region_state *s,
                                                   const struct region_entry *losing_deletion,
                                                   const struct region_entry *winner);

@@ -20,8 +20,8 @@ struct region_io {
      * for each command, unless it loses leadership. At most REGION_SYNC_WINDOW commands are in
      * flight, and they carry at most the data of one anti-entropy reply. */
     void (*propose)(void *context, const struct region_command *c);
-    /* Sends a request to the connected member of the region, which passes it to
-     * anti_entropy_server_on_request. */
+    /* Sends an anti-entropy request to another region. The member of that region to which we are
+     * connected passes the request to anti_entropy_server_on_request. */
     void (*ask)(void *context, struct span region, struct span request);
     /*
      * Looks up the cumulative hash of a writer's records up to `number` in the on-disk replication
@@ -136,8 +136,9 @@ struct region_sync_status {
      * which indicates a disk rollback. */
     uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
-    /* The version of the region table at which this region last replicated a prefix's keys from
-     * data that may be outdated (region_prefix_data_may_be_from_backup). */
+    /* Tells the node to report a possible data loss. It is set to the region table's version when
+     * this region is about to replicate a prefix's keys that may come from an old backup
+     * (region_prefix_data_may_be_from_backup). */
     uint64_t doubtful_copy_epoch;
     uint64_t entries; /* entries received by anti-entropy comparisons and repairs */
 };

@@ -61,8 +61,9 @@ struct peer_group {
     uint64_t counted_epoch;
     /* for each writer id of the peer, the last record that it reported having written. */
     struct region_vector wrote;
-    /* If the peer was still replicating a prefix's existing keys when it last reported a write,
-     * this is its writer id at that time. Otherwise it is 0. */
+    /* The peer's writer id if its latest records may be mere copies of existing keys, and 0
+     * otherwise. A region writes such copies when it starts to share a prefix. Losing those records
+     * loses no new writes. */
     uint64_t copying_origin;
     int64_t covered_ms; /* everything the peer had at this time is applied here; 0 if unknown */
 };
@@ -243,7 +244,8 @@ struct fork_check {
     struct replication_positions theirs;
     int64_t deadline_ms;    /* deadline for reaching the region that wrote the records */
     size_t next;            /* the index in theirs.items of the stream that is being verified */
-    int attempts;           /* requests sent for that stream */
+    /* requests sent for the cumulative hash of the writer that is being verified */
+    int attempts;
     uint64_t source_serial; /* serial number of the last request to the source region */
     /* Our last record from each writer whose cumulative hash no other region could confirm. */
     struct region_vector unverified;
@@ -252,8 +254,8 @@ struct fork_check {
  * Call it only while no request is waiting for a reply. Returns true once all writers have been
  * checked. */
 bool fork_check_compare_chain_hashes_step(struct region_sync *sync, struct fork_check *check);
-/* Directs further requests to the anti-entropy source again, after a request went to the region
- * that wrote a stream. */
+/* Makes further requests go to the region that anti-entropy copies from. The check for diverged
+ * histories may have redirected them to the region that wrote the records. */
 void fork_check_return_to_anti_entropy_source(struct region_sync *sync,
                                               const struct fork_check *check);
 /* True if the local entry `e` comes from a writer whose history we could not verify against the

@@ -3,7 +3,8 @@
 #include "core/region/table_int.h"
 #include "base/crc.h"
 
-/* A table keeps the format that older releases read until all regions are upgraded. */
+/* Versions of the region table's encoding. Older releases read only TABLE_FORMAT_FIRST, so that
+ * format is written until all regions are upgraded. */
 enum { TABLE_FORMAT_FIRST = 1, TABLE_FORMAT = 2 };
 
 static void write_rule(const struct region_table *t, const struct region_prefix_rule *rule,

@@ -89,9 +89,9 @@ struct region_prefix_rule {
     /* The timestamp at which this rule replaced the prefix's earlier rule, or 0 if there was none.
      * Entries with timestamps up to this one were written under the earlier rule. */
     uint64_t since;
-    /* The region that replaces `founder` if the founder is removed or loses data. It also has the
-     * prefix's keys from the earlier rule, so it can replicate them. Once it has taken over,
-     * `founder` and `heir` name the same region. */
+    /* The fallback region for replicating the prefix's existing keys under this rule. It has those
+     * keys from the prefix's earlier rule. If the region `founder` is removed or loses data, the
+     * fallback takes over, and both fields then name it. */
     struct span heir;
     uint32_t previous_group; /* the group of the rule that this one replaced, or 0 */
 };
@@ -119,9 +119,9 @@ struct region_retired_writer {
     struct span name; /* name of the region that used this writer id */
     uint8_t why;      /* why the writer id was retired (enum writer_retirement_reason) */
     uint64_t epoch;   /* the version of the region table that retired the writer id */
-    /* The regions that must discard this writer's records after number `common`, because they have
-     * the losing side of a fork. It is a bit mask of indexes into the table that retired the writer
-     * id. */
+    /* The regions that must discard this writer's records after number `common`, because the
+     * writer's history diverged there and they received the losing branch. Bit i stands for region
+     * i in the version of the region table that retired the writer id. */
     uint32_t rewinds;
     uint64_t common, common_chain;
 };
@@ -310,8 +310,8 @@ struct regions_callbacks {
     bool (*has_keys)(void *context, struct span prefix);
     /* Returns the number of the writer's last record that is applied here. */
     uint64_t (*last)(void *context, uint32_t group, uint64_t origin);
-    /* The cluster id that the log command carries. A region without a writer id uses it as its
-     * first one. */
+    /* The cluster id in the Raft command that is being applied. If this region has no writer id
+     * yet, the cluster id becomes its first writer id. */
     uint64_t cluster_id;
     /* Returns the cumulative hash of the writer's records that are applied here. */
     uint64_t (*chain)(void *context, uint32_t group, uint64_t origin);
@@ -337,8 +337,8 @@ enum region_change_kind {
     REGION_CHANGE_REJOIN, /* this region was removed and requests to rejoin */
     REGION_CHANGE_EXPEL,  /* removes silent regions automatically; they rejoin by themselves */
     REGION_CHANGE_RENEW,  /* gives this region a new writer id; proposed automatically */
-    /* Determines again where the stream of a retired writer id ends. This is needed if the table
-     * names a final record that no remaining region has. Proposed automatically. */
+    /* Makes the regions agree again on the last record of a retired writer id. This is needed if
+     * the region table names a last record that no remaining region has. Proposed automatically. */
     REGION_CHANGE_RECOUNT,
     /* makes regions_all_confirmed_min_cluster_version return true; proposed automatically */
     REGION_CHANGE_UPGRADE,

@@ -208,10 +208,12 @@ static uint64_t last_failure(const struct region_table *t, struct span name)
     return 0;
 }
 
-/* Returns a version of the region table in which `rule` was certainly already in force, or
- * UINT64_MAX if none is known. The table does not record when a rule took effect. But if `heir`
- * equals `founder`, the region that first had to replicate the prefix has failed since the rule
- * took effect. The version that recorded such a failure is then returned. */
+/* Returns a version of the region table in which `rule` was already in force, or UINT64_MAX if none
+ * is known.
+ *
+ * The table does not record when a rule took effect, but it does record when a region failed. If
+ * `heir` equals `founder`, the region that first had to replicate the prefix's keys failed while
+ * this rule was in force. The version that recorded the failure is then the result. */
 static uint64_t epoch_after_change(const struct region_table *t,
                                    const struct region_prefix_rule *rule)
 {
@@ -333,7 +335,9 @@ static void hand_over_copies(const struct regions *r, struct draft *d)
         if (region_is_in_replication_group(&d->table, heir, rule->group))
             rule->founder = rule->heir = heir;
         else if (r->restore_rules && heir.len)
-            rule->heir = rule->founder; /* see region_prefix_data_may_be_from_backup */
+            /* No other region can take over. Equal `heir` and `founder` record that our keys may be
+             * outdated (region_prefix_data_may_be_from_backup). */
+            rule->heir = rule->founder;
     }
 }
 

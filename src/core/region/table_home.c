@@ -35,9 +35,9 @@ struct prefix_home *region_find_home_of_prefix(const struct regions *r, struct s
     return NULL;
 }
 
-/* A prefix's home generation is a counter that increases with each move of its home region. Returns
- * the latest generation in which the writer `origin` had become the home by the time of its record
- * `number`, or 0. */
+/* The moves of a prefix's home region are numbered; each number is a generation. Returns the
+ * generation of the last move that made the writer `origin` the home, or 0 if there is none. Moves
+ * after that writer's record `number` are ignored. */
 static uint64_t generation_at(const struct regions *r, const struct prefix_home *h, uint64_t origin,
                               uint64_t number)
 {

@@ -9,7 +9,8 @@ struct region_owned_table {
     struct arena arena;
     struct region_table table; /* epoch is 0 if there is no table */
 };
-/* Copies t into c and frees c's previous table. t may be that previous table. */
+/* Copies `source` into `destination`, and frees the table that `destination` held before. `source`
+ * may point to that old table. */
 void region_owned_table_copy_from(struct region_owned_table *destination, struct alloc *alloc,
                                   const struct region_table *source);
 void region_owned_table_free(struct region_owned_table *table);
@@ -63,8 +64,8 @@ struct report {
  * fields correspond to those of struct region_retired_writer. */
 struct writer_final_position {
     struct history_position last, common;
-    /* The records after `common`, up to this number, may exist on both sides of the fork; 0 if
-     * there are none. */
+    /* Nonzero if the exact record at which the two histories diverged is unknown. The records after
+     * `common`, up to this number, may then be in both histories. */
     uint64_t uncertain;
     uint32_t rewinds;
 };
@@ -82,7 +83,9 @@ struct regions {
     bool auth;      /* true if authentication was enabled at the last table command */
     uint64_t proof; /* fingerprint of the seal key */
     uint32_t auth_groups; /* bit (id - 1) is set if a peer in that group has authentication on */
-    bool restore_rules;   /* see region_enable_repeated_restore_handling; not saved */
+    /* True if the cluster version supports recovery from repeated restores
+     * (region_enable_repeated_restore_handling). Not saved in checkpoints. */
+    bool restore_rules;
     /* The progress of a timestamp correction (restamp.c): the last corrected timestamp that was
      * assigned, and the original timestamp of that write. restamp_hlc starts at the highest valid
      * timestamp. */
@@ -158,8 +161,9 @@ void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
  * keys: it answers reads during the copy, and may have to finish the copy. */
 bool region_table_adds_replica_without_data(const struct regions *r,
                                             const struct region_table *next);
-/* True if the change `c` only adds regions to a prefix's replication group, and some prefix has
- * moved out of that group (its rule names the group as `previous_group`). */
+/* True if the change `c` does nothing but add regions to a replication group that some prefix used
+ * to belong to. The added regions would not have that prefix's keys, although its rule still names
+ * the group as `previous_group`. */
 bool region_change_only_adds_to_reused_group(const struct region_table *t,
                                              const struct region_change *c);
 
@@ -184,7 +188,8 @@ bool region_home_move_is_stale(const struct regions *r, struct span body, uint32
                                uint64_t hlc);
 /* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */
 void region_encode_prefix_homes(const struct regions *r, uint32_t group, struct buf *out);
-/* if r is NULL, only validates */
+/* Decodes the output of region_encode_prefix_homes, and adopts each prefix's home region if it is
+ * newer than the one in `r`. If `r` is NULL, only validates the input. */
 void region_decode_and_merge_prefix_homes(struct regions *r, struct decoder *in);
 void region_update_prefix_home_if_newer(struct regions *r, struct span prefix,
                                         const struct prefix_home *home);

@@ -3,8 +3,9 @@
 #include "core/region/table_int.h"
 #include "base/check.h"
 
-/* Format 2 adds auth_groups, which stays 0 until all regions are upgraded.
- * Format 3 adds the progress of a running restamp. */
+/* Versions of the checkpoint encoding. Format 2 adds the field auth_groups, which stays 0 until all
+ * regions are upgraded. Format 3 adds the progress of correcting timestamps from a wrong clock
+ * (restamp.c). */
 enum { SAVE_FORMAT_FIRST = 1, SAVE_FORMAT_AUTH = 2, SAVE_FORMAT = 3 };
 
 static void save_table(struct buf *out, const struct region_owned_table *c)

@@ -7,7 +7,8 @@ struct span crdt_key_from_part_name(struct span name)
     return span_sized(&name, SIZE_MAX, &key) ? key : SPAN_NONE;
 }
 
-/* Numbers in names are big-endian, so that parts sort in the order in which they were written. */
+/* Decodes one part of a CRDT value from its stored entry. The timestamp and writer id in the
+ * entry's name are big-endian, so that parts sort in the order in which they were written. */
 bool crdt_part_from_entry(const struct region_entry *e, struct span *key, struct crdt_part *out)
 {
     enum { IDS = 1 + 2 * sizeof(uint64_t) };

@@ -10,8 +10,8 @@
  * come up. */
 enum { VERIFY_ATTEMPTS = 3 };
 
-/* True if every region is known to have had the record `dot`, because it is in our stable vector or
- * in one that a peer has reported. */
+/* True if every region is known to have applied the record `dot`. Each region tracks such records
+ * in its stable version vector. This checks our own vector and those that peers have reported. */
 static bool is_stable(const struct region_sync *y, const struct fork_check *v,
                       struct region_record_id dot)
 {

@@ -39,8 +39,9 @@ void region_advance_applied_position(struct region_state *s, uint32_t group, uin
         s->last_hlc = r->hlc;
 }
 
-/* Computes the records that a new record depends on. They include records whose writes anti-entropy
- * has copied ahead of the version vector, because clients may have read those writes. */
+/* Computes which records of other writers a new record depends on. These are normally the records
+ * in our version vector. Anti-entropy may also have copied writes from later records. Clients may
+ * have read those writes, so their records count too. */
 static void find_deps(struct region_state *s, uint32_t group, struct region_vector *deps)
 {
     const struct group *g = &s->groups[group];

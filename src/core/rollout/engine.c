@@ -192,8 +192,9 @@ static bool continue_wave(struct step_context *x)
     return true;
 }
 
-/* Copies the next wave's selection of clients from another region's report. Returns the hash bound
- * for them, or 0 if the wave matches no client in that region. */
+/* Uses the clients that another region has selected for the next wave in its report. Returns the
+ * hash value below which those clients lie. Returns 0 if the report is outdated, or if the wave
+ * matches no client in that region. */
 static int64_t adopt_wave(struct step_context *x, const struct rollout_region_report *report)
 {
     if (report->wave != (int64_t)x->s->n_waves || report->bound != rollout_current_wave_bound(x->s))

@@ -74,11 +74,12 @@ void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
         *worst = by;
 }
 
-/* Finds a client group in this region that must join the next wave so that someone acknowledges the
- * new values. Without an acknowledgement, the rollout would be put on hold.
+/* Finds a client group in this region that must be added to the next wave, so that some client
+ * acknowledges the new values. Without an acknowledgement, the rollout would be put on hold.
  *
- * Returns the hash bucket + 1 of the first matching group that sends acknowledgements. Returns 0 if
- * there is no such group, or if it is first in line for the wave anyway. */
+ * Waves take matching groups in hash order. Returns the hash bucket + 1 of the first one that sends
+ * acknowledgements. Returns 0 if there is none, or if it is the very first group, which the wave
+ * takes anyway. */
 static int64_t find_canary(const struct rollout_state *s, const struct rollout_census *c)
 {
     struct rollout_client_group u;
@@ -116,8 +117,8 @@ struct span rollout_build_region_report(const struct rollout *shared,
         s->units += fewer;
         if (inputs->tracks)
             rollout_start_tracking_wave_clients(s, inputs, arena);
-        /* The groups that disappeared were never tracked, so the list of processes is
-         * incomplete. */
+        /* If client groups have disappeared since our last report, their processes were never
+         * tracked. Mark the list of tracked processes as incomplete. */
         s->roster.partial = s->roster.partial || fewer;
         k = rollout_count_client_groups(s, inputs->census);
     }

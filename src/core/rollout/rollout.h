@@ -221,7 +221,7 @@ struct rollout_tracked_processes {
     uint32_t restarts, disconnects;
     uint32_t rebakes; /* counts the process restarts that reset the wave's observation period */
     bool partial;     /* some processes with the new values are missing from the roster */
-    bool populated;   /* the wave was not empty when it last grew (grown_ms) */
+    bool populated;   /* the current wave had clients when it was last extended, at grown_ms */
     bool vacated;     /* a process has shut down cleanly since grown_ms */
 };
 
@@ -232,7 +232,7 @@ struct rollout_tracked_processes {
  * one client would also reach 90% of all other readers. So the range ends at limits[wave], and
  * clients above that limit are included only if they are listed in `picks`. */
 struct rollout_selection {
-    uint64_t limited; /* a bit for each wave that has a limit */
+    uint64_t limited; /* bit i is set if the hash range of wave i ends at limits[i] */
     int64_t limits[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_pick {
         uint32_t wave, bucket; /* a wave's index, from 0, and a client group's hash */
@@ -482,7 +482,8 @@ enum rollout_client_flag {
     ROLLOUT_HAS_ENVIRONMENT = 1 << 25, /* the encoded client includes `environment` */
     /* The client reads in none of the plan's environments, so waves do not count it. */
     ROLLOUT_UNGUARDED = 1 << 26,
-    /* The client's user is not in the plan's "reporters". Sent only before the rollout starts, from
+    /* The rollout does not count this client, because its user is not in the plan's "reporters"
+     * list. Members send this flag only before the rollout starts, and only from cluster version
      * MACHINE_LEVEL_WAVE_LIMITS on. */
     ROLLOUT_UNCOUNTED = 1 << 27,
 };
@@ -493,7 +494,8 @@ struct rollout_client {
     struct rollout_client_bucket place;
     uint32_t flags;
     int64_t critical_ms; /* how long the client's health check has been critical */
-    uint32_t process;    /* see rollout_compute_client_process_id */
+    /* identifies the client's process: a hash of its user, name, instance and boot_id label */
+    uint32_t process;
     int64_t gone_ms;     /* how long ago the client's connection ended */
     /* A nonzero hash of the environment's name; 0 without ROLLOUT_HAS_ENVIRONMENT. */
     uint32_t environment;
@@ -509,13 +511,16 @@ rollout_find_tracked_process(const struct rollout_tracked_processes *r,
 void rollout_encode_client_status(const struct rollout_client *c, struct buf *out);
 
 struct rollout_census {
-    struct rollout_client *clients; /* see rollout_census_sort_and_dedup */
+    /* the clients that the members reported; rollout_census_sort_and_dedup sorts them by hash
+     * bucket */
+    struct rollout_client *clients;
     size_t n, cap;
     struct span silent; /* name of a member that did not respond; empty if all did */
     uint32_t only;      /* if not 0, only clients with this environment hash are counted */
     /* The cluster version supports capping the hash range of a wave (struct rollout_selection). */
     bool limits;
-    /* After rollout_census_sort_and_dedup: all clients, including those with ROLLOUT_UNCOUNTED. */
+    /* Like `clients`, but also has the clients that the rollout does not count (ROLLOUT_UNCOUNTED).
+     * Set by rollout_census_sort_and_dedup. */
     const struct rollout_client *all;
     size_t n_all;
 };
@@ -676,7 +681,8 @@ struct rollout_region_report {
     /* Numbers of that region's client groups with the new values (`units`) and without them
      * (`others`), when clients were last added to the wave. */
     int64_t units, others;
-    /* Hash bound that the next wave needs in that region; 0 if the wave matches no client there. */
+    /* The next wave's clients in the reporting region all have hashes below this value. It is 0 if
+     * the wave matches no client there. */
     int64_t goal;
     /* Narrows down which of that region's clients the next wave would cover. If NULL, the wave
      * covers all matching clients whose hash is below `goal`. */

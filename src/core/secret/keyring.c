@@ -22,8 +22,8 @@ bool store_key_holds_keyring(struct span key)
            span_starts(key, SPAN(SECRET_MESH)) || store_key_holds_vault_transit_key(key);
 }
 
-/* The prefix ends with two slashes. That is unambiguous, because no key ring's name has an empty
- * path segment. */
+/* Returns the store prefix of a key ring's archived encryption keys. It ends with "//", which no
+ * key ring's name contains, so the prefix of ring "a" cannot match the entries of ring "a/b". */
 struct span keyring_archive_key_prefix(const char *root, struct span ring_key, struct arena *arena)
 {
     CHECK(span_starts(ring_key, RESERVED));
@@ -147,10 +147,13 @@ struct keyring_loss keyring_find_keys_lost_in_conflict(struct span ring_key, str
     return out;
 }
 
-/* Each home region takes version numbers from the range of its era (core/region/era.h). Some Vault
- * clients store a version in 32 bits, so the ranges should stay below 2^31. For that reason, eras
- * from WIDE_ERAS on get only NARROW_VERSIONS numbers each. A transit key that uses up such a small
- * range continues in a full-size range above 2^31. */
+/* Returns the next version number of a transit key. After a forced failover, each home region takes
+ * numbers from its own range, so that two regions never use the same one. `failover_epoch` is the
+ * index of that range (core/region/era.h).
+ *
+ * Some Vault clients store a version in 32 bits, so numbers should stay below 2^31. Therefore only
+ * the first WIDE_ERAS ranges have the full size, and later ones have NARROW_VERSIONS numbers each.
+ * A key that uses up a small range continues in a full-size range above 2^31. */
 int64_t keyring_next_version(int64_t last, int64_t failover_epoch)
 {
     enum { WIDE_ERAS = 10000, NARROW_VERSIONS = 1000 };

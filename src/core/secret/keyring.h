@@ -16,7 +16,8 @@
 /* Encryption keys that are archived in this region only. The leader moves them to KEYRING_KEPT,
  * which is replicated. */
 #define KEYRING_NEW "confman/keyring-new/"
-#define KEYRING_SEALS KEYRING_KEPT "config/" /* the configuration of each seal, by its key's id */
+/* prefix of the archived seal configurations; each is named by the id of its seal key */
+#define KEYRING_SEALS KEYRING_KEPT "config/"
 #define KEYRING_DELETED KEYRING_KEPT "deleted/" /* fingerprints of deleted transit keys */
 
 /* True if the store key holds a key ring. */
@@ -28,7 +29,8 @@ bool store_key_holds_vault_transit_key(struct span key);
 struct span keyring_archive_key_prefix(const char *root, struct span ring_key, struct arena *arena);
 /* True if the store key is an entry below KEYRING_KEPT with archived versions of a transit key. */
 bool store_key_holds_archived_transit_key(struct span key);
-/* Returns the store key of the transit key to which such an entry belongs. */
+/* Given the store key of an archive entry with versions of a transit key, returns the store key of
+ * the transit key itself. */
 struct span keyring_archive_path_to_transit_key_path(struct span key, struct arena *arena);
 
 struct keyring_entry {

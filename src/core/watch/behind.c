@@ -14,7 +14,7 @@ enum {
     JOIN_DISTANCE_MAX = 10000,
     MOVE_MAX = 500, /* watchers moved between indexes per step */
     INITIAL_STEP = 128,
-    LONG_STEP = 2000, /* entries per step within one large revision */
+    LONG_STEP = 2000, /* changes read per step from a revision that is too large for one step */
     /* If a step yields more events than this, the next step reads less history. */
     STEP_EVENTS_MAX = 4096,
 };

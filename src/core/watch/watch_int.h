@@ -26,13 +26,14 @@ enum { RUNS = 4 };
 struct watch_hub {
     struct alloc *alloc;
     struct index index; /* synced watchers */
-    /* Unsynced watchers that are not reading history now. Unlike in a struct run, each watcher's
-     * own next_revision gives its exact position. */
+    /* Unsynced watchers that are waiting to read history. Each one continues from its own
+     * next_revision. Watchers that are reading history (struct run) share one position instead. */
     struct index waiting;
     struct entry *turn; /* the next watcher to serve in the circular list of waiting ones */
     struct run runs[RUNS];
     size_t next_run;
-    /* Counts of all, unsynced and waiting watchers; each includes the next. */
+    /* `n` counts all watchers. `n_behind` counts the unsynced ones among them, and `n_waiting` the
+     * unsynced ones that are waiting to read history. */
     int64_t n, n_behind, n_waiting;
     uint64_t seq;
     bool keeps; /* true if an idle element of `runs` may still have memory to free */

@@ -28,7 +28,8 @@ void call_audit_refusal(struct call *call, enum err e)
 {
     if (call->audited || !call->node->params.audit_log[0])
         return;
-    /* A gRPC call that fails authentication ends without an HTTP refusal, so it is logged here. */
+    /* Audit a denied read of a secret. Other refusal paths do this too, but a gRPC call that fails
+     * authentication does not pass through them. */
     audit_log_if_secret_denied(call, e);
     if (call->writes || is_rest_write(call)) {
         audit_log_rejected_write(call, NULL, 0, e);
@@ -42,7 +43,8 @@ void call_audit_refusal(struct call *call, enum err e)
 
 void call_audit_cancellation(struct call *call)
 {
-    /* A stream whose response has begun is normally ended by its client. */
+    /* Write no audit record if the response has begun, because disconnecting is the normal way for
+     * a client to end a stream. */
     if (call->audited || call->begun || !call->node->params.audit_log[0])
         return;
     const struct call_request *r = call_running_request(call);

@@ -178,7 +178,8 @@ static void backups_tick(struct node *n)
     b->busy = true;
     b->began_ms = loop_now_ms(n->loop);
     b->now_s = loop_wall_ms(n->loop) / 1000;
-    /* Start from the known time of the newest backup, which then survives a failed scan. */
+    /* The folder scan stores the time of the newest backup in found_s. Preset it to the time that
+     * we already know, so that a failed scan does not lose that time. */
     b->found_s = b->newest_s;
     b->interval_s = n->params.backup_interval_s;
     b->wanted_bytes = member_bytes + (scans ? size : 0);

@@ -96,16 +96,20 @@ struct call {
     bool input_over;
     bool watches_health;
     bool asked;       /* a request message has been received */
-    bool provisional; /* the call's registry write is not committed yet */
+    /* the call's write to the service registry is accepted locally, without a Raft commit */
+    bool provisional;
     bool proposed;    /* a write was submitted and may still be committed */
     bool writes;      /* True if the request is a write, so its refusal goes to the audit log. */
     /* True if the raw write bypasses a guard with the "override" permission. */
     bool overrides_guard;
-    uint8_t conflicts; /* Lost attempts of the write that is proposed next (call_begin_retry). */
-    /* A saved raw write, to be checked again if a concurrent write invalidates its guard check. */
+    /* How often the write about to be proposed has already failed because of concurrent writes
+     * (call_begin_retry). */
+    uint8_t conflicts;
+    /* A copy of a raw key-value write, such as an etcd Put, that was checked against the guards. If
+     * a concurrent write makes that check outdated, the copy is checked and proposed again. */
     struct fenced_write *fenced;
-    /* The login that the Vault token descends from, for rate limits and the audit log; or
-     * NULL. */
+    /* The user who owns the call's Vault token, or whose login the token was derived from. Used for
+     * rate limits and the audit log; may be NULL. */
     const struct span *token_owner;
     bool audited;  /* True once the outcome of the current attempt is in the audit log. */
     bool admitted; /* True once the call has been counted against the rate limits. */

@@ -41,7 +41,8 @@ struct share {
     bool spent;
     bool timers_began; /* a request's timer has fired in this iteration */
     unsigned etcd_calls;
-    /* The connections with postponed calls, in the order of their turns. */
+    /* Round-robin queue of the connections that have calls postponed to a later event loop
+     * iteration. */
     struct conn *first, *last;
 };
 
@@ -79,7 +80,9 @@ struct serve {
     VEC(struct download *) downloads;
     struct backups *backups;               /* NULL if --backup-dir is not set */
     size_t answer_bytes, answer_bytes_max; /* memory of unsent large responses, and its limit */
-    int64_t evict_until_ms;                /* unread responses are aborted until this loop time */
+    /* Set when memory for responses runs out. Until this loop time, a large response is aborted if
+     * its client has stopped reading. */
+    int64_t evict_until_ms;
     size_t queue_bytes_max;                /* limit on the memory of all connection queues */
     bool status_is_public;                 /* an address of --listen-metrics is not loopback */
     /* True if authentication must be enabled, because nothing else protects some listener on a
@@ -153,8 +156,10 @@ struct conn {
     void (*on_text)(struct call *call, struct span text);
     uint8_t client_version; /* 1-based index in metrics.clients; 0 if not reported */
     size_t answer_bytes;    /* HTTP/1.1: bytes reserved for responses until they are sent */
-    struct postponed *postponed, *last_postponed; /* the calls that wait for their turn */
-    struct conn *next_turn;                       /* link in the list of struct share */
+    /* queue of this connection's calls that are postponed to a later event loop iteration */
+    struct postponed *postponed, *last_postponed;
+    /* next in the round-robin queue of connections with postponed calls */
+    struct conn *next_turn;
 };
 
 static inline struct conn *conn_of(struct net_conn *net)
@@ -166,8 +171,8 @@ extern const struct net_events conn_events;
 void conn_accept(void *context, int listener, int events);
 void conn_compute_max_connections(struct node *n); /* computes connections_max */
 void conn_tick(struct node *n);
-/* Closes an HTTP/1.1 connection that its client has half-closed, if its call would only end on
- * disconnect. */
+/* Closes an HTTP/1.1 connection if the client has shut down its sending side during a long-lived
+ * call, such as a watch. Such a call ends only when the connection closes. */
 void conn_close_if_half_closed_and_waiting(struct conn *c);
 void conn_stop_all(struct node *n); /* stops accepting new requests */
 
@@ -186,7 +191,8 @@ bool call_postpone_timer(struct node *n, struct loop_timer *expired_timer);
 void call_route_or_postpone(struct call *call, const struct http_request *r);
 bool call_resume_postponed_step(struct node *n); /* returns true if more work is ready */
 void call_reset_iteration_time_share(struct node *n); /* called at the end of each iteration */
-void conn_drop_postponed_calls(struct conn *c);  /* all its calls must be disconnected */
+/* Empties the connection's queue of postponed calls, which must already be disconnected. */
+void conn_drop_postponed_calls(struct conn *c);
 
 /* ---- conn_mesh.c ---- */
 
@@ -216,8 +222,9 @@ void call_end_download(struct call *call, enum err e);
 /* True if the call requires a leader and there has been none for too long. */
 bool call_lacks_leader(const struct call *call);
 void call_end_leaderless(struct node *n);
-/* Refuses the blocking queries that must see every acknowledged write. This is for a stalled
- * member, which would leave them waiting although their result has changed. */
+/* Fails all linearizable blocking queries with ERR_UNHEALTHY. Call it when this member no longer
+ * keeps up with the Raft log. The queries would otherwise keep waiting, although their results may
+ * have changed. */
 void call_end_strict_blocking_queries(struct node *n);
 /* Responds to the Compact requests with etcd's `physical` flag, which wait until the compacted
  * versions have been freed. */
@@ -292,8 +299,9 @@ void call_submit_barrier(struct call *call, struct call_request *request,
 void call_reauthorize_suspended_requests(struct node *n);
 /* Called when a call is answered with an error. Writes an audit record if the call is a write. */
 void call_audit_refusal(struct call *call, enum err e);
-/* Called when a call loses its connection before it is answered. Writes an audit record if the call
- * is a write, unless a proposal of the call has one or will get one. */
+/* Called when a call loses its connection before it is answered. If the call is a write, records
+ * the cancellation in the audit log. A write that was already proposed is skipped, because the
+ * proposal gets its own audit record. */
 void call_audit_cancellation(struct call *call);
 /* Returns the request that the pipeline is running for the call, or NULL. */
 struct call_request *call_running_request(const struct call *call);

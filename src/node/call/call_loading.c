@@ -36,8 +36,9 @@ static bool depends_on_state(const struct call *call)
         return false;
     if (call->method)
         return call_method_needs_loaded_state(call->method);
-    /* Leave an HTTP/2 request alone while its body is still arriving. Whether the state is loaded
-     * is tested again once the request is complete. */
+    /* An HTTP/2 request does not use the store while its body is still arriving, so loading a
+     * checkpoint need not end it. It is refused later if the load is still running when the body is
+     * complete. */
     return !call->stream || call->input_over;
 }
 

@@ -22,7 +22,8 @@ static void free_held_messages(struct call_request *request)
     buf_close(&((struct held_messages *)request)->bytes);
 }
 
-/* Returns the messages that the call is holding for the callbacks `ops`, or NULL. */
+/* Returns the gRPC messages that the call has buffered while it waits for a read index. Returns
+ * NULL unless the waiting request has the callbacks `ops`. */
 static struct held_messages *find_held_messages(const struct call *call, const struct call_ops *ops)
 {
     struct call_request *request = call_running_request(call);
@@ -100,8 +101,11 @@ bool call_buffer_message_until_read_index(struct call *call, struct span message
 
 /* ---- denials on a member that may have missed a grant ---- */
 
-/* The first message has waited for its read index, so another denial is final. The others are later
- * keep-alives of the stream. They may have arrived after that read index, and can wait again. */
+/* Waits for a read index, and then retries the gRPC messages that were denied, since this member
+ * may have missed a newly granted permission.
+ *
+ * If the first message is denied again, that is final. Any further messages are lease keep-alives
+ * on the same stream. They may have arrived after the read index, so they may wait for another. */
 static void run_denied_messages(struct call_request *request)
 {
     struct call *call = request->call;
@@ -138,7 +142,9 @@ static bool retry_after_catching_up(struct call *call, const struct request *r, 
     held = hold_first_message(call, message);
     held->request =
         (struct call_request){ .ops = &ops, .consistency = CALL_LOCAL, .unmetered = true };
-    call->current = false; /* An earlier read index of a stream may be older than the grant. */
+    /* Force a new read index. One that the stream got earlier may predate the permission that the
+     * caller needs. */
+    call->current = false;
     call_submit(call, &held->request);
     return true;
 }
@@ -272,9 +278,9 @@ static void store_write(struct call *call, const struct request *r, struct span 
         call_propose(call, r);
 }
 
-/* Starts a membership change. An ordinary proposal may wait for a read index and then check its
- * credential again, in case it was revoked. A membership change does not take that path, so it
- * waits here if its credential needs the check. */
+/* Starts a membership change. If the caller's credential may have been revoked through another
+ * member, first waits for a read index, so that the credential can be checked again. Other writes
+ * get this check when they are proposed, but membership changes bypass that code. */
 static void change_members(struct call *call, const struct request *r, struct span message)
 {
     if (login_needs_credential_recheck(call)) {
@@ -335,7 +341,8 @@ void call_on_read_index(struct call *call, enum err e)
 /* No lease has the ID 0, so the response has the TTL 0, as for any other unknown lease. */
 static void answer_renewal_of_lease_zero(struct call *call, enum err e)
 {
-    call_hold(call); /* The delivery releases this hold. */
+    /* Take a reference to the call, because delivering the result below releases one. */
+    call_hold(call);
     waiter_deliver_lease_renewal(&call->waiter, 0, e, 0);
 }
 
@@ -346,7 +353,8 @@ void call_renew_lease(struct call *call, int64_t lease)
         leasing_renew_lease(n, &call->waiter, lease);
     else if (call_lacks_leader(call))
         call_end(call, ERR_NO_LEADER);
-    else if (lease == 0) /* forward_await_read_index would take it for a plain read. */
+    /* Answer here, because forward_await_read_index treats lease ID 0 as a read, not a renewal. */
+    else if (lease == 0)
         call_postpone(call, answer_renewal_of_lease_zero, ERR_OK);
     else
         forward_await_read_index(n, &call->waiter, lease);
@@ -422,7 +430,9 @@ static void dispatch(struct call *call, struct request *r, struct span message, 
     }
     e = login_set_request_author(call, r);
     r->plain = is_raw(call);
-    if (is_watch(r) && e != ERR_UNHEALTHY) { /* Clients reopen a stream, not a canceled watch. */
+    if (is_watch(r) && e != ERR_UNHEALTHY) {
+        /* Other errors cancel only this watch, but ERR_UNHEALTHY must end the whole stream. Clients
+         * retry after a failed stream, but not after a canceled watch. */
         n->subsystems.hooks->watch_request(call->watch, r, e);
         return;
     }

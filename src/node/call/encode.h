@@ -17,9 +17,12 @@ void call_run_response_encoder(struct call *call, struct encoder *encoder, call_
                                void *context);
 /* Puts a result into a cache. The call may have ended, but its arena is still valid. */
 typedef void call_store_encoded_fn(struct node *n, void *context, const struct encoded *result);
-/* Like call_run_response_encoder, but always runs the encoder on a worker thread, and calls `store`
- * before `done`. It calls `store` even if the client has left, so that a retry finds the result.
- * No memory is reserved for the encoder's input, so a protocol must run only one at a time. */
+/* Like call_run_response_encoder, but always runs the encoder on a worker thread. It calls `store`
+ * to cache the result, and then `done`. `store` is called even if the client has disconnected, so
+ * that the client's retry finds the result.
+ *
+ * The encoder's input does not count against the memory budget, so each API must run only one such
+ * encoder at a time. */
 void call_run_response_encoder_and_cache_result(struct call *call, struct encoder *encoder,
                                                 call_store_encoded_fn *store, call_encoded_fn *done,
                                                 void *context);

@@ -16,7 +16,7 @@ struct evaluation {
     bool flagd;         /* true for flagd's ResolveAll, false for OFREP */
     struct arena arena; /* holds the environment and the context */
     struct span environment, text;
-    struct fval context; /* parsed from text */
+    struct fval context; /* the flag evaluation context, parsed from the JSON in the field `text` */
     int64_t now_ms, began_ms, steps;
     /* The version of the flag set that is being evaluated, or 0 before the first step. */
     uint64_t generation;

@@ -167,7 +167,8 @@ static bool has_to_wait(const struct node *n)
 static bool measure(struct long_range *x, struct range_part *p, enum err *e)
 {
     const struct kv_range_result *r = kv_range_cursor_result(p->work);
-    if (p->measured > r->n) /* a limit has cut the result, so measure again */
+    /* The range's limit has dropped pairs that were already counted, so start the sum over. */
+    if (p->measured > r->n)
         p->measured = p->size = 0;
     size_t left = r->n - p->measured;
     size_t n = left < READING_STEP_KEYS ? left : READING_STEP_KEYS;

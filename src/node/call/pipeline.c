@@ -146,7 +146,9 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     }
     request->stage = CALL_AT_BARRIER;
     request->barrier = consistency;
-    /* A read prefers stale data to a longer wait. */
+    /* Set how long the wait for the read index may last if the leader is slow but reachable. An
+     * ordinary read, whose timeout is below CALL_CONFIRM_MS, gets no extension and uses possibly
+     * stale data instead. Other requests may wait up to CALL_SLOW_LEADER_MS. */
     request->barrier_limit_ms =
         loop_now_ms(n->loop) + (patience_ms < CALL_CONFIRM_MS ? patience_ms : CALL_SLOW_LEADER_MS);
     if (consistency == CALL_AVAILABLE)
@@ -309,9 +311,10 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
     return true;
 }
 
-/* True if the write depends on state that this member read, because the member built it or checked
- * it against guards. If such a write keeps conflicting, the leader gives the member a turn
- * (node/replica/write_turn.h). Other raw writes and the steps of locks never wait for a turn. */
+/* True if this member built the write from its own state, or checked it against guards. Such a
+ * write fails if that state changes first. If it keeps failing, the leader briefly holds back
+ * competing writes of this kind (node/replica/write_turn.h). Other key-value writes and lock
+ * operations are never held back. */
 static bool is_planned(const struct call *call, const struct request *r)
 {
     bool keys = r->type == REQUEST_TXN || r->type == REQUEST_PUT || r->type == REQUEST_DELETE;
@@ -375,8 +378,9 @@ void call_commit(struct call_request *request, const struct request *r)
         write.auth_revision = request->auth_revision;
     if (r->auth_revision != REQUEST_BY_NODE || (request->user.len && !request->keeps_author))
         write.author = request->user;
-    /* Choose the retry queue by the key of the first compare. Writes that put the fence key all
-     * conflict with each other, so they use that key's queue. */
+    /* Writes that conflict on one key retry one at a time, in a queue for that key. Normally that
+     * is the key of the first compare. But all writes that put "confman/fence"
+     * (core/config/fence.c) conflict with each other, so they use that key's queue. */
     if (r->type == REQUEST_TXN && r->txn.n_compares && !request->queue_next)
         request->queue =
             hash_bytes(machine_puts_fence(r) ? keys_prefix(KEYS_FENCE) : r->txn.compares[0].key, 0);
@@ -481,8 +485,9 @@ static void on_read_index(struct call *call, enum err e)
         call_refuse(request, e);
 }
 
-/* Makes the request wait for a new read index, if it is strict. The same goes for a request with a
- * maximum staleness, because it becomes strict once that limit is exceeded. */
+/* Makes a linearizable request get a new read index before it runs again. This also applies to a
+ * request with a maximum staleness, which needs a read index once this member's state is too
+ * old. */
 static void expire_read_index(struct call_request *request)
 {
     if (request->consistency == CALL_STRICT || request->call->bounded)

@@ -41,7 +41,8 @@ enum {
     /* How long a CALL_AVAILABLE write or call_read_barrier waits for its read
      * index. */
     CALL_CONFIRM_MS = 1000,
-    /* The limit of that wait while this member still receives messages from the leader. */
+    /* While this member still receives messages from the leader, the wait for a read index is
+     * extended from CALL_CONFIRM_MS up to this limit. */
     CALL_SLOW_LEADER_MS = 3000,
     /* A write fails with ERR_TOO_MANY_REQUESTS after this many conflicts. */
     CALL_ATTEMPTS_MAX = 200,
@@ -108,8 +109,9 @@ struct call_ops {
     /* Called when the write was applied and its compares succeeded. Like the `run` callback, it
      * must then answer the call, refuse it, commit another write or wait. */
     void (*committed)(struct call_request *request, const struct reply *reply);
-    /* For a transaction that also has compares of the client. Returns false if those are the reason
-     * why it failed; `committed` then gets the reply, and the request does not run again. */
+    /* Decides whether to retry a failed transaction that has both the server's compares and the
+     * client's own conditions. Returns false if a client's condition failed. The request is then
+     * not retried, and the `committed` callback gets the reply. */
     bool (*is_conflict)(struct call_request *request, const struct reply *reply);
     /* Encodes the error response when any pipeline step refuses the request. If NULL, call_end
      * sends the protocol's default error response. */
@@ -143,8 +145,8 @@ struct call_request {
     bool credential_optional;
     /* True for an unseal request. It needs no permissions, so it may run before they are loaded. */
     bool unseals;
-    /* If true, call_commit does not replace the author of a REQUEST_BY_NODE write with the
-     * caller. */
+    /* call_commit normally records the caller as the author, even of a write with the server's own
+     * permissions (REQUEST_BY_NODE). If true, such a write keeps the author that it already has. */
     bool keeps_author;
 
     /* The pipeline sets the following fields before it runs the callbacks in `ops`. */

@@ -81,8 +81,8 @@ void call_postpone(struct call *call, void (*resume)(struct call *call, enum err
 bool call_postpone_timer(struct node *n, struct loop_timer *expired_timer)
 {
     struct share *s = &n->state.serve->share;
-    /* Timers fire after the input has been read. They get a share of their own, so that new
-     * requests cannot starve them. */
+    /* Start a new time budget for this iteration's timers. They fire after new requests have been
+     * handled, and those could otherwise use up all the time. */
     if (!s->timers_began) {
         s->timers_began = true;
         begin_share(n);
@@ -107,7 +107,7 @@ bool call_resume_postponed_step(struct node *n)
     struct share *s = &n->state.serve->share;
     if (!s->first)
         return false;
-    /* Postponed calls get a share of their own, so that new requests cannot starve them. */
+    /* Start a new time budget for the postponed calls, so that new requests cannot starve them. */
     begin_share(n);
     do {
         struct conn *c = s->first;
@@ -149,8 +149,9 @@ static void route_http(struct call *call, enum err e)
 
 void call_route_or_postpone(struct call *call, const struct http_request *r)
 {
-    /* Loading a checkpoint must not end the call, which may be a liveness probe. Routing refuses
-     * the requests that need the state. */
+    /* Mark a postponed call as stateless, so that loading a checkpoint does not abort it: it may be
+     * a liveness probe. If it does need the store during the load, it is refused when it is
+     * routed. */
     static const struct work_ops unrouted = { .stateless = true };
     if (!call_must_wait_for_later_iteration(call)) {
         call_route_http_request(call, r);

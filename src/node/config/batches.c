@@ -27,14 +27,16 @@ struct flight {
 };
 
 struct running {
-    /* True if the last proposed step writes the fence key (core/config/fence.c). The next step
-     * compares that key, so it must wait until this step is applied. */
+    /* True if the batch's last proposed transaction writes "confman/fence", the key that detects
+     * concurrent changes of config dependencies (core/config/fence.c). The next transaction
+     * compares that key, so it must wait until the last one is applied. */
     bool fenced;
     int64_t id;
     struct buf from; /* The key at which the search for the batch's next stored step continues. */
     int flying;
     int64_t again_ms; /* the batch is skipped until this time */
-    /* The revision of the batch's header record when we last proposed the batch's final state. */
+    /* The revision of the batch's metadata key when we last proposed to end the batch. It keeps a
+     * repeated proposal from being logged and counted twice. */
     int64_t ending_revision;
 };
 

@@ -35,7 +35,8 @@ struct audit {
      * one-second window that began at `nobody_ms`. */
     int64_t nobody_ms;
     int nobody_lines;
-    /* The records of proposals that have no outcome and no line yet, oldest first. */
+    /* Audit records of proposed writes, oldest first. Their outcome is not known yet, and they have
+     * not been written to the audit log. */
     struct audit_note *pending, **pending_end;
     struct loop_timer slow_timer; /* logs the proposals that have been pending for too long */
     bool busy, failed;

@@ -64,7 +64,8 @@ struct list_encoder {
     struct worker_response *response;
     struct http_answer *answer;
     struct span zipped; /* the compressed body; valid as long as the result */
-    struct span key;    /* with `index`, identifies the list in the cache */
+    /* the response's cache key; `index` is the X-Consul-Index that it is cached with */
+    struct span key;
     uint64_t index;
 };
 
@@ -132,8 +133,9 @@ static void start_worker(struct consul_query *q, const struct catalog *c, struct
                                                x);
 }
 
-/* Sends the cached list if it is recent enough. Otherwise starts the worker thread, or waits while
- * that is busy. */
+/* Sends a large catalog response from the cache, if the cached one is recent enough. Otherwise has
+ * the worker thread encode it. If that thread is busy, the query tries again after
+ * LIST_RETRY_MS. */
 static void respond_with_large_list(struct call_request *request)
 {
     struct consul_query *q = request->context;
@@ -156,7 +158,9 @@ static void respond_with_large_list(struct call_request *request)
     buf_close(&key);
 }
 
-/* From here on the query only waits for its list. A blocking query must not block again. */
+/* Starts to answer a query whose response is large enough to be encoded on the worker thread. The
+ * request's `run` callback is replaced, so that a blocking query that waits for the thread does not
+ * go back to waiting for a catalog change. */
 static void begin_large_list(struct consul_query *q, uint64_t index)
 {
     static const struct call_ops ops = { .run = respond_with_large_list };

@@ -50,8 +50,8 @@ struct consul_query {
     /* Hashes of the caller's permissions (auth_permissions_stamp), taken when the query began to
      * wait and when it was last checked. They reveal a change of permissions. */
     uint64_t first_permissions, last_permissions;
-    /* For a large list: the catalog's index when the query became ready to respond. Any list with
-     * this or a higher index may be sent. */
+    /* The lowest X-Consul-Index that a large cached response must have to answer this query. It is
+     * the catalog's index at the time when the query became ready to respond. */
     uint64_t min_list_index;
     struct consul_registration *entering;
     /* The remaining fields are used by key, session and event requests. */
@@ -177,8 +177,9 @@ struct consul_api {
     struct prng prng; /* jitter for wait times, and the choice of event slots */
     struct consul_blocking_queries waits;
     struct response_cache shares;
-    /* The lists that a worker thread has written. An outdated one stays until it is replaced,
-     * because it still serves the queries that arrived before the catalog changed. */
+    /* Cache of the large catalog responses that a worker thread has encoded. An outdated response
+     * stays until it is replaced, because it can still answer the queries that arrived before the
+     * catalog changed. */
     struct response_cache large_lists;
     /* True while a worker thread writes a list. It writes one at a time, which limits the memory
      * for copies of the catalog. */
@@ -267,8 +268,8 @@ void consul_session_checks_rebuild(struct node *n);
 void consul_session_checks_on_applied(struct node *n, const struct machine_done *d);
 bool consul_evaluate_session_health_checks_step(struct node *n);
 void consul_session_checks_tick(struct node *n);
-/* Finds a check that a session names, as catalog_find_instance_by_check_id does. The agent may be
- * NULL. */
+/* Finds the instance on Consul node `a` that has the health check `check_id`, on which a session
+ * depends. Works like catalog_find_instance_by_check_id. `a` may be NULL. */
 const struct catalog_instance *
 consul_find_instance_by_session_check_id(struct node *n, const struct catalog_agent *a,
                                          struct span check_id, size_t *check_index,

@@ -183,14 +183,17 @@ static bool node_is_unchanged(struct call *call)
            has_pairs(old.more, old.n_more, r->more, r->n_more);
 }
 
-/* SkipNodeUpdate leaves an existing node alone. A new one is still created if the caller is allowed
- * to write it. As in Consul, a request that does not change the node needs no permission on it. */
+/* True if a catalog registration should not write its Consul node. With SkipNodeUpdate, the node is
+ * written only if it is new and the caller is allowed to write it. Otherwise, as in Consul, a
+ * caller needs no permission on a node that the request does not change. */
 static bool skips_node(struct call *call)
 {
     const struct consul_entry *entry = consul_of(call)->call.entry;
     if (entry->skips_node)
         return agent_of(call) || !may_write_node(call);
-    /* A request for the node alone would let anyone confirm a guess of its address or metadata. */
+    /* Waive the permission on an unchanged node only if the request also registers a service or
+     * check. Otherwise anyone could test a guess of the node's address or metadata by seeing
+     * whether the request succeeds. */
     bool writes_more = entry->has_service || entry->n_checks;
     return writes_more && !may_write_node(call) && node_is_unchanged(call);
 }

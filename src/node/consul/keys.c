@@ -392,7 +392,8 @@ static void session_written(struct consul_query *q, const struct reply *reply)
     struct http_answer a;
     struct buf b;
     (void)reply;
-    q->session.lease = 0; /* see revoke_unused_lease */
+    /* The session now owns the lease, so keep revoke_unused_lease from revoking it. */
+    q->session.lease = 0;
     buf_open(&b, &q->owner->node->alloc);
     buf_text(&b, "{\"ID\":\"");
     buf_span(&b, q->session.id);

@@ -2,8 +2,8 @@
 #include "node/call/encode.h"
 #include "node/consul/consul_int.h"
 
-/* Indentation can multiply the size of a body by five, and the core thread has to copy the result
- * to the connection. */
+/* The largest response body that ?pretty indents. It is limited because indentation can make a body
+ * five times as large, and the core thread has to copy the result to the connection. */
 enum { PRETTY_BYTES_MAX = 32 << 20 };
 
 struct indenter {

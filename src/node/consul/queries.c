@@ -22,8 +22,9 @@ static enum err authorize(struct consul_query *q, enum call_verb verb, struct sp
         call_acl_resource_for_key(verb, prepared_query_key(name, &q->owner->node->turn)));
 }
 
-/* Charges the request to the rate limits on one query's key. The pipeline has counted it only for
- * the prefix of all queries, because it did not know the query's name. */
+/* Charges the request to the rate limits for the store key of the prepared query `name`. The name
+ * was not known when the request was admitted, so it was charged only for the prefix that holds all
+ * prepared queries. */
 static enum err rate_limit(struct consul_query *q, struct span name)
 {
     const struct request counted = { .type = REQUEST_RANGE, .range.key = SPAN(PREPARED_KEYS) };

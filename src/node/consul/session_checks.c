@@ -13,7 +13,8 @@ enum {
 struct session_check {
     struct span agent, id; /* Both strings are stored right after this struct. */
     struct map leases;     /* Maps the hash of each session's ID to its lease ID. */
-    /* Whether the check is queued in `due` or `failed`. */
+    /* Whether the health check is queued for evaluation: now (CHECK_DUE), or again in a second
+     * because it has failed (CHECK_FAILED). */
     enum { CHECK_IDLE, CHECK_DUE, CHECK_FAILED } state;
     /* True if the node's "serfHealth" check is known to have existed. Only then does a missing
      * "serfHealth" count as failed. A host without a `confman agent` never has this check, and must

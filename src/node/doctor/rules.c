@@ -160,7 +160,9 @@ static void check_quorum(struct doctor_report *r)
 int64_t doctor_member_lag(const struct doctor_cluster *c, const struct doctor_member *m)
 {
     uint64_t committed = 0, has = m->reported ? m->facts.applied_index : m->match_index;
-    /* A new leader's match index is 0 until the member has answered it (Raft, figure 2). */
+    /* If the member has not reported its progress, the leader's match index for it is used. A match
+     * index of 0 means unknown: a new leader starts at 0 until the member responds (Raft, figure
+     * 2). */
     if (!m->reported && (!m->tracked || !m->match_index))
         return -1;
     FOR_MEMBERS(x, c)
@@ -182,7 +184,8 @@ static void report_down(struct doctor_report *r, const struct doctor_member *m)
         r->arena, "%sCheck that it runs and that %s can reach %s.",
         m->voter && v.reachable == v.needed ? "If one more member fails, writes stop. " : "",
         c->self->name, m->peer);
-    /* `confman join` needs the cluster CA. A member that never started needs no replacement. */
+    /* Suggest replacing the member with `confman join`, which works only if the cluster CA exists.
+     * Without that CA, or if the member never started, suggest removing it. */
     const char *remedy = c->has_ca && !unstarted
                              ? ", run confman join-token create, and then on a new machine: "
                                "confman join TOKEN --replace"

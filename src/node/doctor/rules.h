@@ -116,7 +116,8 @@ struct doctor_cluster {
     /* True if the caller is not allowed to read the sinks or the guards, respectively. */
     bool sinks_hidden, guards_hidden;
     const struct doctor_sink *sinks;
-    const struct span *open_guards; /* names of the guards without "refuse_raw" */
+    /* names of the guards that raw key-value writes can bypass, because "refuse_raw" is not set */
+    const struct span *open_guards;
     const struct doctor_region *regions;
     struct span broken_ancestry; /* an environment whose ancestors form a cycle or are too many */
     /* The region alarms that any member has reported. */

@@ -56,7 +56,8 @@ static bool may_join(void *context, const struct catalog_instance *i, struct spa
 static bool charge(void *context, size_t bytes)
 {
     struct eureka_query *q = context;
-    /* Stop writing a list that turns out to need the worker thread while that is busy. */
+    /* A list that grows beyond EUREKA_LONG_BYTES must be finished by the worker thread. If that
+     * thread is busy, stop encoding; the request waits and then starts over. */
     q->waits |= bytes > EUREKA_LONG_BYTES && q->call.op != EUREKA_APP &&
                 q->owner->node->state.eureka->encoding;
     if (q->waits)
@@ -116,7 +117,9 @@ static uint64_t list_revision(struct node *n, const struct catalog *c)
     return (uint64_t)d->revision;
 }
 
-/* Sets until_ms after a large list was written. The work started at `began_us`. */
+/* Called after a large list of all services was encoded, which began at `began_us`. Sets how long
+ * the cached list is served even if the catalog changes. The longer the encoding took, the longer
+ * the list is reused. */
 static void freeze_list_revision(struct node *n, int64_t began_us)
 {
     struct eureka_api *d = n->state.eureka;
@@ -146,7 +149,9 @@ struct list_encoder {
     size_t bytes_max;
     struct worker_response *response; /* written by the worker thread */
     struct span zipped;               /* the compressed body; valid as long as the result */
-    struct span key;                  /* with `state`, identifies the list in the cache */
+    /* the response's cache key; `state` identifies the version of the data that it was built
+     * from */
+    struct span key;
     uint64_t state[2];
     int64_t began_us;
 };
@@ -193,7 +198,8 @@ static void on_list_encoded(struct call *call, void *context, const struct encod
         respond(q, zipped ? x->zipped : result->body, zipped);
 }
 
-/* Takes the written part of the list out of the cache entry `s`, and starts the worker thread. */
+/* Has the worker thread encode the rest of a large list of services. The beginning, which is
+ * already encoded, is moved out of the unfinished cache entry `s`. */
 static void finish_on_worker(struct eureka_query *q, struct response_cache_entry *s,
                              const struct eureka_remainder *remainder, int64_t began_us)
 {

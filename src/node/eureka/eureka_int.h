@@ -18,7 +18,8 @@ enum {
     /* If encoding a large service list took time T, the cached list is served for T times this
      * factor. */
     EUREKA_FREEZE_FACTOR = 20,
-    /* Limits that time, counted from when the list's revision was current. */
+    /* Upper limit for reusing a large cached service list, counted from the last time that the list
+     * was known to be up to date. */
     EUREKA_FREEZE_MS_MAX = 30 * 1000,
     /* How often a request that waits for the worker thread looks in the cache again. */
     EUREKA_RETRY_MS = 25,

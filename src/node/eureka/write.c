@@ -91,8 +91,8 @@ static void on_claim_withdrawn(struct call *call, enum err e)
     finish(call, e == ERR_OK || e == ERR_INSTANCE_NOT_FOUND ? ERR_PERMISSION_DENIED : e);
 }
 
-/* The old registration existed when it was looked up, so "not found" means that it is already
- * gone. */
+/* Called after removing an instance's old registration from its previous host. "Not found" counts
+ * as success, because it means that the registration has been removed since it was looked up. */
 static void on_old_removed(struct call *call, enum err e)
 {
     finish(call, e == ERR_INSTANCE_NOT_FOUND ? ERR_OK : e);
@@ -132,7 +132,8 @@ static void rewrite(struct eureka_query *q, struct span agent, bool anew, regist
     registry_read_modify_write(q->owner, &ask, revise, on_registered);
 }
 
-/* Sets q->record and q->id. */
+/* Converts Eureka's instance info to a catalog record and instance ID, in q->record and q->id. Sets
+ * q->why if the info is invalid. */
 static enum err build_record(struct eureka_query *q, const struct eureka_info *info)
 {
     q->why = eureka_info_to_catalog_record(info, &q->owner->arena, &q->record, &q->id);

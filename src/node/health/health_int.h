@@ -105,7 +105,8 @@ struct health_checks {
     struct probe *probes;       /* list of running probes */
     size_t n_probes;
     struct catalog_mass_failure_guard *guard;
-    /* Indexed by [any_protocol][skip_verify]; each is NULL until first needed. */
+    /* TLS client contexts for health checks, each created on first use. The first index is 1 if the
+     * check does not request HTTP/2. The second is 1 if it skips certificate verification. */
     struct tls_context *probe_tls[2][2];
     struct networks probed; /* networks that health checks may contact (--probe-allow) */
 };

@@ -218,10 +218,9 @@ static void dial_redirect(void *context)
 {
     struct probe *p = context;
     const char *why = probe_resolve_target(p);
-    /* If the check's output may not quote the response (`status_only`), do not name the redirect's
-     * destination either, because it comes from that response. probe_resolve_target has set
-     * `status_only` for the destination or, if it could not resolve it, left the value for the
-     * redirecting host. */
+    /* The redirect's destination is part of a response, so hide it if the check's output may not
+     * quote responses (`status_only`). At this point `status_only` applies to the destination if
+     * its address was resolved, and otherwise to the host that sent the redirect. */
     struct span to = p->words.status_only ? SPAN("another address") : p->target.authority;
     if (p->resolving)
         loop_timer_set(p->node->loop, &p->lookup,

@@ -18,9 +18,11 @@ static bool open(struct node *n)
     return false;
 }
 
-/* True if the journal cannot have dropped an entry that is younger than an unexpired token. It
- * drops entries by count and by age, and an entry from a clock that is ahead makes others seem
- * old. */
+/* True if the journal of auth changes is certain to be complete for the last token TTL.
+ *
+ * The journal drops entries when it is full, or when they are JOURNAL_DAYS_MAX older than its
+ * newest entry. So an entry dated far in the future, by a wrong clock, may have pushed out recent
+ * ones. */
 static bool journal_covers_token_lifetime(const struct node *n)
 {
     const struct journal *j = n->machine.journal;
@@ -31,9 +33,12 @@ static bool journal_covers_token_lifetime(const struct node *n)
     return n->machine.level >= MACHINE_LEVEL_JOURNAL && journal_count(j) < JOURNAL_LINES_MAX;
 }
 
-/* Returns an upper limit for the auth revision at which authentication was last disabled, or 0 if
- * it was not. The journal has no auth revisions, so this counts back over the entries that always
- * raise the revision. Granting a role is not one of them, because the user may already have it. */
+/* Returns an upper bound on the auth revision at which authentication was last disabled, or 0 if it
+ * was not.
+ *
+ * The journal of auth changes does not store auth revisions. So this starts at the current
+ * revision, walks the journal backwards, and subtracts 1 for each change that always raises the
+ * revision. Granting a role is not counted, because the user may already have had the role. */
 static uint64_t find_disabled_revision(const struct node *n)
 {
     uint64_t revision = auth_revision(n->machine.auth);

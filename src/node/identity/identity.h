@@ -52,7 +52,9 @@ struct proven {
     struct principal *who;
     uint64_t revision, generation;
     int64_t until_ms;
-    bool basic; /* A password must not match a token, because wrong tokens are not throttled. */
+    /* True if the cached credential is a password. A token must never match it: wrong tokens are
+     * not throttled, so a client could guess passwords by sending them as tokens. */
+    bool basic;
 };
 
 /* The remote end of a client connection, and the credentials that it has presented. */
@@ -169,8 +171,8 @@ bool login_credential_is_revoked(struct call *call, struct span user);
 /* True if the user must be refused even with a valid credential. Either the user is a disabled
  * service account, or this region's copy of the users and roles is too stale to be trusted. */
 bool login_user_is_blocked(struct node *n, struct span user);
-/* True if a stream of this user has lost its credential, and the recheck that ends it is still
- * pending. The stream must then get no data, as if its send queue were full. */
+/* True if the credential that opened this stream is no longer valid, but the stream has not been
+ * ended yet. Until then it must be sent no data, as if its send queue were full. */
 bool login_stream_must_pause(struct call *call, struct span user);
 /* Finds the user of an HTTP request that is refused before authentication, for the audit log. It
  * never waits, so it does not check a password or an OIDC token. */

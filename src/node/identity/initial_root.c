@@ -31,7 +31,7 @@ bool initial_root_read_password(struct node *n)
     if (!path[0] || replica_auth_was_enabled_at_startup(n))
         return true;
     bool good = cipher_text_file(path, password, sizeof(password), why) == ERR_OK;
-    /* Clients could not send a password that is not UTF-8 in gRPC or JSON. */
+    /* Refuse a password that is not UTF-8, because clients could not send it in gRPC or JSON. */
     if (good && !utf8_valid(span_text(password))) {
         snprintf(why, sizeof(why), "its first line is not UTF-8 text: %.200s", path);
         good = false;

@@ -78,8 +78,10 @@ bool login_throttle_charge_guess(struct login_throttle *t, struct login_guess g,
     if (!max)
         return true;
     uint32_t of_user = count_guesses(t, g.who, now_ms);
-    /* Once the limit is exceeded, repeats are slow too. Otherwise further guesses could be tested
-     * against a right password whose check is pending. */
+    /* A password that was already tried is not counted again. But once the user's limit is
+     * exceeded, it no longer gets the fast path. Otherwise, while a login with the right password
+     * is pending, an attacker could try unlimited guesses and recognize the right one by its fast
+     * answer. */
     if (count_guesses(t, g.what, now_ms))
         return of_user <= max;
     if (count_guesses(t, g.where, now_ms) >= max * THROTTLE_ADDRESS_FACTOR &&

@@ -17,7 +17,9 @@ struct oidc_session {
     struct oidc_exchange x; /* must be first, because the exchange is cast to this struct */
     struct node *node;
     struct buf token, refresh, user;
-    int64_t ends_ms, due_ms; /* Unix milliseconds */
+    /* The session expires at `ends_ms`, and its next renewal is due at `due_ms`. Both are Unix
+     * times. */
+    int64_t ends_ms, due_ms;
     bool busy;
 };
 

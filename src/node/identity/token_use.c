@@ -2,7 +2,8 @@
  * one. Otherwise a client would lose its login when it fails over, or contacts every member. */
 #include "node/identity/login_int.h"
 
-/* Limits the traffic. Other members may expire a token early by this fraction of its idle time. */
+/* A member tells the others that a token is in use at most this many times per token TTL, to limit
+ * traffic. They may therefore expire the token up to a tenth of its TTL early. */
 enum { REPORTS_PER_TTL = 10 };
 
 void token_update_caught_up_time(struct node *n)
@@ -11,8 +12,11 @@ void token_update_caught_up_time(struct node *n)
         n->state.identity->logins.caught_up_ms = loop_lasting_ms() - replica_staleness_ms(n);
 }
 
-/* A token that is applied late has used up part of its lifetime. Its age by the wall clock includes
- * the skew between two members, so it is capped by this member's lag, if that is known. */
+/* Caches a newly issued simple token for the rest of its TTL. This member may apply the login late,
+ * so the token's age is subtracted from the TTL.
+ *
+ * The age is computed from the wall clocks of two members, so clock skew can inflate it. It is
+ * therefore capped at this member's replication lag, if the lag is known. */
 void token_on_issued(struct node *n, const struct reply *reply)
 {
     struct logins *l = &n->state.identity->logins;
@@ -43,7 +47,8 @@ void token_record_use(struct node *n, struct proof *p)
     }
 }
 
-/* A report never adds a token, so a late one cannot undo a revocation. */
+/* Restarts a token's idle timeout when another member reports that the token was used. Unknown
+ * tokens are ignored, so a delayed report cannot bring back a revoked token. */
 bool token_use_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     (void)from;

@@ -2,9 +2,10 @@
  * token contains the auth revision at which it was issued. Comparing the two lets a token stay
  * valid when only other users or roles change.
  *
- * The table is in memory, and covers only the changes since this member started. An older token is
- * checked by its password ID (login.c). If it has none, it is rejected if any user or role changed
- * between its issue and the start. */
+ * The table is in memory, and covers only the changes since this member started. For a token from
+ * before the start, login.c compares the password ID in the token with the ID of the user's current
+ * password. If such a token has no password ID, it is rejected if any user or role changed between
+ * its issue and the start. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -9,7 +9,8 @@
 
 enum {
     SEEN_BYTES_MAX = 256 << 10,
-    /* Rate limit on the Raft writes that keep this member's summary current. */
+    /* Limits how often this member writes the summary of its xDS clients through Raft. After each
+     * write it pauses 1 ms for every this many bytes of the summary. */
     SEEN_BYTES_PER_MS = 4,
 };
 

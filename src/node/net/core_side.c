@@ -19,8 +19,8 @@ static struct net_preparsed *pop_preparsed(struct net_thread *t, struct net_batc
     return p;
 }
 
-/* The pre-parsed request is handed back to its network thread with the next batch of commands. The
- * periodic tick sends a batch at least once a second. */
+/* Releases a request that a network thread has parsed. Its memory goes back to that thread with the
+ * next batch of commands, which is sent within a second. */
 void net_release_preparsed_request(struct net_preparsed *p)
 {
     struct net *net = p->thread->net;

@@ -55,8 +55,9 @@ void net_grpc_send_deferred_message(struct net_stream *s, bool respond,
     queue_stream_deferred(s, ORDER_MESSAGE_DEFERRED, message)->second_flag = respond;
 }
 
-/* A network thread runs commands in order, so its acknowledgement of ORDER_RECALL proves that it
- * has encoded all earlier deferred responses. */
+/* Checks whether the network threads have encoded all responses handed to them. Each thread that
+ * was given new responses is sent ORDER_RECALL, which only asks for an acknowledgement. A thread
+ * runs commands in order, so its acknowledgement proves that the earlier responses are encoded. */
 bool net_threads_have_finished_encoding(struct net *net)
 {
     bool all = true;

@@ -188,8 +188,9 @@ static void run_commands(struct io_thread *f)
         preparsed_list_recycle(&f->spares, &b->preparsed);
         CHECK(f->unheard >= b->credit);
         f->unheard -= b->credit;
-        /* The core thread computes our memory use as the published counter plus `unobeyed`. Update
-         * the counter first, so that the sum is never too low. */
+        /* The core thread computes this thread's memory use by adding the published counter and
+         * `unobeyed`, the size of the commands not yet run. Publish the counter before lowering
+         * `unobeyed`, so that the sum is never too low. */
         publish_memory_use(f);
         atomic_fetch_sub(&f->unobeyed, batch_bytes(b));
         mailbox_pop(from);

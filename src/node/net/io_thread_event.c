@@ -7,8 +7,9 @@ static struct net_batch *batch_of(struct net_conn *local)
     return net_batches_get_or_create_current(&((struct io_thread_conn *)local)->far->batches);
 }
 
-/* Pre-parses a REST request into the batch. One read can hold thousands of requests, so those
- * beyond the batch's size limit are left to the core. */
+/* Parses a REST request on this network thread, and adds it to the batch of events for the core
+ * thread. Returns false if the core thread must parse it instead. One socket read can hold
+ * thousands of requests, so parsing stops once the batch reaches its size limit. */
 static bool add_preparsed(struct net_conn *local, const struct http_request *r, bool copy)
 {
     struct net_batch *b = batch_of(local);

@@ -53,8 +53,9 @@ struct net_stream {
     /* One-based position in the network thread's list of streams to close; 0 if not listed. */
     size_t finished_place;
     int64_t written, taken; /* bytes passed to the network thread, and bytes that it has sent */
-    /* The unsent bytes at the last stall check, and the transport's `stall_clock` when the stream
-     * was last seen not to be stalled. */
+    /* These fields detect a client that has stopped reading the stream. `checked_bytes` is the
+     * number of unsent bytes at the last check. `progress_at` is the transport's `stall_clock` when
+     * the stream was last known not to be stalled. */
     size_t checked_bytes;
     uint32_t progress_at;
 };
@@ -148,7 +149,8 @@ void net_adopt_socket(struct net *net, struct net_conn *c, const struct net_sock
  * Returns true if more work is ready. */
 bool net_flush(struct net *net);
 bool net_did_last_flush_send_data(
-    const struct net *net);                        /* true if the last net_flush saw output drain */
+    /* True if the last net_flush sent output, or learned that a network thread had. */
+    const struct net *net);
 void net_tick(struct net *net);                    /* called every second; enforces timeouts */
 void net_stop_accepting_requests(struct net *net); /* stops accepting new requests */
 void net_shut_down(struct net *net); /* closes all connections and joins all threads */

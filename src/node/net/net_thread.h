@@ -128,7 +128,7 @@ struct net_batches {
     struct net_batch *open; /* being filled; NULL if there is nothing to send */
     struct net_batch *spares;
     int n_spares;
-    /* An allocator that serves only as a model: if it wipes freed memory, so do the batches. */
+    /* The batches wipe their freed memory if this allocator does. They never allocate from it. */
     const struct alloc *like;
 };
 

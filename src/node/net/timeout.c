@@ -126,8 +126,9 @@ void net_stream_check_stall(struct net_stream *s, bool evict)
         return;
     }
     net_conn_check_stall(s->conn, evict);
-    /* A stream is not stalled while it waits for the socket, or while the client is reading
-     * another of the checked streams. */
+    /* Decide whether the client has stopped reading this HTTP/2 stream. The stream does not count
+     * as stalled while the socket itself has unsent output, or while the client is reading another
+     * stream that this function monitors. */
     size_t unsent = h2_stream_queued(s->h2);
     if (unsent < s->checked_bytes)
         t->stream_progress_at = t->stall_clock;

@@ -40,7 +40,8 @@ enum err param_set_value(struct params *p, const struct param *param, const char
                          const char *source, char *why) MUST_CHECK;
 void param_set_default(struct params *p, const struct param *param);
 /* Resets a parameter to its default, because its value `null_text` means "not set", as YAML's null
- * does. See keep_literal_path for an exception. */
+ * does. There is one exception: if the parameter is a path and a file named `null_text` exists,
+ * that file is used (keep_literal_path). */
 void param_reset_to_default_for_null(struct params *p, const struct param *param,
                                      const char *null_text, const char *source);
 

@@ -73,12 +73,13 @@ void registry_purge_expired_instances_step(struct node *n)
                                   .now_ms = loop_wall_ms(n->loop),
                                   .arena = &n->turn } };
     struct txn t;
-    /* Keep tombstones while a member may have unmerged provisional writes. Without its tombstone, a
-     * deregistration would be undone by an older provisional registration. */
+    /* Keep the tombstones of deregistered instances while any member may still hold provisional
+     * writes, which it accepted without a quorum. Without the tombstone, merging an older
+     * provisional registration would bring the instance back. */
     bool keeps_tombstones = registry_any_member_may_have_unmerged_writes(n);
-    /* Keep the revocation records of expired tokens as long as the tombstones. The merge of a
-     * provisional write needs those records to check whether its token was revoked before it
-     * expired. */
+    /* Keep the revocation records of expired tokens too, while writes that were accepted without a
+     * quorum may still be merged. The merge uses these records to check whether a write's token was
+     * revoked before it expired. */
     revocations_keep_expired(n, keeps_tombstones);
     d->lists_due = true;
     if (!replica_clock_is_trusted(n))

@@ -61,8 +61,9 @@ static void load(struct node *n, struct span all)
     slog(damaged ? SLOG_WARN : SLOG_INFO, "read the journal of provisional registry writes",
          "entries=%zu damaged_blocks=%zu",
          provisional_get_stats(registry_get_provisional_writes(n))->entries, damaged);
-    /* Force the next write to replace the whole file, which may end in a partly written batch. The
-     * file is replaced whenever this count differs from the current number of merges. */
+    /* Force the next write to replace the whole journal file, which may end in a partly written
+     * batch. The file is replaced whenever `merges` differs from the real number of merges, so set
+     * it to an impossible value. */
     journal_of(n)->merges = UINT64_MAX;
 }
 

@@ -56,8 +56,9 @@ static void propose(struct node *n, const struct provisional_merge *m)
         mem_free(&n->alloc, p, sizeof(*p) + p->size);
 }
 
-/* Authorizes against this member's state, which includes every revocation that was acknowledged
- * before the write was accepted (provisional_limit_merge_to_existing_writes). */
+/* Authorizes a write that was accepted without a quorum again, before it is committed. This member
+ * has obtained a read index since accepting the write (provisional_limit_merge_to_existing_writes).
+ * It therefore knows every revocation that was acknowledged before the write was accepted. */
 static enum err authorize(void *context, const struct provisional_access *a)
 {
     struct node *n = context;
@@ -181,11 +182,12 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     buf_close(&ages);
 }
 
-/* Returns how long a reply was in transit. The ages in the reply have grown by that time; ignoring
- * it would make a committed write look newer than a provisional write that followed it.
+/* Returns how long a peer's reply was in transit. The reply says how long ago the peer accepted
+ * certain writes, so the transit time must be added to those ages. Otherwise a committed write
+ * could look newer than a provisional write that followed it.
  *
- * Only the system clocks can tell which direction of a round trip was slow. The result is limited
- * to the round trip, so a wrong clock cannot cause a larger error than that. */
+ * The one-way time can only be measured by comparing the two wall clocks. The result is capped at
+ * the round-trip time, which limits the error from a wrong clock. */
 static int64_t transit_ms(const struct peer_arrivals_dated *reply)
 {
     int64_t now_ms = loop_wall_now_ms();

@@ -154,11 +154,11 @@ static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
-/* True if the frame is an age report ("I accepted this write 1 s ago") that must be dropped. A
- * report that a partition has delayed makes the write look too new.
+/* True if the frame is a report of a write's age ("I accepted this write 1 s ago") that must be
+ * dropped. If a network partition has delayed the report, the write would look newer than it is.
  *
- * A report is dropped only if we did not request it and merge.c will get the age anyway. That is
- * the case if merge.c has already asked about the write, or has yet to send its query. */
+ * A reply to our own query is never dropped. Other reports are dropped only if merge.c will learn
+ * the age anyway: it has already asked about this write, or has yet to send its query. */
 static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)

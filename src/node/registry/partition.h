@@ -26,8 +26,9 @@ struct registry_journal {
     struct node *node;
     struct worker *worker; /* NULL after shutdown */
     struct journal_wait *waits;
-    /* Copies of the provisional_stats counters with these names. They identify the state that the
-     * journal file holds once the running write job has finished. */
+    /* These fields describe what the journal file holds once the running disk write has finished.
+     * `newest` is the sequence number of the last entry, and `merges` the number of merges so far.
+     * If either differs from its value in provisional_stats, the file must be written again. */
     uint64_t newest, merges;
     uint64_t size; /* file size; 0 makes the next job replace the file */
     struct buf batch;

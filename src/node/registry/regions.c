@@ -40,7 +40,9 @@ struct remote {
     struct catalog_regions view; /* `view.n` is also the number of entries in `mirrors`. */
     char self[REGION_NAME_MAX + 1];
     struct buf loading;  /* Key of the next published catalog record to load; empty when done. */
-    struct buf scanning; /* next key for a new leader to scan; empty when done */
+    /* A new leader scans all services to publish them to the other regions. This is the next key to
+     * scan; empty when the scan is done. */
+    struct buf scanning;
     struct tree stale;   /* services to publish in the next second */
     struct tree due;     /* services to publish in this second */
     size_t writes;       /* catalog records published in this second */

@@ -40,9 +40,12 @@ struct service_feeds {
     /* The subscribers that wait for the full state of their service, oldest first. */
     struct push_feed *first_behind, *last_behind;
     size_t n_behind;
-    size_t unexamined;       /* how many waiting subscribers the current pass has yet to examine */
+    /* Number of subscribers that wait for their service's full state and have not been visited in
+     * the current pass. */
+    size_t unexamined;
     struct loop_timer retry; /* starts the next pass over the waiting subscribers */
-    /* The full state of the feed `encoded` at `revision`, shared by the subscribers of one pass. */
+    /* The service feed whose full state was encoded last, at the store revision `revision`. Its
+     * other subscribers reuse that encoding. */
     struct feed *encoded;
     int64_t revision;
     struct buf full_state;
@@ -62,7 +65,9 @@ struct service_counts { /* totals of one pass over the catalog */
 };
 
 struct registry {
-    struct service_counts counted, counting; /* last complete pass, and current pass */
+    /* The catalog is counted in steps. `counted` has the totals of the last complete scan, and
+     * `counting` those of the scan in progress. */
+    struct service_counts counted, counting;
     struct buf counted_to;
     struct service_feeds feeds;
     /* `clock_ms` is the clock for health checks (registry_clock_excluding_stalls_ms).

@@ -17,7 +17,9 @@
 
 enum {
     FEED_BUDGET_US = 4000,
-    FEED_RETRY_MS = 20, /* interval between passes over the subscribers that are behind */
+    /* Interval between attempts to send a service's full state to the subscribers that wait for
+     * it. */
+    FEED_RETRY_MS = 20,
 };
 
 struct push_feed {
@@ -43,7 +45,9 @@ struct feed {
     struct push_feed *first;
     size_t n;
     bool due, retell;
-    bool has_told; /* false until the first full state is encoded, which fills in `told` */
+    /* True once the service's full state has been encoded for a subscriber. Only then is `told`,
+     * the state last sent, valid. */
+    bool has_told;
 };
 
 static struct service_feeds *feeds_of(struct node *n)
@@ -129,7 +133,9 @@ static void refresh_feed(struct node *n, struct feed *f)
     struct service_sent_state now;
     struct arena scratch, memory;
     struct buf b;
-    /* All feeds are refreshed when the other regions' catalogs have loaded. */
+    /* Send no update before the service's first full state, or while it needs other regions'
+     * catalogs that are still loading. No change is lost, because all feeds are refreshed once
+     * those catalogs have loaded. */
     if (!f->has_told || awaits_remote_catalogs(n, f))
         return;
     buf_open(&b, &n->alloc);

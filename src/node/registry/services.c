@@ -34,8 +34,8 @@ static size_t host_bytes(const struct catalog_list *list)
 }
 
 /* Reserves memory for an "explain" response before it is built. That response repeats a host's
- * checks for each of its instances, so it can be far larger than the stored data. A page is
- * charged when it is sent, because it has only some of the instances. */
+ * checks for each of its instances, so it can be far larger than the stored data. A paginated
+ * response has only some of the instances, so its memory is counted later, when it is sent. */
 static enum err charge_explanation(struct call *call, const struct catalog *c)
 {
     const struct service_request *a = call->rest->service;
@@ -213,7 +213,8 @@ static void write_begin(struct call_request *request)
                                  .text = s->text };
     if (s->verb == SERVICE_HEARTBEAT) {
         const struct catalog_instance *i = find_instance_with_ttl(call);
-        /* The instance may just have been registered through another member. */
+        /* If the instance is unknown, wait for a read index and look again. It may just have been
+         * registered through another member. */
         if (!i && !call_read_barrier(request, CALL_AVAILABLE))
             return;
         ask.check_id = heartbeat_of(call, i);

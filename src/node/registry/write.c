@@ -20,7 +20,9 @@ struct registry_work {
     struct loop_timer timer;
     struct journal_wait stored;
     int64_t began_ms; /* when the current attempt began */
-    int64_t limit_ms; /* the wait for a slow leader ends at this time, over all attempts */
+    /* Deadline for waiting on a slow leader before the write is accepted provisionally. Retries do
+     * not extend it. */
+    int64_t limit_ms;
     int64_t accepted_ms, stamp;
     /* True if the write was run again because a concurrent request had registered the same instance
      * ID under another service. That happens at most once. */
@@ -140,9 +142,12 @@ static void stored(struct journal_wait *wait, enum err e)
     finish(w, e);
 }
 
-/* Waits for space in a full journal. This member has a leader or lost it only recently, so the
- * cluster may be slow, in which case the merge soon frees space. The write may already have been
- * proposed and could still be committed, so giving up is reported as a timeout. */
+/* Makes a write wait because the journal of provisional writes is full. This member has a leader or
+ * lost it only recently, so the cluster may just be slow. In that case the journal's entries are
+ * soon committed, which frees space.
+ *
+ * If the wait takes too long, the error is ERR_TIMEOUT (outcome unknown), because the write may
+ * already have been proposed and could still commit. */
 static void await_journal_room(struct registry_work *w)
 {
     enum { RETRY_MS = 100 };
@@ -162,9 +167,10 @@ static void add_to_journal(struct registry_work *w)
                                          .extended = n->machine.level >= MACHINE_LEVEL_CALLERS,
                                          .credential =
                                              credential_encode_secret_free_reference(w->call) };
-    /* Record that there was no quorum, because a short partition can heal before this member
-     * notices that it has lost its leader. There is one exception: with a working quorum, a write
-     * is also provisional if it must queue behind provisional writes of the same instance. */
+    /* Record the time at which a write found no quorum. This may be the only sign of a short
+     * partition, which can heal before this member notices that it has lost its leader. Skip this
+     * if the quorum works, and the write only has to queue behind earlier provisional writes of the
+     * same instance. */
     if (!provisional_has_writes_for_instance(registry_get_provisional_writes(n), &w->ask) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
@@ -181,7 +187,8 @@ static void add_to_journal(struct registry_work *w)
         stored(&w->stored, e);
         return;
     }
-    /* The entry is merged from memory even if the sync fails or the call is aborted. */
+    /* From now on the write can take effect even if the disk sync fails or the call is aborted. Its
+     * journal entry is already in memory, and is committed from there. */
     w->may_take_effect = w->call->proposed = true;
     registry_journal_await_sync(n, &w->stored);
 }
@@ -378,8 +385,9 @@ static void committed(struct call_request *request, const struct reply *reply)
     }
 }
 
-/* A failed compare shows that the cluster has a quorum, and that the proposal will never take
- * effect. So the time spent in the retry queue must not make the write provisional. */
+/* Called when the transaction's compares have failed, so that this attempt can never take effect.
+ * The reply proves that the cluster has a quorum. Stop the timer that would otherwise accept the
+ * write provisionally (without a quorum) while it waits to be retried. */
 static bool on_conflict(struct call_request *request, const struct reply *reply)
 {
     struct registry_work *w = request->context;
@@ -436,8 +444,10 @@ static bool plan_output(struct registry_work *w, struct txn *out)
            out->n_ops;
 }
 
-/* True if the write must go into the provisional journal. With a quorum, an unchanged check status
- * is not journaled, because the entry would only prolong the merge. */
+/* True if the write must go into the local journal of provisional writes instead of directly
+ * through Raft. `repeats_status` is set if it only repeats a health check's current status. With a
+ * quorum, such a write is not journaled, because it would only make the journal take longer to
+ * commit. */
 static bool needs_journal(const struct registry_work *w, bool repeats_status)
 {
     bool no_quorum =

@@ -6,14 +6,17 @@
  * was committed before the follower sent the request. */
 #include "node/replica/replica_int.h"
 
-/* How often a follower requests a read index if no read does. Each request costs the leader one
- * round of heartbeats. A longer interval would add to the age of other regions' copies, because a
- * follower reports its staleness to them. */
+/* A follower requests a read index at least this often, to measure how stale its state is. Each
+ * request costs the leader one round of heartbeats. The follower reports its staleness to other
+ * regions, so a longer interval would make their copies of our data look older. */
 enum { CONFIRM_INTERVAL_MS = 200 };
 
-/* Advances to the time of `known_commit` once its index is applied. It remembers one index that is
- * not applied yet, and ignores newer ones meanwhile; otherwise a member that always lags slightly
- * would never appear to catch up. */
+/* Updates t->at_ms, the latest time as of which this member has applied all committed entries.
+ * `known_commit` is a commit index and the time at which it was current.
+ *
+ * If that index is not applied yet, it is saved in t->due, and higher indexes are ignored until it
+ * is applied. Otherwise a member that always lags slightly would chase a moving target, and never
+ * appear to catch up. */
 void staleness_tracker_advance(struct staleness_tracker *t, struct raft_known known_commit,
                                uint64_t applied_index)
 {
@@ -21,8 +24,9 @@ void staleness_tracker_advance(struct staleness_tracker *t, struct raft_known kn
         t->at_ms = t->due.at_ms;
         t->due.at_ms = 0;
     }
-    /* A new leader's read index can be an entry that is never committed, and the next leader's log
-     * may stay shorter than that. A later index that is lower therefore replaces it. */
+    /* Stop waiting for t->due.index if a more recent commit index is lower. A new leader's read
+     * index can name an entry that is never committed, and the next leader's log may never grow
+     * that long. */
     if (known_commit.at_ms > t->due.at_ms && known_commit.index < t->due.index)
         t->due.at_ms = 0;
     if (t->due.at_ms || known_commit.at_ms <= t->at_ms)
@@ -37,7 +41,8 @@ void replica_recompute_staleness(struct node *n)
 {
     struct age *a = &n->state.replica->age;
     struct raft_known known = raft_known(n->state.replica->raft);
-    /* While a Raft update is being handled, the stored role may be out of date. */
+    /* Do not treat this member as the leader while a Raft update is being handled (`taking`),
+     * because its stored role may then be out of date. */
     bool leads = replica_is_leader(n) && !n->state.replica->taking;
     staleness_tracker_advance(&a->reported, known, n->machine.applied_index);
     staleness_tracker_advance(&a->confirmed, leads ? known : a->read_index,
@@ -157,6 +162,7 @@ bool replica_is_caught_up(struct node *n)
 {
     const struct age *a = &n->state.replica->age;
     int64_t limit_ms = n->params.election_timeout_ms / 2;
-    bool is_recent = replica_staleness_ms(n) < limit_ms; /* also updates `a` */
+    /* This call also refreshes the times in `a` that are read below. */
+    bool is_recent = replica_staleness_ms(n) < limit_ms;
     return a->confirmed.at_ms && (is_recent || a->now_ms - a->reported.at_ms < limit_ms);
 }

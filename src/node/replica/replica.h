@@ -38,10 +38,12 @@ enum {
  * nothing was proposed. */
 enum err replica_propose(struct node *n, const struct request *r, struct waiter *t,
                          int64_t lease) MUST_CHECK;
-/* Like replica_propose, for a write that was planned from this member's state. The leader may hold
- * it back briefly, so later proposals can overtake it. `conflicts` is the number of earlier
- * attempts whose compares failed. After a few, the leader holds back competing writes while this
- * member retries (write_turn.h). */
+/* Like replica_propose, for a transaction that was built from this member's state, with compares
+ * that fail if the state has changed. The leader may delay it briefly, so later proposals can
+ * overtake it.
+ *
+ * `conflicts` is the number of earlier attempts whose compares failed. After a few failures, the
+ * leader delays competing writes while this member retries (write_turn.h). */
 enum err replica_propose_planned(struct node *n, const struct request *r, struct waiter *t,
                                  uint8_t conflicts) MUST_CHECK;
 /* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of

@@ -70,7 +70,7 @@ struct compactor {
     size_t first, n;
 };
 
-/* The time of the newest commit index that this member has applied. */
+/* Tracks the latest time (`at_ms`) as of which this member has applied all committed entries. */
 struct staleness_tracker {
     /* A known commit index that this member has not applied yet; due.at_ms is 0 if there is
      * none. */
@@ -82,17 +82,22 @@ struct staleness_tracker {
 struct age {
     /* All entries that were committed by this time have been applied here. */
     struct staleness_tracker confirmed;
-    /* On a follower: when the commit index arrived, however long it was in transit. This shows
-     * whether the member keeps up with what it receives. */
+    /* Like `confirmed`, but a follower dates each commit index by its arrival, ignoring the time in
+     * transit. This shows whether the member applies entries as fast as it receives them. */
     struct staleness_tracker reported;
-    struct raft_known read_index; /* the last one from a leader, and when it was requested */
-    int64_t turn_ms, now_ms;      /* a loop time, and loop_lasting_ms cached at that time */
+    /* The last read index received from a leader, and the time at which we requested it. */
+    struct raft_known read_index;
+    /* `now_ms` caches loop_lasting_ms(). It is read again when the event loop's time differs from
+     * `turn_ms`. */
+    int64_t turn_ms, now_ms;
     int64_t behind_ms;       /* since when this follower has been behind; 0 if it is not */
     bool stalled;
 };
 
 struct space {
-    size_t unchecked_bytes; /* see store_space_on_log_appended */
+    /* Counts the bytes appended to the log. At SPACE_CHECK_BYTES, free disk space is checked and
+     * the count restarts. */
+    size_t unchecked_bytes;
     bool store_full;
     bool disk_low;    /* the disk is nearly full, so the log can use only preallocated space */
     bool log_blocked; /* the preallocated log space is used up, and a batch is waiting */
@@ -107,7 +112,8 @@ struct space {
     int64_t floor_bytes;
 };
 
-/* Another member's last answer to PEER_VITALS_ASK. */
+/* Another member's last report of its wall clock and its fitness to lead (its reply to
+ * PEER_VITALS_ASK). */
 struct member_vitals {
     uint64_t id;
     int64_t at_ms, clock_base_ms;
@@ -258,8 +264,8 @@ bool restored_data_dir_matches_command_line(struct node *n, const struct raft_st
 /* Like replica_propose, for a command that another member has forwarded. May also return
  * ERR_NO_LEADER or a validation error. */
 enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p) MUST_CHECK;
-/* Queues a write that the leader had held back during another member's turn (write_turn.h). The
- * write is checked for admission now, like a forwarded command. */
+/* Queues a write that the leader had delayed so that a repeatedly conflicting write could commit
+ * (write_turn.h). The admission checks run now, as for a forwarded command. */
 enum err proposer_add_released(struct node *n, struct span command, struct proposal p) MUST_CHECK;
 void proposal_report_failure(struct node *n, const struct proposal *p, enum err e);
 /* Passes an event to Raft with the current time, which Raft uses to check its leader lease.

@@ -108,9 +108,9 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
 {
     char why[STORAGE_WHY_MAX];
     struct replica *r = n->state.replica;
-    /* Start with small log segments only on a standalone server that is not held at an older
-     * cluster version. Older releases cannot append to such a log, but this server moves to the
-     * newest version at once. */
+    /* Older releases cannot append to a log that starts with small segments. So use small segments
+     * only on a standalone server that is not held at an older cluster version. Such a server moves
+     * to the newest version at once. */
     bool small = !n->params.join[0] && !n->params.initial_cluster[0] && !n->params.hold_level;
     struct storage_options o = { .dir = n->params.data_dir,
                                  .cluster = cluster,

@@ -1,4 +1,6 @@
-/* Gives members turns for their contended writes; write_turn.h describes the protocol. */
+/* Keeps a write whose compares fail repeatedly from starving. The leader gives the write's member a
+ * turn: a short period in which competing writes are delayed. write_turn.h describes the
+ * protocol. */
 #include "base/check.h"
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
@@ -67,8 +69,9 @@ static void release_write(struct node *n, struct held_write *w)
         proposal_report_failure(n, &w->proposal, e);
 }
 
-/* Proposes the held writes that no longer have to wait, and the contended writes of `member` (0 for
- * none). Held writes that are marked as refused fail instead. */
+/* Proposes the delayed writes that no longer have to wait. Also proposes the repeatedly conflicting
+ * writes of `member`, whose turn it is to retry them (0 for no member). A write that is marked as
+ * refused fails instead. */
 static void release_writes(struct node *n, uint64_t member)
 {
     struct write_turns *t = &n->state.replica->turns;
@@ -133,7 +136,9 @@ static void end_turn(struct node *n)
     release_writes(n, 0);
 }
 
-/* Gives the turn to the member with the oldest held write, among those that may have one now. */
+/* Starts the next turn, in which one member retries its conflicting writes while competing writes
+ * are delayed. The turn goes to the member whose write has waited longest, skipping members that
+ * are backing off after their last turn. */
 static void begin_next_turn(struct node *n)
 {
     struct write_turns *t = &n->state.replica->turns;
@@ -176,8 +181,8 @@ void write_turn_rotate_and_release_held_writes(struct node *n)
         release_writes(n, 0);
 }
 
-/* True if a contended write has not been passed to Raft yet. That happens when it is queued behind
- * a proposal that waits for a read barrier. */
+/* True if a write that has conflicted repeatedly is queued but not yet passed to Raft. That happens
+ * when a proposal ahead of it waits for a read barrier. */
 static bool has_pending_contended_write(const struct replica *r)
 {
     for (size_t i = 0; i < r->submitted.n; i++)
@@ -194,7 +199,9 @@ void write_turn_announce_start_or_end(struct node *n)
         t->index = raft_last_index(r->raft);
         struct peer_frame f = { .type = PEER_TURN, .turn = { t->index } };
         if (t->member == n->header.member_id)
-            /* write_turn_rotate_and_release_held_writes may end our own turn now */
+            /* It is the leader's own turn to retry its writes, so there is no frame to send. Run
+             * the loop again, because write_turn_rotate_and_release_held_writes may already be able
+             * to end the turn. */
             node_request_loop_iteration(n);
         else if (peers_protocol_version(n, t->member) >= peer_since(PEER_TURN))
             peers_send(n, t->member, &f);

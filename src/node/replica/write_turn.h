@@ -18,8 +18,11 @@
 #include "node/replica/forward.h"
 
 enum {
-    WRITE_TURN_CONFLICTS = 3, /* A write is contended once it has lost this many attempts. */
-    WRITE_TURN_MS = 500,      /* the longest turn */
+    /* A write counts as contended once its compares have failed this many times. The leader then
+     * delays competing writes for it. */
+    WRITE_TURN_CONFLICTS = 3,
+    /* Maximum length of a turn, during which the leader delays competing writes for one member. */
+    WRITE_TURN_MS = 500,
     /* How long a follower must wait for another turn if its last turn timed out. After a normal
      * turn, it waits as long as that turn took, so that a slow follower leaves time for the other
      * members. It need not wait if the turn delayed no other member. */
@@ -38,10 +41,11 @@ struct turn_backoff {
 
 struct write_turns {
     /* The fields from here to `timer` are used on the leader. */
-    uint64_t member; /* the member that has the turn, or 0 */
+    /* The member that may now retry its writes while competing writes are delayed, or 0. */
+    uint64_t member;
     uint64_t index;  /* the log index that `member` must apply; 0 until it is known */
     int64_t since_ms;
-    VEC(struct held_write) held; /* in order of arrival */
+    VEC(struct held_write) held; /* The writes that the leader is delaying, in order of arrival. */
     size_t held_bytes;
     struct turn_backoff backoffs[RAFT_MEMBERS_MAX];
     struct loop_timer timer;
@@ -53,16 +57,20 @@ struct write_turns {
 
 void write_turn_open(struct node *n);
 void write_turn_close(struct node *n);
-/* Holds back a planned write if it must wait for a turn to end or begin. Returns true in that case,
- * after saving the proposal and a copy of the command. */
+/* On the leader, delays a conditional write (replica_propose_planned) in two cases. Either some
+ * member is having its turn to retry conflicting writes, or this write has conflicted so often that
+ * it needs such a turn. Returns true if the write is delayed; the proposal and a copy of the
+ * command are then saved. */
 bool write_turn_hold_write_if_it_must_wait(struct node *n, struct span command,
                                            const struct proposal *p);
-/* Ends and begins turns, and releases the writes that need not wait any longer. */
+/* Ends the current member's turn to retry its conflicting writes, if the turn is over, and starts
+ * the next member's. Proposes the delayed writes that need not wait any longer. */
 void write_turn_rotate_and_release_held_writes(struct node *n);
-/* Sends TURN or TURN_END if it is due. Called after the pending proposals were submitted. */
+/* On the leader, sends TURN when a follower may retry its conflicting writes. On that follower,
+ * sends TURN_END when it has done so. Call this after the pending proposals were submitted. */
 void write_turn_announce_start_or_end(struct node *n);
 void write_turn_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
-/* Ends a disconnected peer's turn and drops its held writes. They cannot be answered later, because
- * a restarted peer reuses its request ids. */
+/* Drops the delayed writes of a disconnected peer, and ends its turn to retry them if it has one.
+ * The writes cannot be answered later, because a restarted peer reuses its request ids. */
 void write_turn_on_peer_lost(struct node *n, uint64_t peer);
 void write_turn_fail_all_held_writes(struct node *n); /* at shutdown */

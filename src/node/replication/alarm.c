@@ -5,7 +5,8 @@
 #include "node/secrets/secrets.h"
 
 enum {
-    PENDING_MS = 10000, /* a table change may be pending this long without an alarm */
+    /* A change of the region table may be pending this long without an alarm. */
+    PENDING_MS = 10000,
     /* How long the link to a region may work in only one direction before an alarm is raised. This
      * leaves time to give up on one of the region's members and dial the next. */
     ONE_WAY_MS = 2 * REGION_AWAY_MS,

@@ -136,7 +136,8 @@ static bool list_record(struct replication *r, struct unreplicated_writes_query 
     return true;
 }
 
-/* Lists the writes in one block of the outbox. */
+/* Reads the next block of replication records from the on-disk outbox, and adds their writes to the
+ * list of unreplicated writes. */
 static void list_next_block(struct replication *r, struct unreplicated_writes_query *q)
 {
     struct unconfirmed *u = &q->ranges.items[q->range];

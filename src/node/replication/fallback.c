@@ -42,7 +42,9 @@ struct region_channel *forward_fallback_conn_pick_untried_member(struct replicat
         struct fallback *b = find_or_open(r, region->name, region->urls[i]);
         b->needed_ms = deadline_ms > b->needed_ms ? deadline_ms : b->needed_ms;
         *connecting |= b->connecting;
-        /* Check the writer id, so that no request goes to a cluster that is on standby. */
+        /* Use the connection only if the peer reports the writer id (`origin`) of the region's
+         * active cluster. Otherwise the request could go to a standby cluster, such as one restored
+         * from a backup. */
         if (b->channel.current && b->channel.origin == region->origin &&
             region_conn_queued_bytes(b->channel.line) < PEER_QUEUE_BYTES_MAX) {
             *tried_mask |= UINT32_C(1) << i;
@@ -52,8 +54,9 @@ struct region_channel *forward_fallback_conn_pick_untried_member(struct replicat
     return NULL;
 }
 
-/* Sends a heartbeat with our writer id, without which the peer refuses our requests. The heartbeat
- * claims to be infinitely stale (REGION_NEVER_MS), so that the peer ignores its other fields. */
+/* Sends a heartbeat whose only purpose is to give the peer our writer id, which identifies us as
+ * our region's active cluster. Without the id, the peer refuses our requests. The heartbeat claims
+ * to be infinitely stale (REGION_NEVER_MS), so that the peer ignores its other fields. */
 static void send_heartbeat(struct replication *r, struct fallback *b)
 {
     struct region_frame_heartbeat h = {

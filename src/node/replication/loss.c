@@ -45,7 +45,8 @@ static const char *describe(const struct unsaved_loss *u, struct arena *arena)
         return "This region finished copying a prefix whose list had changed. If it was restored "
                "or reverted during the copy, the prefix has gone back to that state";
     case LOSS_UNVERIFIED:
-    case LOSS_OVERRIDE: /* never unsaved */
+    case LOSS_OVERRIDE:
+        /* Not reached: this alarm is written directly to the store, and never queued. */
     case LOSSES:
     default:
         return "This region caught up without verifying another region's history. "

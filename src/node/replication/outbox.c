@@ -135,8 +135,8 @@ void outbox_sync(struct outbox *o)
 
 /* ---- trimming ---- */
 
-/* If the group exceeds its size limit, returns the spool with its oldest records; otherwise
- * NULL. */
+/* If the replication group's stored records exceed `bytes_max`, returns the on-disk queue (spool)
+ * that holds the oldest of them. Otherwise returns NULL. */
 static struct spool *oldest_if_over_limit(const struct outbox *o, uint32_t group,
                                           uint64_t bytes_max)
 {

@@ -20,7 +20,9 @@ enum {
 
 struct stream_receiver {
     uint32_t group;
-    /* The stream's writer id and, if that id is retired, the number of its final record. */
+    /* `origin` is the id under which a region writes this stream's records. If the region has
+     * stopped using that id, `last` is the number of the final record; otherwise it is
+     * UINT64_MAX. */
     uint64_t origin, last;
     struct remote_region *source;
     uint64_t id;

@@ -36,7 +36,9 @@ enum err region_propose_command_with_seal_fingerprint(struct replication *r,
                                                       struct region_command c,
                                                       uint64_t federation_id, struct waiter *waiter)
 {
-    /* Adopting a table that supersedes our writer id would take the region over. */
+    /* A cluster on standby must not propose the command. Also refuse to adopt a gossiped region
+     * table once gossip has shown that another cluster has replaced this one. Adopting the table
+     * would take the region back from that cluster. */
     if (standby_mode_is_on(r) ||
         (c.kind == REGION_DO_GOSSIP && standby_gossip_shows_cluster_replaced(r)))
         return ERR_REGION_STANDBY;
@@ -468,7 +470,8 @@ static void close_subsystem(struct node *n)
     n->state.region = NULL;
 }
 
-/* The member stays ready, so that an operator can still reach it to run `region rejoin`. */
+/* Adds a line to the health report if this cluster is on standby or its region was removed. The
+ * member still reports itself as ready, so that an operator can reach it to run `region rejoin`. */
 static void write_health(struct node *n, struct buf *out)
 {
     const char *why = region_explain_why_shared_keys_are_unusable(n);

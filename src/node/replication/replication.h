@@ -35,9 +35,9 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
  * writes older than the result have been applied here. */
 int64_t region_staleness_ms(const struct node *n, struct span source_region, uint32_t group);
 int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if unknown */
-/* Adds to `t` a put that raises the alarm `lost`. The alarm says that this region's override of the
- * flag `flag_key` has ended, because the home region deleted the flag (`flag_deleted`) or switched
- * it on again. */
+/* Adds to `t` a put that raises the alarm named "lost". This region had switched the flag
+ * `flag_key` off with a local override, and the alarm reports that the override has ended. The home
+ * region has either deleted the flag (`flag_deleted`) or switched it on again. */
 void region_add_lost_flag_override_alarm(struct node *n, struct txn *t, struct span flag_key,
                                          bool flag_deleted);
 /* True if --region-trust-strict is set and this region's copy of the users and roles cannot be

@@ -43,7 +43,9 @@ struct region_channel {
     uint64_t member; /* the peer's member id if it is in this cluster, else 0 */
     char name[REGION_NAME_MAX + 1];
     bool up;
-    bool is_fallback; /* see fallback.c */
+    /* True for an extra connection that carries only the forwarded requests that the region's usual
+     * member cannot serve (fallback.c). */
+    bool is_fallback;
     uint8_t version;  /* the protocol version that both ends agreed on */
     uint8_t offered;  /* the newest version that this end offered */
     /* True if the peer's last heartbeat showed up-to-date state and a writer id that is still in
@@ -117,7 +119,7 @@ struct remote_region {
      * silent region is heard again. If it falls far behind heard_ms, the region can connect to us
      * but we cannot connect to it. */
     int64_t reached_ms;
-    int64_t listed_ms;  /* when the table last listed the region */
+    int64_t listed_ms;  /* When the region table last listed this region. */
     int64_t relayed_ms; /* when the region's table was last relayed by a third region, or 0 */
     int64_t compared_ms;
     /* `lost` counts this remote region's records that reached no other region. `left_behind` counts
@@ -151,7 +153,8 @@ struct proposer {
 struct intakes {
     struct proposer proposer;
     VEC(struct stream_receiver *) all;
-    size_t logged_bytes; /* proposed, and not yet applied */
+    /* Size of the received records that are proposed to Raft but not yet applied. */
+    size_t logged_bytes;
     /* Index in `all` of the receiver that proposes its records first; rotates for fairness. */
     size_t first;
     size_t reserve_used_bytes; /* bytes proposed since this member ran out of space */
@@ -175,12 +178,16 @@ struct fence {
 };
 
 struct standby {
-    /* This member's writer id when a newer region table showed that the region has a different one,
-     * or 0. Either another cluster has replaced this one, or this member lags behind its leader. */
+    /* Set to our writer id when a peer's newer region table lists a different id for our region;
+     * otherwise 0. The mismatch means that another cluster has replaced this one, or just that this
+     * member lags behind its leader. */
     uint64_t superseded;
-    int64_t superseded_ms; /* when that table was seen, from loop_lasting_ms */
-    bool confirmed;        /* lag is ruled out, so this cluster was replaced */
-    int64_t store_ms;      /* when to check next that the replacement is stored */
+    int64_t superseded_ms; /* When `superseded` was set, from loop_lasting_ms. */
+    /* True once this member is sure that another cluster has replaced this one, and that it is not
+     * merely lagging behind its leader. */
+    bool confirmed;
+    /* When to check next that the store records that another cluster has replaced this one. */
+    int64_t store_ms;
     /* The name of a region that has reported a rival, which is another cluster that claims to be
      * our region. Empty if there is no such report. */
     char witness[REGION_NAME_MAX + 1];
@@ -205,11 +212,12 @@ struct trust {
     bool known;          /* true if current_ms is valid */
     bool refuses;        /* the result of region_must_distrust_replicated_users at the last tick */
     int64_t current_ms;  /* when the users and roles were last current, from loop_lasting_ms */
-    /* The time up to which replication was complete when current_ms was last computed. Used to
-     * compute current_ms only once for each such time. */
+    /* The replication progress from which `current_ms` was last updated: the time up to which this
+     * member had the other regions' writes. The update is skipped until that time changes. */
     int64_t complete_ms;
-    /* The revision of the key written by replicated_users_persist_last_sync_time, as of its last
-     * use. Used to update current_ms only once for each stored time. */
+    /* The leader stores in a key when the users and roles were last up to date. This is the key's
+     * revision when `current_ms` was last updated from it, so that each stored time is used only
+     * once. */
     int64_t revision;
 };
 
@@ -238,7 +246,8 @@ struct unsaved_loss {
     enum data_loss_kind loss;
     char region[REGION_NAME_MAX + 1];
     uint64_t count;     /* number of lost replication records, or 0 if unknown */
-    /* True if `count` may include records that only copy a prefix's existing keys. */
+    /* True if `count` may overstate the loss. The region was replicating a prefix's existing keys,
+     * and those records hold no new writes. */
     bool counts_copies;
     int64_t revision;   /* the store's revision when the loss was detected */
     int64_t retry_ms;
@@ -287,8 +296,9 @@ struct replication {
     uint64_t last_id;
     uint64_t term; /* the term in which this member leads, or 0 */
     uint64_t proof;
-    /* The values that these counters had when last checked. A difference triggers the work that
-     * depends on them. */
+    /* The last seen values of four counters: region table changes (`version`), version vector
+     * resets (`jumps`), the auth revision, and entries repaired by anti-entropy. When a counter
+     * changes, the work that depends on it runs. */
     uint64_t version, jumps, auth_revision, repaired;
     uint8_t state; /* enum region_reported_state */
     bool running, working, sync_due, advanced, vectors_due;
@@ -338,7 +348,7 @@ extern const struct region_conn_callbacks channel_events;
 void region_channel_add(struct replication *r, struct region_channel *c, struct span name);
 /* Also frees an inbound channel. */
 void region_channel_remove(struct replication *r, struct region_channel *c);
-/* NULL if it has closed */
+/* Returns the connection with this id, or NULL if it has closed. */
 struct region_channel *region_channel_find_by_id(const struct replication *r, uint64_t id);
 void region_channel_send_frame(struct replication *r, struct region_channel *c,
                                const struct region_frame *f);
@@ -367,7 +377,7 @@ void region_ping_close_unused(struct replication *r);
 void remote_regions_tick(struct replication *r);
 void remote_regions_close(struct replication *r);
 struct remote_region *remote_region_find(const struct replication *r, struct span name);
-/* x may be NULL */
+/* `remote` may be NULL. */
 bool remote_region_is_alive(const struct replication *r, const struct remote_region *remote);
 void remote_region_on_disconnect(struct replication *r, struct remote_region *remote,
                                  const char *why);
@@ -403,7 +413,7 @@ uint64_t region_count_refusals_while_isolated(const struct replication *r);
 void region_relay_gossip_to_unreachable_regions(struct replication *r);
 void region_on_relayed_gossip_frame(struct replication *r, const struct region_channel *c,
                                     const struct region_frame_table_relay *f);
-/* True if the region is reachable, directly or through a third region. x may be NULL. */
+/* True if the region is reachable, directly or through a third region. `remote` may be NULL. */
 bool region_is_reachable_directly_or_by_relay(const struct replication *r,
                                               const struct remote_region *remote);
 /* True if region `remote` is reachable well enough to make the region table change `c`. A route
@@ -478,17 +488,20 @@ bool standby_mode_is_on(const struct replication *r);
  * REGION_FAULT_DUPLICATE if another cluster is known to act as our region, and REGION_FAULT_STANDBY
  * if none is. */
 enum region_fault standby_get_refusal_reason(const struct replication *r);
-/* Notes if the region table received on `c` gives our region another writer id. The cluster goes on
- * standby once this member knows that it does not merely lag. Call it before proposing the
+/* Checks whether the region table received on `c` lists a different writer id for our region, which
+ * suggests that another cluster has replaced this one. The cluster goes on standby once this member
+ * has ruled out that it merely lags behind its leader. Call this before proposing the received
  * table. */
 void standby_on_gossip(struct replication *r, const struct region_channel *c);
-/* True if standby_on_gossip has seen another writer id for our region than this member has. */
+/* True if a peer's region table suggests that another cluster has replaced this one: it lists a
+ * writer id for our region that differs from ours (standby_on_gossip). */
 bool standby_gossip_shows_cluster_replaced(const struct replication *r);
 /* Like standby_gossip_shows_cluster_replaced, but also checks the region tables that are not
  * evaluated yet. */
 bool standby_cluster_may_have_been_replaced(struct replication *r);
-/* True if this cluster was replaced without losing records of its own, has taken over again, and
- * is waiting for a new writer id. */
+/* True if this cluster has taken its region back from a cluster that had replaced it, and has not
+ * got its new writer id yet. Always false if this cluster had lost some of its own replication
+ * records. */
 bool standby_awaits_writer_id_after_takeover(struct replication *r);
 void standby_on_heartbeat(struct replication *r, struct region_channel *c,
                           const struct region_frame_heartbeat *h);
@@ -562,7 +575,8 @@ void region_health_update_with_hysteresis(struct smoothed_health *reported,
 
 void region_run_periodic_maintenance(struct replication *r);
 int64_t region_conflict_count(const struct replication *r);
-/* Returns the rule's home region, or the new home during a handover. */
+/* Returns the home region of the prefix in `rule`. While the home is being handed over, returns the
+ * new home region. */
 struct span region_get_prefix_home(const struct replication *r,
                                    const struct region_prefix_rule *rule);
 /* True if authentication is enabled here but disabled in the named region, which therefore cannot

@@ -26,7 +26,8 @@ struct region_forwarded_request {
     struct region_caller caller; /* where the response to a relayed request goes */
     struct buf frame;
     struct buf declined; /* the first ANSWER frame that declined the request */
-    uint32_t tried;      /* the region's addresses that it was sent to, as a bit mask */
+    /* Bit i is set if the request was already sent to the target region's i-th address. */
+    uint32_t tried;
     int64_t begun_ms;    /* when the current attempt began */
     int64_t deadline_ms;
     enum err failed;

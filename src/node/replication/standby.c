@@ -32,15 +32,20 @@ static bool is_restored(const struct replication *r)
 
 #define REPLACEMENT_KEY SPAN("confman/failover/replaced")
 
-/* The value of REPLACEMENT_KEY, which follows the id of the cluster that wrote it. */
+/* Records that another cluster has replaced this one as the region's active cluster. The value of
+ * REPLACEMENT_KEY is this cluster's id, followed by these fields. */
 struct replacement {
-    /* The writer id that this cluster used. A takeover changes the id, and so ends the standby. */
+    /* The writer id that this cluster had when it was replaced. The cluster stays on standby while
+     * it has this id. Taking the region back changes the id. */
     uint64_t writer_id;
-    uint8_t intact;     /* the result of has_intact_history */
+    /* True if this cluster has lost none of its own records that other regions accepted
+     * (has_intact_history). */
+    uint8_t intact;
     struct span gossip; /* the newest region table that this cluster has received */
 };
 
-/* Returns the last replacement of this cluster, or zeros if none is stored. */
+/* Reads the stored record that says that another cluster has replaced this one. Returns a zeroed
+ * struct if this cluster has stored none. */
 static struct replacement stored_replacement(const struct replication *r)
 {
     const struct kv_version *v =
@@ -136,8 +141,9 @@ static struct span find_newest_table(struct replication *r, struct region_table 
     return gossip;
 }
 
-/* True if this cluster has every record of its writer id that the other regions accepted, according
- * to their table `t`. A cluster whose disk was rolled back lacks some, or has different ones. */
+/* True if this cluster still has all the replication records that the other regions accepted from
+ * it, according to their region table `t`. A cluster whose disk was rolled back lacks some of them,
+ * or has different ones. */
 static bool has_intact_history(struct replication *r, const struct region_table *t,
                                struct span gossip)
 {
@@ -149,11 +155,13 @@ static bool has_intact_history(struct replication *r, const struct region_table 
            !region_sync_find_possibly_diverged_groups(r->sync, gossip);
 }
 
-/* Proposes to store the replacement, unless it is already stored with the newest region table.
+/* Proposes to record in REPLACEMENT_KEY that another cluster has replaced this one. Does nothing if
+ * the record is up to date.
  *
- * The proposal is harmless if this member merely lags: it then follows the change of the writer id
- * in the log, and names an id that is no longer in use. Only a leader that has caught up is certain
- * of the replacement, so no other member sets `intact`. */
+ * A lagging member can be mistaken: its own cluster may have changed the writer id in a log entry
+ * that the member has not applied. That is harmless, because the record is applied after that
+ * entry, and names an id that is no longer in use. Only a caught-up leader cannot be mistaken, so
+ * no other member sets `intact`. */
 static void store_replacement(struct replication *r)
 {
     struct replacement stored = stored_replacement(r);
@@ -374,8 +382,10 @@ void standby_tick(struct replication *r)
         s->store_ms = region_now_ms(r) + NODE_TICK_MS;
         store_replacement(r);
     }
-    /* A follower normally goes on standby when it applies the stored replacement. If a full store
-     * prevents that, it waits until its state is much newer than the table that it has seen. */
+    /* A follower normally goes on standby when it applies the write of REPLACEMENT_KEY, but a full
+     * store can block that write. So also go on standby if our state is known to have been current
+     * RIVAL_MS after gossip showed that this cluster was replaced. Lag can then no longer explain
+     * the gossip. */
     if (standby_gossip_shows_cluster_replaced(r) &&
         (int64_t)region_this_member_staleness_ms(r->n) + RIVAL_MS <
             loop_lasting_ms() - s->superseded_ms)
@@ -399,7 +409,9 @@ void standby_tick(struct replication *r)
 
 /* ---- alarms ---- */
 
-/* Counts this replaced cluster's records after the final record in the other regions' table. */
+/* Counts the replication records that this cluster wrote, but that the other regions had not
+ * accepted when another cluster replaced it. Their region table gives the last record that they
+ * accepted. */
 static uint64_t count_unreplicated(struct replication *r)
 {
     const struct region_table *own = region_active_table(r);

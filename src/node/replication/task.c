@@ -119,8 +119,8 @@ static void rejoin_propose(struct replication *r, struct region_admin_task_run *
         region_admin_task_set_step(r, t, task_await_adoption);
 }
 
-/* Ends a rejoin from a region with which no split is known, if it would have no effect. Returns
- * true if it has ended the task. */
+/* Handles a rejoin that names a region with which we have no known split brain. If the rejoin would
+ * have no effect, ends the task and returns true. */
 static bool end_needless_rejoin(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *table = region_active_table(r);
@@ -292,9 +292,9 @@ static void home_wait(struct replication *r, struct region_admin_task_run *t)
         EXPLAIN(t, "%.*s has not taken the home yet", SPAN_ARG(t->task.region));
 }
 
-/* Explains why the home cannot move to the task's region. The request may have been forwarded from
- * that very region over a link that works in one direction, so the text names both regions and does
- * not suggest removing either. */
+/* Explains why a prefix's home cannot move to the target region, which is drained or unreachable.
+ * If the link works in only one direction, the operator's request may have come from the target
+ * itself. The message therefore names both regions, and does not suggest removing either. */
 static void explain_refused_move(struct replication *r, struct region_admin_task_run *t,
                                  bool drained)
 {

@@ -18,7 +18,8 @@
 #define NEVER_MS (INT64_MIN / 2)
 
 enum {
-    /* The leader stores the freshness time this many times per --region-trust period. */
+    /* The leader stores when the users and roles were last up to date. It does so this many times
+     * per --region-trust period. */
     STORES_PER_PERIOD = 24,
     CLOCK_MARGIN_MS = 2000, /* how far the clock that stored the time may be ahead of ours */
 };

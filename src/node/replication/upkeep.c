@@ -23,9 +23,9 @@ enum err region_propose_home_move(struct replication *r, const struct region_hom
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
     struct region_key_placement place = region_get_key_placement(r->n->machine.regions, m->prefix);
-    /* A forced move is refused if authentication is off here but on in another region of the group.
-     * If the old home was removed, check all regions (group 1), because it may have had
-     * authentication on. */
+    /* Refuse to make this region the home by force if authentication is off here, but on in another
+     * region that shares the prefix. If the old home region was removed, it may have had
+     * authentication on. In that case check replication group 1, which contains all regions. */
     bool removed =
         place.home.len && region_find_index_by_name(region_active_table(r), place.home) < 0;
     uint32_t group = removed ? 1 : place.group;

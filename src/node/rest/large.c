@@ -45,7 +45,8 @@ struct large {
     struct job job;
     struct node *node;
     struct call *call;
-    struct alloc heap; /* also used by the worker thread while busy */
+    /* This request's allocator. The worker thread also uses it while `busy` is set. */
+    struct alloc heap;
     struct arena arena;
     /* The user who sent the request; may be empty. Each user may use only a share of LARGE_MAX. */
     struct span user;
@@ -159,7 +160,8 @@ static bool finish_job(struct large *x)
     return false;
 }
 
-/* Advances plan->revision if the plan is still valid, so that the next check reads less history. */
+/* True if concurrent writes since plan->revision overlap the planned changes. If none do, advances
+ * plan->revision, so that the next check reads less history. */
 static bool is_outdated(struct call *call, struct large_plan *plan)
 {
     struct node *n = call->node;
@@ -181,7 +183,8 @@ static struct call_request *detach(struct large *x)
     return (struct call_request *)call->work;
 }
 
-/* Discards the plan, and runs the request again. A small file is first planned in one step. */
+/* Discards the outdated list of changes, and runs the import or rollback again from the original
+ * request. For a small file, the new attempt first tries to compute all changes at once. */
 static void replan(struct call_request *request)
 {
     const struct large_plan *plan = transaction_large_plan(request);
@@ -500,11 +503,13 @@ static void on_replied(struct call *call, const struct reply *reply)
     if (reply->err != ERR_OK) {
         refuse(x, reply->err, NULL);
     } else if (x->phase == DISCARDING) {
-        ((struct call_request *)x->work.below)->conflicts++; /* Rate limits count it only once. */
+        /* Mark the request as a retry, so that rate limits do not count it again. */
+        ((struct call_request *)x->work.below)->conflicts++;
         start_over(x);
     } else if (!reply->txn.succeeded && x->told) {
-        /* Another import or batch came first, so check the plan again. Do it at once, because this
-         * member may have a write turn now (node/replica/write_turn.h). */
+        /* The write that starts the batch lost to another import or batch, so check the planned
+         * changes again. Do it at once, because the leader may be briefly delaying competing writes
+         * for this retry (node/replica/write_turn.h). */
         x->told = false;
         if (x->lost_starts < UINT8_MAX)
             x->lost_starts++;

@@ -19,11 +19,13 @@ enum err transaction_rate_limit_batch(struct call_request *request) MUST_CHECK;
 
 /* What large.c remembers about an import, rollback or undo between attempts to plan it. */
 struct large_plan {
-    /* The request before it was planned in steps. Planning overwrites the originals. */
+    /* Copies of the request's original change set and import. Planning overwrites the originals, so
+     * a retry restores them from here. */
     struct change_set set;
     struct import import;
     int64_t revision;  /* The plan is known to be valid up to this revision. */
-    unsigned outdated; /* how many plans other requests have made outdated */
+    /* How many times concurrent writes have invalidated this request's planned changes. */
+    unsigned outdated;
 };
 /* Returns the request's struct large_plan, which is allocated on first use. */
 struct large_plan *transaction_large_plan(struct call_request *request);

@@ -183,8 +183,9 @@ static void write_start(struct request_state *a)
     const char *why =
         rollout_build_start_txn(&a->ask->start, n->machine.kv, &call->arena, &request.txn);
     enum err e = why ? ERR_ROLLOUT_INVALID : request_check(&request, &n->turn);
-    /* The pipeline has already counted this call against the rate limit of the empty prefix.
-     * `counted` describes that, so that the call is not counted there twice. */
+    /* Apply the rate limits of the keys that the rollout writes. The call was already counted
+     * against the limit for the empty prefix. Pass a dummy request with an empty key as `counted`,
+     * so that this limit is not charged twice. */
     const struct request counted = { .type = REQUEST_RANGE };
     if (e == ERR_OK)
         e = call_rate_limit_write(&a->request, &counted, &request);

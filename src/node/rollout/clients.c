@@ -295,9 +295,10 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
                                                      &x->arena);
 }
 
-/* True if the census should list the clients of `user`. A running rollout lists only users whose
- * reports it accepts. Before the rollout starts, all clients are listed so that their labels can be
- * validated (from cluster version MACHINE_LEVEL_WAVE_LIMITS on). */
+/* True if this member's list of the rollout's clients should include the clients of `user`. A
+ * running rollout includes only users whose reports it accepts. Before the rollout starts, all
+ * clients are included so that their labels can be validated (from cluster version
+ * MACHINE_LEVEL_WAVE_LIMITS on). */
 static bool is_listed(const struct client_scan *x, struct span user)
 {
     return rollout_accepts_client_reports_from_user(&x->plan, user) ||

@@ -57,9 +57,12 @@ static bool barrier_needed(const struct routing_call_state *probe)
         return true;
     routing_note_if_caught_up_with_leader(n);
     bool starting = !n->state.federation->caught_up;
-    /* Our region table shows the key as shared, so an old table rarely matters. Wait for a global
-     * quorum request only at startup, since its quorum is confirmed later against the table of that
-     * time. Also wait if the prefix's rule is changing and the client has seen a newer table. */
+    /* Our region table already shows the key as shared, so an outdated table rarely matters. Wait
+     * in only two cases.
+     *
+     * A GLOBAL_QUORUM request waits while this member is starting. Later it need not, because its
+     * votes are checked against the table again when they arrive. Any request waits if the prefix's
+     * replication rule is changing and the client has seen a newer table. */
     if (probe->key.len)
         return (starting && level == CONSISTENCY_GLOBAL) ||
                (probe->arriving && session_token_has_newer_region_table(call));

@@ -33,8 +33,9 @@ static void on_replicated(struct routing_call_state *x)
         reject(x->call, ERR_REGION_UNREACHABLE);
 }
 
-/* A 404 is as good as a 200, because only the session token matters. After any failure, even a
- * timeout, the client can be told that nothing was written. */
+/* Handles the home region's response to read_from_home. Only its session token is needed, so a 404
+ * counts as success. The client's write has not begun, so after any failure, even a timeout, the
+ * error can say that nothing was written. */
 static void on_home_response(struct routing_call_state *x)
 {
     x->answerer = SPAN_NONE;
@@ -49,8 +50,11 @@ static void on_home_response(struct routing_call_state *x)
         reject(x->call, ERR_REGION_UNREACHABLE);
 }
 
-/* The read is made as root, because the holder of a Vault token need not be a user of the home
- * region. The client never sees what was read. Every release with regions serves this route. */
+/* Sends a small read to the home region, only to get the session token in the response. The path is
+ * one that every release with regions serves.
+ *
+ * The read runs as root, because the holder of a Vault token need not be a user of the home region.
+ * That is safe, because the client never sees the result. */
 static void read_from_home(struct routing_call_state *x, struct span home)
 {
     const struct http_request read = { .method = SPAN("GET"),
@@ -62,7 +66,9 @@ static void read_from_home(struct routing_call_state *x, struct span home)
         return;
     }
     session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
-    x->key = SPAN_NONE; /* a call with a key could be forwarded */
+    /* Clear the key that was just recorded, or the client's call itself could be forwarded to
+     * another region. */
+    x->key = SPAN_NONE;
     x->target = arena_copy(&x->call->arena, home);
     x->answered = on_home_response;
     forward_http_request_to_target_region(
@@ -71,7 +77,8 @@ static void read_from_home(struct routing_call_state *x, struct span home)
 
 /* ---- in any region ---- */
 
-/* Returns ERR_OK if this region's own copy is the authoritative one. */
+/* Returns ERR_OK if this region may currently act as the home region of confman's own data, or if
+ * that data has no home region. */
 static enum err check_is_home(const struct node *n)
 {
     struct region_key_placement place = home_placement(n);
@@ -88,8 +95,8 @@ static enum err check_is_home(const struct node *n)
     return region_home_lease_state(n) == REGION_LEASE_HELD ? ERR_OK : ERR_REGION_FENCED;
 }
 
-/* False while this region waits for its lease, which is briefly missing after a restart or a move
- * of the home. */
+/* False while this region still expects to get the lease that lets it write as the home region. The
+ * lease is briefly missing after a restart, or after the home has moved here. */
 static bool lease_is_decided(struct routing_call_state *x)
 {
     return check_is_home(x->call->node) != ERR_REGION_FENCED ||

@@ -75,10 +75,11 @@ static bool holds_copy_of_winner(const struct machine *m, const struct region_co
            span_equal(kv_author(m->kv, first), c->won.author);
 }
 
-/* True if the key still holds the write that won the conflict. If a deletion won, a missing
- * tombstone counts too, because tombstones are eventually dropped. So does a write with the same
- * region and timestamp but another writer id, because a region replicates its writes again after a
- * disk rollback. */
+/* True if the key still holds the write that won the conflict. If the winner was a deletion, its
+ * tombstone need not exist, because tombstones are eventually dropped.
+ *
+ * After a disk rollback, a region replicates its writes again under a new writer id. A write with
+ * another writer id is therefore still the winner if its region and timestamp match. */
 static bool winner_is_current(const struct machine *m, const struct region_conflict *c)
 {
     struct region_key_metadata now = region_get_key_replication_metadata(m->region, c->key);

@@ -80,7 +80,8 @@ bool flag_override_try_disable_in_local_region(struct routing_call_state *routin
         call->consistency == CONSISTENCY_HOME || n->machine.level < MACHINE_LEVEL_REGIONS ||
         !rest_request_only_disables_flags(rest, &n->turn))
         return false;
-    /* A cluster on standby might never deliver the override, and the flag would stay on. */
+    /* Refuse on a standby cluster. It might never pass the change on to the home region, and the
+     * flag would stay on there. */
     if (region_is_on_standby(n))
         return false;
     rest->override_region = arena_copy(&call->arena, regions_local_name(n->machine.regions));
@@ -233,7 +234,8 @@ static bool is_obsolete(struct node *n, const struct kv_version *override, struc
     return false;
 }
 
-/* Deletes the override. Unless the flag stays off, the same transaction raises an alarm. */
+/* Deletes the region-local override that keeps a flag off. If the replicated flag is deleted or is
+ * not off for everybody, the same transaction raises an alarm. */
 static void end_override(struct node *n, const struct kv_version *override, struct span key)
 {
     struct txn t = { .arena = &n->turn };

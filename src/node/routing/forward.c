@@ -353,7 +353,8 @@ static struct region_frame_answer size_refusal(const struct call *call, int stat
 static bool is_repeatable(const struct call *call)
 {
     const struct routing_call_state *x = call->regional;
-    /* Assume that an operator task has written, because `proposed` does not track its writes. */
+    /* Assume that a /v1/regions task, such as a drain, has already written something. Its writes do
+     * not set the `proposed` flags that are tested below. */
     bool is_task = call->rest && call->rest->regions && !x->restoring && !x->reads;
     return !call->proposed && !x->proposed && !is_task &&
            (!x->forwarding || x->declined || x->reads);

@@ -39,9 +39,10 @@ static const char *kind_text(const struct call *call, struct span key)
     return texts[region_get_key_placement(call->node->machine.regions, key).kind];
 }
 
-/* Rejects a write in a drained region. If this region is the key's home, the write may have been
- * forwarded from another region, so the error names this one. The compatible APIs get that after
- * the standard text, by which their clients recognize the error. */
+/* Rejects a write because this region is drained. If this region is the key's home, the error names
+ * the region, because the client may have sent the write to a different one. For etcd and Vault
+ * clients, the message still starts with the standard error text, by which they recognize the
+ * error. */
 static void refuse_drained(struct call *call, struct span key)
 {
     const struct regions *regions = call->node->machine.regions;
@@ -88,9 +89,10 @@ static int64_t earlier_attempt(const struct routing_call_state *x)
     return x->has_id && !x->reads ? region_find_revision_by_request_id(s, x->id) : 0;
 }
 
-/* Rejects a REST write to shared keys before it is planned. The copy of a cluster on standby is
- * outdated, so a handler could find nothing to change and report success without proposing
- * anything. Writes through etcd's API are always proposed, and on_propose_shared rejects them. */
+/* On a standby cluster, rejects a REST write to shared keys before its handler runs. The cluster's
+ * data is outdated, so the handler could find nothing to change and report success without
+ * proposing anything. Writes through etcd's API are always proposed, and on_propose_shared rejects
+ * them. */
 static bool reject_write_on_standby(const struct routing_call_state *x)
 {
     return x->call->rest && !x->reads && x->key.len &&

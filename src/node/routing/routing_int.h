@@ -89,7 +89,7 @@ struct routing_call_state {
     struct span id_key;               /* the idempotency key that id was derived from */
     bool from_here;                   /* forwarded by a member of this region */
     struct span conflict;             /* the conflict to restore in the home region */
-    const struct conflict *restoring; /* the same conflict, decoded */
+    const struct conflict *restoring; /* The decoded conflict that this call restores. */
     /* The CRDT type that a REST call expects its key to have; empty if every type is accepted. */
     struct span crdt_type;
     struct quorum_call *quorum;
@@ -285,7 +285,8 @@ void conflicts_handle_request(struct call *call);
 /* ---- conflicts_keyring.c ---- */
 
 struct txn;
-/* Returns the conflict's store key. For a transit key's archive entry, returns that of the key. */
+/* Returns the store key that the conflict is about. If that is an archived copy of a transit key,
+ * returns the store key of the transit key itself. */
 struct span conflict_get_keyring_store_key(const struct region_conflict *c, struct arena *arena);
 /* Returns `restored_value`, the value to restore. For a transit key, the result keeps the current
  * key's min_available_version if that is lower, because versions below it can never decrypt

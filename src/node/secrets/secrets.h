@@ -132,9 +132,9 @@ void key_archive_add_deletion_marker(struct node *n, struct txn *t, struct span 
  * `restored`, a key ring or an archive entry. Other deleted keys of that name stay deleted. */
 void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct span ring_key,
                                          struct span restored);
-/* Returns the id by which a deletion marker names a transit key: the fingerprint of the key's first
- * version. Whoever removes that version saves the id in the key's settings, in hex. `key` must have
- * a version. */
+/* Returns the id that identifies a transit key in deletion markers. It is the fingerprint of the
+ * key's first version. Code that removes the first version must save the id, in hex, in the setting
+ * KEY_ARCHIVE_ID_SETTING, which is then used instead. `key` must have at least one version. */
 uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key);
 #define KEY_ARCHIVE_ID_SETTING "first_fingerprint"
 /* Adds to t the deletion of any encryption keys that key_archive_add_keys has saved in the

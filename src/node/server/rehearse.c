@@ -11,7 +11,8 @@
 #include "node/secrets/check.h"
 #include "node/server/server_int.h"
 
-/* True if the setting names a missing file in the member's directory, or one that systemd provides
+/* True if the setting names a file that cannot be read yet, but should exist when the server
+ * starts. That applies to files in the member's directory, and to credentials that systemd provides
  * only to the running service. */
 static bool appears_later(const struct params *p, const char *value)
 {

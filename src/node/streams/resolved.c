@@ -10,12 +10,15 @@
 #include "node/streams/secret_rotation.h"
 
 enum {
-    SEND_BUDGET_US = 2000, /* time budget per loop iteration, not counting the first read */
+    /* Time budget per loop iteration for sending updates. It starts after the first subscriber is
+     * served. */
+    SEND_BUDGET_US = 2000,
     CACHED_READS = 8,
     RETRY_MS = 50, /* retry interval for a subscriber whose update has to wait */
     /* How long an update may wait in total, for an external secret provider or for free memory. */
     RETRY_MAX_MS = 10000,
-    /* How long a subscription that began without a leader may continue without one. */
+    /* If a client subscribes while this member has no leader, the subscription is ended after this
+     * long unless a leader appears. */
     STAY_MS = 30000,
     SMALL_VIEW = 64 << 10, /* Messages up to this size are sent even if the send queues are full. */
 };

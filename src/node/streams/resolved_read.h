@@ -43,8 +43,9 @@ struct resolved_query {
     int64_t waited_ms;    /* how long the call has been waiting for external providers */
     bool wants_values;    /* return plain values instead of JSON list items */
     bool without_secrets; /* omit the configs that refer to a secret, and read no secrets */
-    /* Optional filter. A config for which it returns false is left out of the result. If it is
-     * set, only the keys that `user` may read are visited, so others count against no limit. */
+    /* Optional filter. A config for which it returns false is left out of the result. With a
+     * filter, the scan also skips the keys that `user` may not read, so those keys do not count
+     * towards the read's limits. */
     bool (*is_listed)(void *context, struct span name);
     void *context;
     struct span user;

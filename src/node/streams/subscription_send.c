@@ -28,7 +28,8 @@ static void send_changes(struct subscription *u, int64_t revision, struct span t
         resolved_views_schedule_stream_update(u->stream);
 }
 
-/* Sends a change that is specific to this subscriber and may not apply to others in its view. */
+/* Sends changes that were computed for this one subscriber, and records that it must acknowledge
+ * `revision`. Other subscribers to the same keys may get different changes. */
 static void send_own_changes(struct subscription *u, int64_t revision, struct span tail)
 {
     send_changes(u, revision, tail);

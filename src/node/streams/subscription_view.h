@@ -48,7 +48,8 @@ struct subscription {
      * resumed from; otherwise 0. Different labels can select different rollout values. */
     int64_t relabeled;
     bool wants_secrets; /* the client is notified of changed secrets */
-    /* These fields of the subscribe message are stored right after this struct. */
+    /* Copies of the subscribe message's fields "reads" and "uses_secrets". Their bytes follow this
+     * struct in the same allocation. */
     struct span reads, named_secrets;
     /* NULL unless the subscription uses the `resolve` option. */
     struct resolved_subscriber *resolved;

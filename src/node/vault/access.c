@@ -118,8 +118,9 @@ static struct span token_user_name(struct vault_work *w, const struct bearer_tok
                                 basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
 }
 
-/* Records the login that a token with its own policies descends from. The token's creator chooses
- * its name, and could otherwise escape rate limits and audit searches by creating tokens. */
+/* For a token with its own policy list, records its owner in the call. The owner is the token's
+ * user, or else the login that the token descends from. The token's name is not enough, because its
+ * creator chooses it, and could escape rate limits and audit searches by creating new tokens. */
 static void set_token_owner(struct vault_work *w, const struct bearer_token *t)
 {
     if (!t->chosen || w->call->token_owner)
@@ -195,7 +196,8 @@ bool vault_authenticate(struct vault_work *w)
          * route is a password login, its result would otherwise be cached under that unrelated
          * credential. */
         w->call->caller.said = SPAN_NONE;
-        /* The list of mounts depends on the token, so it counts against the token's rate limit. */
+        /* Listing the mounts needs no token, but a valid token changes the result. In that case
+         * make the token the caller, so that its rate limit applies. */
         if (w->route->op == VAULT_UI_MOUNTS && w->unproven == ERR_OK && w->caller.key.len)
             vault_set_caller(w, t);
         return w->call->http.body.len <= LOGIN_UNPROVEN_BYTES_MAX ||
@@ -213,8 +215,8 @@ bool vault_authenticate(struct vault_work *w)
     return true;
 }
 
-/* The decremented use count is written before the handler runs, so that two requests cannot share
- * the last use. */
+/* Consumes one use of a token that has a use limit. The new count is committed before the request's
+ * handler runs, so that two requests cannot both get the last use. */
 bool vault_count_token_use(struct vault_work *w)
 {
     struct bearer_token *t = &w->caller.token;

@@ -583,7 +583,8 @@ static bool log_in(struct vault_work *w, const struct role *r, json_t *id)
     return vault_login(w, &l);
 }
 
-/* Plans the login's token and discards it. Refuses the login if the token could not be stored. */
+/* Does a dry run of the login, and refuses the login if its token could not be stored. This runs
+ * before a use of the secret ID is consumed. */
 static bool check_token_fits(struct vault_work *w, const struct role *r, json_t *id)
 {
     struct vault_login l = describe_login(w, r, id);

@@ -141,10 +141,12 @@ static void assign_policies(struct vault_work *w, const struct vault_login *l,
         t->alias_meta = vault_encode_json(w, l->meta);
 }
 
-/* Ties a token to its auth method, so that disabling the method revokes the token. A built-in
- * method has no record, so a compare instead makes the login retry if the method is disabled
- * concurrently. With regions there is no such compare, because a transaction on region-local keys
- * cannot compare a replicated key. */
+/* Ties a token to its auth method, so that disabling the method revokes the token.
+ *
+ * A built-in method has no mount record to tie the token to. The transaction instead gets a
+ * compare, which makes the login retry if the method is disabled concurrently. With regions that
+ * compare is omitted: tokens are region-local, and a transaction that writes them cannot compare a
+ * replicated key. */
 static void bind_to_mount(struct vault_work *w, struct bearer_token *t)
 {
     if (w->mount.record)
@@ -197,7 +199,8 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     } else {
         assign_policies(w, l, t);
     }
-    /* A dry run counts too, so that a rate-limited login does not use up an AppRole secret ID. */
+    /* Apply the rate limit in a dry run too. AppRole does a dry run before it consumes a use of the
+     * secret ID, so a rate-limited login then costs no use. */
     if (!vault_rate_limit_login(w, t))
         return false;
     if (!l->by_password)

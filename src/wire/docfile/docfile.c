@@ -322,7 +322,8 @@ static const char *locate_error(const struct docfile_reader *r, const struct jdo
     return arena_format(r->arena, "line %zu, column %zu: %s", line, column, message);
 }
 
-/* Appends the members of `data` or `binaryData`. Returns NULL, or an error message. */
+/* Appends the entries of a Kubernetes ConfigMap's "data" to `json`, or those of "binaryData" if
+ * `binary` is set. Returns NULL, or an error message. */
 static const char *write_entries(const struct docfile_reader *r, bool binary, struct buf *json)
 {
     const struct jdoc *all = jdoc_get(r->out->root, binary ? "binaryData" : "data");

@@ -61,8 +61,8 @@ struct access_request {
     size_t n_listed_keys;
     bool disabled; /* true to disable the service account */
     bool rotates;  /* true if the account's other API keys expire after grace_s */
-    /* True if the command that updates the service account also updates the account's user, so that
-     * no second write is needed. The node sets this field. */
+    /* A service account is stored as an account record and a user. The server sets this field if
+     * one Raft proposal updates both, so that the user needs no second write. */
     bool user_done;
     int64_t ttl_s;   /* lifetime of the new API key; 0 if it never expires */
     int64_t grace_s; /* how long the old API keys stay valid after a rotation */

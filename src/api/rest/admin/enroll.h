@@ -23,8 +23,8 @@ struct enroll_request {
     struct span certificate, key; /* a CA that the operator supplies */
     struct span token_id;
     int64_t uses, ttl_s;
-    /* These are set in a join token for a new region. `region` names the new region, and
-     * `this_region` names the region that this cluster is. */
+    /* These fields are for a join token that adds a region. `region` is the new region's name, and
+     * `this_region` is the existing cluster's region name. */
     struct span region, this_region;
     struct span token, csr, name, host, replace;
     int64_t peer_port;

@@ -44,8 +44,8 @@ enum err rest_read_cluster_change(const struct http_request *http, struct arena 
     struct query q;
     enum err e = rest_parse_query(http, arena, c, &q, detail);
     c->request.type = REQUEST_MEMBER_CANCEL;
-    /* This route does not support ?dry_run, so reject it here. For other writes rest_check does
-     * that, but it runs only before a Raft proposal, and is not called for this request. */
+    /* Reject ?dry_run, which this route does not support. Other writes leave that to rest_check,
+     * which runs just before a Raft proposal. This request never reaches rest_check. */
     if (e == ERR_OK && c->dry_run)
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "this route has no dry_run; use confman member cancel --dry-run");

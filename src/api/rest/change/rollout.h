@@ -9,7 +9,9 @@ struct rollout_rest_request {
     int64_t id, before, limit, offset;
     unsigned phases; /* when listing, the phases to include: a bit mask of enum rollout_phase */
     enum rollout_verb verb; /* the command to run, for ROLLOUTS_COMMAND */
-    int64_t wave;           /* precondition on the number of started waves; -1 for none */
+    /* The command fails unless exactly this many waves of the rollout have started; -1 skips the
+     * check. */
+    int64_t wave;
     struct span why;
     struct rollout_start start;
 };
@@ -38,10 +40,10 @@ void rest_respond_rollout_clients(const struct rest_call *call, const struct rol
 
 /* True if a rollout in the set changes a key within the subscription's scope. */
 bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct rollout_set *set);
-/* The input of rest_encode_rollout_update, which tells one subscriber what has changed for it.
- * `before` and `after` are the old and new state of the rollouts. The keys in `changes` and all
- * keys in a rollout are compared, and those whose value differs are sent. If `anew` is set, the
- * keys in a rollout are sent even if their values are unchanged. */
+/* The input of rest_encode_rollout_update, which encodes the changed values for one subscriber.
+ * `before` and `after` are the old and new state of the rollouts. The function examines the keys in
+ * `changes` and every key that a rollout covers. It sends a key if the subscriber's value for it
+ * has changed. If `anew` is set, it sends the rollouts' keys even if they are unchanged. */
 struct rollout_update_input {
     struct rollout_view before, after;
     const struct kv_change *const *changes;

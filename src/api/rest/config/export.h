@@ -26,13 +26,13 @@ enum err rest_export_write_page(struct rest_export *x, const struct kv *kv, stru
  * being streamed. May also return ERR_ANSWER_TOO_LARGE. */
 enum err rest_export_append_page(struct rest_export *x, const struct kv *kv, struct arena *arena,
                                  struct buf *file, bool *over) MUST_CHECK;
-/* Returns the encoder for a costly value at which the last page of the export stopped early, or
- * NULL if there was none. The caller must run the encoder, and pass its output to
- * rest_export_add_encoded before it asks for the next page. */
+/* A page of an export ends early at a value that is expensive to encode. This function returns the
+ * encoder for that value, or NULL if the last page did not end early. The caller must run the
+ * encoder, and pass its output to rest_export_add_encoded, before it requests the next page. */
 struct encoder *rest_export_take_encoder(struct rest_export *x);
 void rest_export_add_encoded(struct rest_export *x, struct span text);
-/* True if the export's total work so far is below the limit for one page, and no costly value is
- * waiting to be encoded. */
+/* True if the export has so far processed fewer bytes than one page may, and has not stopped at a
+ * value that is expensive to encode (see rest_export_take_encoder). */
 bool rest_export_is_small(const struct rest_export *x);
 /* Returns the message for the export's last error, or NULL. */
 const char *rest_export_error_message(const struct rest_export *x);

@@ -151,8 +151,9 @@ static void write_items(const struct deferred *d, struct arena *scratch, struct 
     jsonw_object_end(&w);
 }
 
-/* Returns the arena for a deferred response, or NULL. Resolved values are never deferred, because
- * they do not live in the store and may contain secrets. */
+/* Returns the arena for a response that a network thread encodes later, or NULL if the response
+ * must be encoded now. Values with resolved references are always encoded now, because they do not
+ * live in the store and may contain secrets. */
 static struct arena *deferred_arena(const struct rest_call *call)
 {
     return call->resolve ? NULL : call->outbound;

@@ -207,7 +207,8 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
     return revealed;
 }
 
-/* Removes each inherited config that is overridden by a config which the caller may not read. */
+/* Removes a config inherited from a parent environment if a child environment overrides it, and the
+ * caller may not read the overriding config. */
 static void drop_overridden(const struct rest_call *call, const struct kv *kv,
                             const struct rollout_view *view, struct alloc *alloc,
                             struct config_items *page)

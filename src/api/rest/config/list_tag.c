@@ -86,9 +86,10 @@ void config_list_cache_put_body(const struct rest_call *call, uint64_t cache_key
     struct span text = answer->body;
     if (answer->status != 200 || answer->deferred || text.len > CONFIG_LIST_BODY_BYTES)
         return;
-    /* Cache the body without the value of "revision", which changes with every write. That value
-     * follows the last colon: only a page token or a note about filtering could come after it, and
-     * pages with either are not cached. */
+    /* Cut off the value of the field "revision" before caching the body, because it changes with
+     * every write. That value follows the body's last colon, because "revision" is the last field
+     * of every cached page. (Pages that end with a page token or a note about filtering are not
+     * cached.) */
     while (text.data[text.len - 1] != ':')
         text.len--;
     struct config_list_body *body = body_of(call, cache_key);

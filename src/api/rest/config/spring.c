@@ -39,8 +39,8 @@ struct spring_ask {
      * override those of earlier ones. */
     struct span applications[APPLICATIONS_MAX + 1], profiles[PROFILES_MAX];
     size_t n_applications, n_profiles;
-    /* The environments to read, highest precedence first. owners[i] is the requested profile for
-     * which environments[i] is read. */
+    /* The environments to read, highest precedence first. owners[i] is the requested Spring profile
+     * that either names environments[i] or inherits from it. */
     struct span *environments, *owners;
     size_t n_environments;
     /* The requested profiles whose environment has the parent "default", or no parent. */
@@ -48,9 +48,9 @@ struct spring_ask {
     size_t n_flat;
 };
 
-/* Returns the index in a->environments of the environment that `source` was read from. There is one
- * source for each pair of environment and application. Its number is environment index *
- * a->n_applications + application rank, and 0 has the highest precedence. */
+/* Returns the index in a->environments of a source's environment. A source is one application's
+ * configs in one environment. Sources are numbered from 0 in order of falling precedence: first all
+ * applications of environments[0], then all of environments[1], and so on. */
 static size_t level_of(const struct spring_ask *a, size_t source)
 {
     return source / a->n_applications;
@@ -217,9 +217,9 @@ static struct kv_range range_of(const struct rest_call *c, struct span environme
                               .kept = true };
 }
 
-/* Appends an environment to the precedence list, or moves it to the end. A parent of several
- * profiles thus ranks below all of them, so an inherited value never overrides another profile's
- * own value. */
+/* Gives an environment the lowest precedence, by adding or moving it to the end of a->environments.
+ * If the profiles "a" and "b" share a parent, that parent thus ends up below both. A value that "a"
+ * only inherits then cannot override a value that "b" sets itself. */
 static void place_last(struct spring_ask *a, struct span environment, struct span owner)
 {
     size_t n = 0;
@@ -308,13 +308,13 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
  * of one source. */
 struct part {
     enum part_kind {
-        PART_MAIN, /* the ordinary properties, which no on-profile condition restricts */
+        PART_MAIN, /* The properties that are not restricted by a Spring on-profile condition. */
         /* The properties of one document in a multi-document Spring file, where an on-profile
          * condition limits that document to certain profiles. */
         PART_CONDITIONAL,
-        /* Copies of the ordinary properties that a document with an on-profile condition also sets.
-         * The copies tell the client which of the two values wins; see "conditional documents"
-         * below. */
+        /* A second copy of each PART_MAIN property that a PART_CONDITIONAL document also sets. The
+         * copy's position among the property sources decides which of the two values wins; see
+         * "conditional documents" below. */
         PART_COPY,
     } kind;
     size_t source;
@@ -329,7 +329,8 @@ struct source_reader {
     /* The configs read from the store: one range per application and environment. */
     struct kv_txn_result found;
     VEC(struct part) parts;  /* highest precedence first */
-    size_t n_documents;      /* number of parts that come from "@on-profile" configs */
+    /* Number of entries in `parts` that represent one document of a multi-document Spring file. */
+    size_t n_documents;
     const struct part *part; /* the property source being read */
     /* For each application and environment, its parsed "@on-profile" config (see NUMBERS), or NULL
      * if none applies. */
@@ -472,9 +473,10 @@ static struct spring_config *copy_config(struct source_reader *x, const struct k
     c->value = value.data == kv_value(v).data ? arena_copy(x->arena, value) : value;
     c->type = v->type;
     x->response->encoder.input_bytes += c->key.len + value.len;
-    /* Add the config to the estimated response size. The JSON object at the key "APPLICATION/" is
-     * added only for PART_MAIN. For the other parts, is_in_part has already added its size to
-     * x->work, which counts against the same limit. */
+    /* Add the config to the estimated response size, but do not count it twice. A JSON object at
+     * the key "APPLICATION/" (c->key is empty) is counted here only for PART_MAIN. For other kinds
+     * of property source, is_in_part has added its size to x->work, which counts against the same
+     * limit. */
     if (c->key.len || x->part->kind == PART_MAIN || !is_object(v))
         x->output += c->key.len + value.len;
     if (x->response->format != SPRING_SOURCES)
@@ -633,12 +635,12 @@ static bool read_numbers(struct source_reader *x, size_t source, struct span jso
     return json_is_object(x->numbers[source]);
 }
 
-/* Adds a property source for each Spring document that an "@on-profile" config lists. `base` is the
- * index of the first source of the environment "default".
+/* Adds a property source for each document of an imported multi-document Spring file. The helper
+ * config "@on-profile" lists those documents. `base` is the index of the first source of the
+ * environment "default".
  *
- * Two kinds of environment are skipped: those with a lower precedence than "default", and profiles
- * whose parent is not "default". The values of such a parent would override the profile's
- * documents. */
+ * Environments with a lower precedence than "default" are skipped. So is a profile with a parent
+ * other than "default", because the parent's values would override the profile's documents. */
 static void add_documents(struct source_reader *x, size_t base)
 {
     const struct spring_ask *a = x->call->spring;

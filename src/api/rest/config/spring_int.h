@@ -30,11 +30,11 @@ enum { SPRING_BYTES_MAX = 64 << 20 };
 struct spring_filter {
     /* Maps each property name to the number of the document that set it; may be NULL. */
     json_t *numbers;
-    /* The names of all properties that some document with an on-profile condition sets.
+    /* The names of the properties that are set by any Spring document with an on-profile condition.
      *
-     * If this is not NULL, the filter accepts a property that is in this set and that `numbers`
-     * maps to `document`. If it is NULL, the filter accepts a property unless `numbers` maps it to
-     * a positive number. */
+     * If not NULL, the filter accepts only properties in this set whose document number (in
+     * `numbers`) equals `document`. If NULL, the filter accepts the properties whose document
+     * number is missing, zero or negative. */
     json_t *contested;
     json_int_t document;
 };
@@ -48,8 +48,9 @@ struct spring_config {
 
 struct spring_source {
     struct span name;
-    /* Selects which fields of the JSON object at the key "APPLICATION/" belong to this source.
-     * Holds a reference count on its json_t objects. */
+    /* One config, the JSON object at the key "APPLICATION/", can hold many properties. This filter
+     * selects those that belong to this property source. It holds a reference to each of its json_t
+     * objects. */
     struct spring_filter filter;
     struct spring_config *configs;
 };

@@ -31,8 +31,8 @@ struct push_message {
     bool has_id, has_revision, has_runs, own;
     uint8_t topic; /* enum push_topic */
     uint8_t kind;  /* enum delivery_kind */
-    /* In a subscription to deliveries: true if only those that match `kind` and `text` are
-     * wanted. */
+    /* For a subscription to the topic "deliveries", which reports the revision that each client
+     * runs: true if it is limited to the key or prefix in `kind` and `text`. */
     bool has_text;
     int64_t id, revision, runs;
     struct span environment; /* the environment that a subscribe message names */
@@ -41,9 +41,9 @@ struct push_message {
     struct span instance;    /* identifies one process of the application, from the hello message */
     struct span labels;      /* the client's labels as a JSON object, from the hello message */
     bool waves;              /* true if the client takes part in the waves of rollouts */
-    /* True if the client had its current labels when it read its configs at `revision`. Labels
-     * decide which values a client gets during a rollout, so such a client already has the right
-     * values, and they are not sent again. */
+    /* True if the client's labels have not changed since it read its configs at `revision`. Labels
+     * decide which values a client gets during a rollout. With unchanged labels the client already
+     * has the right values, so they are not sent again. */
     bool fresh;
     bool has_reads; /* true if the subscribe message has the field "reads" */
     struct span reads;
@@ -131,7 +131,8 @@ struct push_view_reader {
     /* Reads one environment's configs, as kv_range does. It may leave out keys. */
     enum err (*read_range)(void *context, const struct kv_range *range, struct arena *arena,
                            struct kv_range_result *out);
-    /* A config for which this returns false is not resolved, and its size is not counted. */
+    /* Returns false to skip the named config. Its references are then not resolved, and it does not
+     * count toward PUSH_VIEW_BYTES_MAX. */
     bool (*is_listed)(void *context, struct span name);
     /* Called with the store key of each config that is looked up while references are resolved,
      * whether or not that config exists. */
@@ -157,9 +158,9 @@ enum {
     PUSH_STAGGER_RANGE = 1000,
 };
 
-/* Describes which secrets a subscriber uses: those that it has named, and those that its configs
- * refer to, directly or indirectly. Secrets that world->permits does not let it read are
- * ignored. */
+/* Describes which secrets a subscriber uses. These are the secrets that it lists in "uses_secrets",
+ * and those that its configs refer to, directly or indirectly. Secrets that the subscriber may not
+ * read (according to world->permits) are ignored. */
 struct subscriber_secret_usage {
     const struct kv *kv;
     const struct config_callbacks *world;

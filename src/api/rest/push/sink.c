@@ -58,8 +58,9 @@ static struct kv_range count_range(struct span prefix, struct arena *arena)
                               .count_only = true };
 }
 
-/* Builds a request that counts the keys under each requested prefix. Running it checks the caller's
- * permissions and obtains a read index. */
+/* Parses a request for the change feed, and builds a store request that counts the keys under each
+ * requested prefix. That store request serves to check the caller's permissions and to obtain a
+ * read index. */
 enum err rest_read_feed(const struct http_request *http, struct arena *arena, struct rest_call *c,
                         const char **detail)
 {

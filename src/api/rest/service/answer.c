@@ -28,11 +28,12 @@ struct response_writer {
     struct catalog_region from;
     struct jsonw w;
     struct target_list *targets; /* only for SERVICE_TARGETS */
-    /* For a page, the catalog is visited twice. While `selecting` is set, nothing is written and
-     * the keys of the items are added to the window. The window is NULL without paging. */
+    /* A paginated list takes two passes over the catalog. The first pass (`selecting`) only
+     * collects the sort keys of the page's items in `window`. The second pass writes those items.
+     * `window` is NULL if the list is not paginated. */
     struct rest_page_window *window;
     bool selecting;
-    struct arena scratch; /* holds the key of one item */
+    struct arena scratch; /* holds the sort key of one list item */
     size_t item_start, largest_item_bytes;
     bool too_large; /* The response would exceed view->bytes_max, so nothing more is written. */
 };
@@ -56,7 +57,8 @@ static bool may_read(const struct response_writer *t, const struct catalog_servi
     return !t->view->may_read || t->view->may_read(t->view->context, ns, s->key);
 }
 
-/* True if the item with this key (list.def) is to be written now. */
+/* True if the list item with this sort key is on the requested page and must be written. During the
+ * first pass over the catalog (t->selecting), it only records the key and returns false. */
 static bool is_on_page(struct response_writer *t, struct span key)
 {
     if (t->selecting)
@@ -66,7 +68,9 @@ static bool is_on_page(struct response_writer *t, struct span key)
     return yes;
 }
 
-/* Called after each item. A window has one item more than its page, and that may be the largest. */
+/* Sets t->too_large if the response exceeds its size limit. Called after each item is written. A
+ * paginated list is written with one extra item, which is dropped later. That item could be the
+ * largest, so the largest item is not counted. */
 static void check_size(struct response_writer *t)
 {
     size_t bytes = t->w.out->len;
@@ -425,7 +429,8 @@ static void write_target(struct response_writer *t, const struct target *target)
     jsonw_object_end(w);
 }
 
-/* The output is not much larger than the input, so the budget does not apply. */
+/* Encodes the Prometheus scrape targets as JSON. It ignores the size limit `budget`, because the
+ * output is not much larger than the input. */
 static struct encoded encode_targets(const struct encoder *e, size_t budget, struct arena *arena)
 {
     struct arena scratch;
@@ -497,7 +502,8 @@ static bool choose_region(struct response_writer *t)
            (all && span_equal(a->region, all->self));
 }
 
-/* Visits the region that choose_region has selected, and then the others if all are requested. */
+/* Writes the services of the region t->from. If the request is for all regions ("*"), also writes
+ * those of the other regions. */
 static void write_regions(struct response_writer *t)
 {
     const struct catalog_region first = t->from;

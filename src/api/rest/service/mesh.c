@@ -148,10 +148,10 @@ static void grant(struct request_parser *r, struct grant g, const char *verb, st
     CHECK(good);
 }
 
-/* Builds the role of a service that is admitted to the mesh. By default, a service may read the
- * configs and secrets below its own name. A service outside the namespace "default" gets only what
- * the request names, because it would otherwise share that prefix with a service of the same name
- * in another namespace. */
+/* Builds the role of a service that is admitted to the mesh. By default, the service "web" may read
+ * the configs and secrets under "web/". That default applies only in the namespace "default",
+ * because services named "web" in different namespaces would otherwise share the prefix. In other
+ * namespaces, the request must name the prefixes. */
 static enum err plan_role(struct request_parser *r)
 {
     struct mesh_rest_request *a = r->ask;
