@@ -307,7 +307,7 @@ struct client *client_open(const struct options *o)
         if (!connection_is_pinned_to_member(o))
             endpoints_fail_over_if_unresponsive(o, &rest, one);
         connected = open_one(c, o, one, why);
-        if (!connected && (!*rest || (!cli_errors_are_muted() && endpoint_is_first_failure(one)))) {
+        if (!connected && (!*rest || (!cli_errors_are_muted() && endpoint_record_failure(one)))) {
             cli_error(EXIT_UNREACHABLE, "%s: cannot connect: %s%s", one,
                       strip_endpoint_from_error_message(why, one),
                       *rest ? "; trying the next endpoint" : "");
@@ -450,7 +450,7 @@ bool client_try_healthy_member(struct client *c, enum err reason)
     cli_mute_errors(hushed);
     if (!next)
         return false;
-    if (!hushed && endpoint_is_first_failure(c->endpoint))
+    if (!hushed && endpoint_record_failure(c->endpoint))
         cli_error(EXIT_DONE, "%s: this member %s; using %s", c->endpoint,
                   reason == ERR_NO_LEADER ? "reaches no leader" : "is not ready", one);
     c->untried = rest;
@@ -719,7 +719,7 @@ static bool repeat_at_next_member(struct client *c)
     if (!c->sent.kept)
         return false;
     bool moved =
-        client_try_healthy_member(c, grpc_retryable_error(c->sent.path, buf_all(&c->text))) ||
+        client_try_healthy_member(c, grpc_get_retry_reason(c->sent.path, buf_all(&c->text))) ||
         (c->code == GRPC_UNAUTHENTICATED && client_try_next_member(c));
     if (moved)
         resend_grpc(c);
@@ -925,7 +925,7 @@ static bool refuses_token(const struct client *c)
 /* Moves to another member if the REST request that has ended may be repeated there. */
 static bool move_after_refusal(struct client *c, const char *method)
 {
-    return client_try_healthy_member(c, http_retryable_error(method, c->http, buf_all(&c->in))) ||
+    return client_try_healthy_member(c, http_get_retry_reason(method, c->http, buf_all(&c->in))) ||
            (refuses_token(c) && client_try_next_member(c));
 }
 

@@ -120,7 +120,7 @@ int endpoints_validate(const char *list, const char *source_label)
     return endpoint_validate(one, source_label);
 }
 
-bool endpoint_is_first_failure(const char *endpoint)
+bool endpoint_record_failure(const char *endpoint)
 {
     static char failed[4 * TCP_ADDRESS_MAX];
     size_t used = strlen(failed);

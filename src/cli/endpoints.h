@@ -27,7 +27,7 @@ bool endpoints_have_url_credentials(const char *list);
 const char *strip_endpoint_from_error_message(const char *why, const char *endpoint);
 /* True the first time that this endpoint fails. A command may connect several times, but reports
  * each failed endpoint only once. */
-bool endpoint_is_first_failure(const char *endpoint);
+bool endpoint_record_failure(const char *endpoint);
 
 /* Prints an error and returns EXIT_USAGE if the address is malformed. `source_label` says where it
  * was given, such as "--endpoint". */

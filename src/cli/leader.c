@@ -184,7 +184,7 @@ bool endpoints_fail_over_if_unresponsive(const struct options *o, const char **l
     }
     if (!after_other || (!names_leader(page) && is_slow_with_leader(o, out)))
         return false;
-    if (!cli_errors_are_muted() && endpoint_is_first_failure(out))
+    if (!cli_errors_are_muted() && endpoint_record_failure(out))
         cli_error(EXIT_DONE, "%s: this member does not answer; using %s", out, other);
     memcpy(out, other, sizeof(other));
     *list = after_other;
@@ -209,7 +209,7 @@ bool endpoints_find_one_with_leader(const struct options *o, enum err reason, co
  * otherwise ERR_OK. Only KV, Lease and Auth calls are safe to retry, because they make at most one
  * Raft proposal. A membership change or a lock can make several, and an earlier one may have taken
  * effect before the call failed. */
-enum err grpc_retryable_error(const char *path, struct span status_text)
+enum err grpc_get_retry_reason(const char *path, struct span status_text)
 {
     if (!strstr(path, "/etcdserverpb.KV/") && !strstr(path, "/etcdserverpb.Lease/") &&
         !strstr(path, "/etcdserverpb.Auth/"))
@@ -222,7 +222,7 @@ enum err grpc_retryable_error(const char *path, struct span status_text)
 /* Returns ERR_NO_LEADER or ERR_UNHEALTHY if the request failed with that error and can be retried,
  * and otherwise ERR_OK. Only a GET is safe to retry: a REST write may consist of several Raft
  * proposals, and the earlier ones may have committed before the last was refused. */
-enum err http_retryable_error(const char *method, int status, struct span body)
+enum err http_get_retry_reason(const char *method, int status, struct span body)
 {
     char why[JSONR_WHY_MAX];
     json_t *problem = NULL;

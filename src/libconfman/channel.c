@@ -16,7 +16,7 @@ static void on_response(void *context, struct h2_stream *s, int status,
     call->http = status;
     call->status = grpc_status(headers, n, &call->text);
     for (size_t i = 0; i < n; i++) {
-        session_on_response_header(context, call, &headers[i]);
+        session_save_token_from_response_header(context, call, &headers[i]);
         if (span_is(headers[i].name, "cache-control"))
             call->no_store = http_lists(headers[i].value, "no-store");
         if (span_is(headers[i].name, "retry-after") && headers[i].value.len < 8) {

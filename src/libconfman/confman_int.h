@@ -372,9 +372,9 @@ void fallback_retry_preferred_endpoints(struct confman *c);
 
 struct span session_get_token_for_call(struct confman *c, struct rpc *call,
                                        char out[CONFMAN_SESSION_MAX]);
-void session_on_pushed_token(struct confman *c, struct span token);
-void session_on_response_header(struct channel *k, const struct rpc *call,
-                                const struct http_header *h);
+void session_save_token_pushed_by_server(struct confman *c, struct span token);
+void session_save_token_from_response_header(struct channel *k, const struct rpc *call,
+                                             const struct http_header *h);
 
 /* ---- live copies ---- */
 
@@ -491,7 +491,7 @@ void service_close_all(struct confman *c);
 bool service_on_stream_message(struct confman *c, const struct told *t, struct arena *arena);
 void service_on_subscribe_error(struct confman *c, int64_t id, const struct confman_error *error);
 /* A line that cannot be read. True: it was of a service, which is left alone for a while. */
-bool service_on_unparsable_line(struct confman *c, struct span line);
+bool service_unsubscribe_on_oversized_message(struct confman *c, struct span line);
 void service_on_stream_lost(struct confman *c, const struct confman_error *error); /* may be NULL */
 
 /* copy_load.c: from nothing, or after a change, to what there is. */
@@ -519,10 +519,11 @@ bool resolved_view_can_subscribe(const struct confman_copy *copy); /* for its ne
 bool resolved_view_has_partial_txn(const struct confman_copy *copy);
 void resolved_view_encode_subscribe(const struct confman_copy *copy, struct buf *out);
 /* Returns false if the message is malformed. */
-bool resolved_view_on_message(struct confman_copy *copy, const struct told *t, struct arena *arena);
-void resolved_view_on_error(struct confman_copy *copy, const struct told *t);
+bool resolved_view_receive_config_changes(struct confman_copy *copy, const struct told *t,
+                                          struct arena *arena);
+void resolved_view_reload_after_error(struct confman_copy *copy, const struct told *t);
 /* Handles a line of the stream that cannot be parsed. Returns false unless it is a view. */
-bool resolved_view_on_unparsable_line(struct confman *c, struct span line);
+bool resolved_view_reload_on_oversized_message(struct confman *c, struct span line);
 /* copy_follow.c */
 /* Forgets the revisions that the application has reported, which mean nothing any more. */
 void follow_forget_revisions(struct confman_copy *copy);

@@ -360,10 +360,11 @@ static bool take_of_copy(struct confman_copy *copy, int kind, const struct told 
         copy->subscribed[kind] = !awaits_first_view(copy, kind);
         return true;
     case TOLD_VIEW:
-        return kind == OF_CONFIGS && copy->by_views && resolved_view_on_message(copy, t, arena);
+        return kind == OF_CONFIGS && copy->by_views &&
+               resolved_view_receive_config_changes(copy, t, arena);
     case TOLD_ERROR:
         if (kind == OF_CONFIGS && copy->by_views)
-            resolved_view_on_error(copy, t);
+            resolved_view_reload_after_error(copy, t);
         return true;
     case TOLD_CHANGES:
         sane = take_changes(copy, kind, t, arena);
@@ -418,12 +419,13 @@ static bool take_line(struct confman *c, struct span line, struct arena *arena)
     if (!span_starts(line, SPAN("data: ")))
         return true; /* its name stands in it, too */
     if (!decode_told(span_from(line, sizeof("data: ") - 1), arena, &t))
-        return service_on_unparsable_line(c, line) || resolved_view_on_unparsable_line(c, line);
+        return service_unsubscribe_on_oversized_message(c, line) ||
+               resolved_view_reload_on_oversized_message(c, line);
     if (t.kind == TOLD_WELCOME || t.kind == TOLD_GOODBYE)
         c->reconnect_ms = t.reconnect_ms < RECONNECT_MAX_MS ? t.reconnect_ms : RECONNECT_MAX_MS;
     const struct jdoc *session = jdoc_member(t.root, SPAN("session"));
     if (jdoc_is(session, JDOC_STRING))
-        session_on_pushed_token(c, session->text);
+        session_save_token_pushed_by_server(c, session->text);
     if (t.kind == TOLD_WELCOME)
         welcomed(c, &t);
     if (t.kind == TOLD_GOODBYE && c->home && c->home->endpoint >= 0) /* it will be another one */
@@ -461,8 +463,8 @@ static void on_data(struct confman *c, struct rpc *call)
         struct span line = span_of(call->in.data + from, (size_t)(end - call->in.data) - from);
         from = c->looked_at = (size_t)(end - call->in.data) + 1;
         arena_reset(&arena);
-        if (line.len > JDOC_BYTES_MAX && !service_on_unparsable_line(c, line) &&
-            !resolved_view_on_unparsable_line(c, line))
+        if (line.len > JDOC_BYTES_MAX && !service_unsubscribe_on_oversized_message(c, line) &&
+            !resolved_view_reload_on_oversized_message(c, line))
             skip(c);
         else
             sane = take_line(c, line, &arena);

@@ -36,7 +36,8 @@ static void start_full_view(struct confman_copy *copy)
     copy->no_store = false;
 }
 
-bool resolved_view_on_message(struct confman_copy *copy, const struct told *t, struct arena *arena)
+bool resolved_view_receive_config_changes(struct confman_copy *copy, const struct told *t,
+                                          struct arena *arena)
 {
     bool full = jdoc_get_bool(t->root, "full");
     struct told_change *changes = ARENA_ARRAY(arena, struct told_change, t->changes->n + 1);
@@ -66,7 +67,7 @@ bool resolved_view_on_message(struct confman_copy *copy, const struct told *t, s
     return true;
 }
 
-void resolved_view_on_error(struct confman_copy *copy, const struct told *t)
+void resolved_view_reload_after_error(struct confman_copy *copy, const struct told *t)
 {
     struct confman_error error;
     const struct jdoc *field = jdoc_member(t->root, SPAN("code"));
@@ -87,7 +88,7 @@ void resolved_view_on_error(struct confman_copy *copy, const struct told *t)
     }
 }
 
-bool resolved_view_on_unparsable_line(struct confman *c, struct span line)
+bool resolved_view_reload_on_oversized_message(struct confman *c, struct span line)
 {
     if (!span_starts(line, SPAN("data: {\"type\":\"view\",")))
         return false;

@@ -54,7 +54,7 @@ struct span session_get_token_for_call(struct confman *c, struct rpc *call,
     return span_of(out, len);
 }
 
-void session_on_pushed_token(struct confman *c, struct span token)
+void session_save_token_pushed_by_server(struct confman *c, struct span token)
 {
     if (!token.len || !is_token(token))
         return;
@@ -64,8 +64,8 @@ void session_on_pushed_token(struct confman *c, struct span token)
     monitor_leave(c->monitor);
 }
 
-void session_on_response_header(struct channel *k, const struct rpc *call,
-                                const struct http_header *h)
+void session_save_token_from_response_header(struct channel *k, const struct rpc *call,
+                                             const struct http_header *h)
 {
     struct confman *c = k->client;
     if (span_is(h->name, "x-confman-session") && h->value.len && is_token(h->value)) {

@@ -58,7 +58,7 @@ void agent_resync_service_if_catalog_differs(struct agent_registration *e,
     bool is_new = e->unsent && !e->kept_tags.len;
     e->unsent = e->unsent || !catalog_copy || service_differs(e, catalog_copy);
     if (catalog_copy && !span_equal(jdoc_get_text(catalog_copy, "Service"), e->is.service.name))
-        maintenance_mode_before_service_rename(e->agent, e->is.id);
+        maintenance_mode_prepare_for_service_rename(e->agent, e->is.id);
     buf_reset(&e->kept_tags);
     if (e->unsent && !is_new && tags && e->is.service.tag_override)
         buf_span(&e->kept_tags, jdoc_serialize(tags, &e->agent->sync.arena));

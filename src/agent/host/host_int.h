@@ -105,10 +105,10 @@ void agent_upstream_send_request(struct agent *a, struct upstream_request *reque
 void agent_upstream_cancel_request(struct upstream_request *request);
 void agent_upstream_close_all(struct agent *a);
 /* Call one of these functions when a member's response to a heartbeat says whether the member has a
- * quorum. agent_on_server_has_quorum moves the client reads that are waiting at other members to
- * this member. */
-void agent_on_server_has_quorum(struct agent *a, size_t server_index);
-void agent_on_server_lacks_quorum(struct agent *a, size_t server_index);
+ * quorum. agent_move_reads_to_server_with_quorum moves the client reads that are waiting at other
+ * members to this member. */
+void agent_move_reads_to_server_with_quorum(struct agent *a, size_t server_index);
+void agent_record_that_server_lacks_quorum(struct agent *a, size_t server_index);
 /* Returns the connect timeout, after which the next member is tried. */
 int64_t agent_connect_timeout_ms(const struct agent *a);
 /* Returns the HTTP header lines with this node's name and the ACL token. `token` may be empty. */
@@ -280,9 +280,9 @@ struct agent_registration *maintenance_mode_find_for_service_or_node(const struc
                                                                      struct span service_id);
 /* True if the agent knows that the cluster has this node, or one of its services, in
  * maintenance. */
-bool maintenance_mode_any_is_set_in_catalog(const struct agent *a);
+bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a);
 /* Compares the agent's maintenance entries with a response to health/node. Call
- * maintenance_mode_reconcile_absent_in_catalog afterwards. */
+ * maintenance_mode_end_or_resend_if_not_in_catalog afterwards. */
 void maintenance_mode_reconcile_with_catalog(struct agent *a,
                                              const struct http1_response *node_health_response,
                                              const struct jdoc *checks);
@@ -297,8 +297,8 @@ bool agent_detect_cluster_restored_from_backup(const struct agent *a,
  * `catalog_services` is the catalog's list of this node's services; pass NULL if the catalog has
  * lost none. A service is skipped if the agent has yet to read it from the catalog with the
  * service's own ACL token. */
-void maintenance_mode_reconcile_absent_in_catalog(struct agent *a,
-                                                  const struct jdoc *catalog_services);
+void maintenance_mode_end_or_resend_if_not_in_catalog(struct agent *a,
+                                                      const struct jdoc *catalog_services);
 /* Reconciles the agent's copy of one service's maintenance mode with the cluster's. `checks` is a
  * member's response to /v1/agent/checks, requested with that service's own ACL token. */
 void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
@@ -313,7 +313,7 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
 void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id);
 /* Records that the agent is about to register the service again, to correct its name in the
  * catalog. */
-void maintenance_mode_before_service_rename(struct agent *a, struct span service_id);
+void maintenance_mode_prepare_for_service_rename(struct agent *a, struct span service_id);
 
 /* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
 

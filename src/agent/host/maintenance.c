@@ -31,7 +31,7 @@ struct agent_registration *maintenance_mode_find_for_service_or_node(const struc
     return NULL;
 }
 
-bool maintenance_mode_any_is_set_in_catalog(const struct agent *a)
+bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a)
 {
     for (size_t i = 0; i < a->entries.n; i++)
         if (a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE && !a->entries.items[i]->unsent)
@@ -84,7 +84,7 @@ void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span se
     w->reversed = w->only_if_renamed = true;
 }
 
-void maintenance_mode_before_service_rename(struct agent *a, struct span service_id)
+void maintenance_mode_prepare_for_service_rename(struct agent *a, struct span service_id)
 {
     for (size_t i = 0; i < AGENT_LATE_WRITES_MAX; i++)
         if (a->sync.late_writes[i].service_hash == hash_bytes(service_id, 0))
@@ -293,7 +293,8 @@ static bool has_pending_marks(const struct agent *a)
  * maintenance changes, so nothing is saved while any of them is pending. */
 static void save_history(struct agent *a)
 {
-    if (!a->saved_path || !(a->sync.n_seen_marks || maintenance_mode_any_is_set_in_catalog(a)) ||
+    if (!a->saved_path ||
+        !(a->sync.n_seen_marks || maintenance_mode_is_on_for_node_or_any_service(a)) ||
         has_pending_marks(a))
         return;
     struct buf text;
@@ -343,8 +344,8 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
     save_history(a);
 }
 
-void maintenance_mode_reconcile_absent_in_catalog(struct agent *a,
-                                                  const struct jdoc *catalog_services)
+void maintenance_mode_end_or_resend_if_not_in_catalog(struct agent *a,
+                                                      const struct jdoc *catalog_services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];

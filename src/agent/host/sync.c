@@ -170,7 +170,7 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
     if (span_is(quorum, "false")) {
         if (!a->no_quorum)
             agent_set_timer(a, &a->sync.beat, 0, beat, a);
-        agent_on_server_lacks_quorum(a, x->server);
+        agent_record_that_server_lacks_quorum(a, x->server);
     }
     /* While the agent knows no member with a quorum, it sends heartbeats to each member in turn
      * (`next_to_ask`) to find one. All other requests go to the member that has just answered,
@@ -186,7 +186,7 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
             agent_schedule_anti_entropy(a, 0);
         if (a->no_quorum)
             agent_set_timer(a, &a->sync.after_merge, AFTER_MERGE_MS, compare_after_merge, a);
-        agent_on_server_has_quorum(a, x->server);
+        agent_move_reads_to_server_with_quorum(a, x->server);
     } else if (!follows) {
         agent_fail_over_from_server(&a->servers, x->server);
     }
@@ -390,7 +390,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        maintenance_mode_reconcile_absent_in_catalog(a, list);
+        maintenance_mode_end_or_resend_if_not_in_catalog(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -751,7 +751,7 @@ static void on_left(struct upstream_request *x, const struct http1_response *r)
     struct agent *a = x->context;
     if (!r || r->status != 200 || !a->sync.left)
         AGENT_LOG("cannot deregister the node, which will turn critical: %s", reason_of(a, x, r));
-    else if (maintenance_mode_any_is_set_in_catalog(a))
+    else if (maintenance_mode_is_on_for_node_or_any_service(a))
         AGENT_LOG("node \"%.*s\" stays in the catalog as critical, to keep its maintenance state",
                   SPAN_ARG(a->node));
     else if (a->sync.keeps_node)
@@ -793,7 +793,7 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
     maintenance_mode_reconcile_with_catalog(a, r, checks);
-    maintenance_mode_reconcile_absent_in_catalog(a, NULL);
+    maintenance_mode_end_or_resend_if_not_in_catalog(a, NULL);
     agent_sync_wake_up(a);
 }
 
@@ -825,8 +825,8 @@ static struct agent_registration *next_to_leave(const struct agent *a, bool node
  * stays registered if there is no quorum. */
 static void leave(struct agent *a)
 {
-    bool stays =
-        maintenance_mode_any_is_set_in_catalog(a) || a->sync.lacks_quorum || a->sync.keeps_node;
+    bool stays = maintenance_mode_is_on_for_node_or_any_service(a) || a->sync.lacks_quorum ||
+                 a->sync.keeps_node;
     struct agent_registration *e = a->reachable ? next_to_leave(a, stays) : NULL;
     if (!a->joined) {
         a->sync.left = true;

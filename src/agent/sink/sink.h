@@ -120,14 +120,14 @@ bool sink_entry_was_written_from_change(struct sink_target *t, const struct sink
 bool sink_entry_exists_and_is_in_scope(const struct sink_target *t, const struct sink_entry *e);
 /* Returns the first entry, starting at e, that is present and selected by the sink's settings, or
  * NULL. */
-struct sink_entry *sink_next_in_scope(const struct sink_target *t, struct sink_entry *e);
+struct sink_entry *sink_find_next_entry_in_scope(const struct sink_target *t, struct sink_entry *e);
 /* Returns the target's first entry that the sink's settings select and that is not marked as
  * verified, or NULL. */
 const struct sink_entry *sink_first_unverified_entry(const struct sink_target *t);
 /* Adds an entry to t->content for a message that was read back from Redis or Kafka. `c` identifies
  * the config or flag that the message is about. */
-struct sink_entry *sink_add_entry_read_back_from_target(struct sink_target *t,
-                                                        struct feed_change *c, struct span message);
+struct sink_entry *sink_record_message_found_in_target(struct sink_target *t, struct feed_change *c,
+                                                       struct span message);
 uint64_t sink_hash_feed_change(struct sink_target *t, const struct feed_change *c);
 void sink_set_feed_position(char out[POSITION_MAX], struct span text);
 /* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a

@@ -93,7 +93,7 @@ bool sink_entry_exists_and_is_in_scope(const struct sink_target *t, const struct
     return e->present && sink_should_export_change(t->settings, &c);
 }
 
-struct sink_entry *sink_next_in_scope(const struct sink_target *t, struct sink_entry *e)
+struct sink_entry *sink_find_next_entry_in_scope(const struct sink_target *t, struct sink_entry *e)
 {
     while (e && !sink_entry_exists_and_is_in_scope(t, e))
         e = e->next;
@@ -102,14 +102,14 @@ struct sink_entry *sink_next_in_scope(const struct sink_target *t, struct sink_e
 
 const struct sink_entry *sink_first_unverified_entry(const struct sink_target *t)
 {
-    struct sink_entry *e = sink_next_in_scope(t, t->content.first);
+    struct sink_entry *e = sink_find_next_entry_in_scope(t, t->content.first);
     while (e && e->verified)
-        e = sink_next_in_scope(t, e->next);
+        e = sink_find_next_entry_in_scope(t, e->next);
     return e;
 }
 
-struct sink_entry *sink_add_entry_read_back_from_target(struct sink_target *t,
-                                                        struct feed_change *c, struct span message)
+struct sink_entry *sink_record_message_found_in_target(struct sink_target *t, struct feed_change *c,
+                                                       struct span message)
 {
     sink_parse_message_version(message, c);
     struct sink_entry *e = sink_entries_upsert_from_change(&t->content, c);

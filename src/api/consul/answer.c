@@ -378,7 +378,7 @@ static void write_catalog_service(struct consul_response_writer *t,
     if (fields & FIELDS_NODE)
         consul_write_node_fields(t, s->agent, "NodeMeta");
     else
-        consul_charge_filter_budget_for_node(t, s->agent);
+        consul_count_node_in_filter_budget(t, s->agent);
     if (fields & FIELDS_IDENTITY) {
         jsonw_put_text(&t->w, "ServiceKind", r->kind);
         jsonw_put_text(&t->w, "ServiceID", s->id);

@@ -141,8 +141,8 @@ void consul_write_node_fields(struct consul_response_writer *t, const struct cat
     consul_write_meta(t, meta_field, &r);
 }
 
-void consul_charge_filter_budget_for_node(struct consul_response_writer *t,
-                                          const struct catalog_agent *a)
+void consul_count_node_in_filter_budget(struct consul_response_writer *t,
+                                        const struct catalog_agent *a)
 {
     (void)node_record(t, a);
 }

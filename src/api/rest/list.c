@@ -94,7 +94,7 @@ enum err rest_translate_paging_params(struct http_request *http, struct arena *a
     return ERR_OK;
 }
 
-size_t rest_page_items_needed(const struct rest_call *call)
+size_t rest_max_items_to_list_for_page(const struct rest_call *call)
 {
     return call->page ? call->page->size + 1 : SIZE_MAX;
 }
@@ -315,7 +315,7 @@ static struct span key_in_response(struct span key, struct arena *arena)
     return text_of(arena_take(arena, &b), arena);
 }
 
-void rest_page_window_add(struct rest_page_window *window, struct span key)
+void rest_page_window_add_key(struct rest_page_window *window, struct span key)
 {
     struct item item = { .key = key_in_response(key, window->arena) };
     struct item *kept = insert_item(window->page, window->items, &window->n, item);
@@ -323,7 +323,7 @@ void rest_page_window_add(struct rest_page_window *window, struct span key)
         kept->key = arena_copy(window->arena, kept->key);
 }
 
-bool rest_page_window_has(const struct rest_page_window *window, struct span key)
+bool rest_page_window_contains_key(const struct rest_page_window *window, struct span key)
 {
     if (!window)
         return true;

@@ -12,13 +12,13 @@
 /* The functions that the rows name. Errors of reading: as rest_parse_request, of planning: as
  * rest_plan_store_request. */
 #define ROUTE(NAME, methods, path, options, handler, read, plan, answer)                           \
-    enum err rest_read_##read(const struct http_request *http, struct arena *arena,                \
-                              struct rest_call *call, const char **detail) MUST_CHECK;             \
+    enum err rest_parse_##read##_request(const struct http_request *http, struct arena *arena,     \
+                                         struct rest_call *call, const char **detail) MUST_CHECK;  \
     enum err rest_plan_##plan(struct rest_call *call, const struct kv *kv, struct arena *arena,    \
                               const char **detail) MUST_CHECK;                                     \
-    void rest_answer_##answer(const struct rest_call *call, const struct kv *kv,                   \
-                              const struct reply *reply, struct arena *arena,                      \
-                              struct http_answer *out);
+    void rest_build_##answer##_response(const struct rest_call *call, const struct kv *kv,         \
+                                        const struct reply *reply, struct arena *arena,            \
+                                        struct http_answer *out);
 #include "api/rest/route.def"
 #undef ROUTE
 
@@ -58,14 +58,14 @@ void rest_build_conditional_txn(struct rest_call *call, struct span key, struct 
 
 /* Returns how many items a route must list at most: one more than ?page_size=, which shows that
  * another page follows. Returns SIZE_MAX for a request without paging parameters. */
-size_t rest_page_items_needed(const struct rest_call *call);
+size_t rest_max_items_to_list_for_page(const struct rest_call *call);
 /* The range of keys that the requested page covers, for a list that has a key in list.def. A route
  * with a large list first adds the key of every item, in any order. It then encodes only the items
  * that the window has, and rest_convert_to_paged_response makes the same page of them as of the
  * whole list. A request without paging parameters gets NULL, which has every key. */
 struct rest_page_window *rest_page_window_open(const struct rest_call *call, struct arena *arena);
-void rest_page_window_add(struct rest_page_window *window, struct span key);
-bool rest_page_window_has(const struct rest_page_window *window, struct span key);
+void rest_page_window_add_key(struct rest_page_window *window, struct span key);
+bool rest_page_window_contains_key(const struct rest_page_window *window, struct span key);
 /* Replaces page_size and page_token in the query of a list with the route's own parameters, and
  * sets call->page. ERR_BAD_REQUEST. */
 enum err rest_translate_paging_params(struct http_request *http, struct arena *arena,
@@ -180,8 +180,8 @@ const char *push_wants(struct push_message *m, size_t wants);
 void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
                            const struct kv_version *v);
 /* The fields local_override and warning, if the call has written a local override. */
-void flag_override_write_warning(struct jsonw *w, const struct rest_call *call,
-                                 struct arena *arena);
+void rest_add_flag_override_warning(struct jsonw *w, const struct rest_call *call,
+                                    struct arena *arena);
 void rest_write_id_field(struct jsonw *w, const char *name, uint64_t id); /* hexadecimal; 0: null */
 
 /* ---- flag_result.c ---- */
@@ -205,7 +205,7 @@ void account_request(const struct access_request *a, struct arena *arena, struct
 void service_write_instance_json(struct jsonw *w, const struct catalog_instance *i,
                                  struct span region, struct arena *arena); /* region "": this one */
 /* What the IDs of a region's instances begin with: "eu:", or nothing for this region. */
-const char *service_region_id_prefix(struct span region, struct arena *arena);
+const char *service_format_region_prefix_for_ids(struct span region, struct arena *arena);
 
 /* ---- grant.c: rights as people say them ---- */
 

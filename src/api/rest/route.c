@@ -22,7 +22,9 @@ static const struct route {
                    struct arena *arena, struct http_answer *out);
 } routes[] = {
 #define ROUTE(NAME, methods, path, options, handler, read, plan, answer)                           \
-    { methods, path, options, rest_read_##read, rest_plan_##plan, rest_answer_##answer },
+    { methods,          path,                                                                      \
+      options,          rest_parse_##read##_request,                                               \
+      rest_plan_##plan, rest_build_##answer##_response },
 #include "api/rest/route.def"
 #undef ROUTE
 };
@@ -368,9 +370,9 @@ enum err rest_parse_request(const struct http_request *http, struct arena *arena
     return e == ERR_OK && out->bounded ? check_staleness(out, reads || evaluates, detail) : e;
 }
 
-/* Changes the transaction's version compares to use the cumulative version (kv_cumulative_version),
- * which is the number that REST clients see. Unlike etcd's version, it does not restart at 1 when a
- * key is deleted and recreated. */
+/* Changes the transaction's version compares to use the cumulative version
+ * (kv_version_counted_across_deletes), which is the number that REST clients see. Unlike etcd's
+ * version, it does not restart at 1 when a key is deleted and recreated. */
 static void plan_versions(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     struct kv_txn *t = &c->request.txn;
@@ -413,8 +415,9 @@ enum err rest_plan_nothing(struct rest_call *c, const struct kv *kv, struct aren
     return ERR_OK;
 }
 
-void rest_answer_nothing(const struct rest_call *call, const struct kv *kv,
-                         const struct reply *reply, struct arena *arena, struct http_answer *out)
+void rest_build_nothing_response(const struct rest_call *call, const struct kv *kv,
+                                 const struct reply *reply, struct arena *arena,
+                                 struct http_answer *out)
 {
     (void)call, (void)kv, (void)reply, (void)arena, (void)out;
     UNREACHABLE("the route's handler encodes the response itself");

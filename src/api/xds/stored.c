@@ -35,7 +35,7 @@ void xds_load_traffic_config(const struct kv *kv, struct mesh_name service, stru
     const struct kv_version *v = last_valid(kv, key, arena->alloc, &exists);
     *source = (struct xds_source){ 0 };
     if (v && mesh_parse_traffic_config(&r, arena_copy(arena, kv_value(v)), service, out))
-        *source = (struct xds_source){ key, kv_cumulative_version(v), kv_value(v) };
+        *source = (struct xds_source){ key, kv_version_counted_across_deletes(v), kv_value(v) };
     else
         mesh_default_traffic_config(service, arena, out);
 }
@@ -57,7 +57,7 @@ void xds_load_authorization_rules(const struct kv *kv, struct mesh_name service,
         for (int k = 0; k < MESH_LISTS; k++)
             if (one.lists[k].given && !out->lists[k].given) {
                 out->lists[k] = one.lists[k];
-                sources[k] = (struct xds_source){ key, v ? kv_cumulative_version(v) : 0,
+                sources[k] = (struct xds_source){ key, v ? kv_version_counted_across_deletes(v) : 0,
                                                   WHEN(v, kv_value(v)) };
             }
     }

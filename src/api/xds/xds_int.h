@@ -68,7 +68,7 @@ struct xds {
     struct tree services;
     struct arena scratch;
     /* Change counters. `touches` rises with every invalidation, and `epoch` only when permissions
-     * change. `facts` is the counter that xds_session_status_change_counter returns. */
+     * change. `facts` is the counter that xds_count_session_status_changes returns. */
     uint64_t touches, epoch, facts;
 };
 

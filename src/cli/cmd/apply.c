@@ -100,7 +100,7 @@ static int apply_path(const struct options *o, struct arena *arena)
         return option_given(o, "environment")
                    ? cli_error(EXIT_USAGE, "apply: the files of a directory name their "
                                            "environments; leave out --environment")
-                   : directory_apply(o, arena);
+                   : directory_run_apply_command(o, arena);
     for (size_t i = 0; i < sizeof(for_directory) / sizeof(*for_directory); i++)
         if (option_given(o, for_directory[i]))
             return cli_error(EXIT_USAGE, "apply: --%s needs a directory, and %s is not one",
@@ -164,7 +164,7 @@ const struct cli_command apply_command = {
 };
 
 static const struct cli_verb plan_verbs[] = {
-    { "DIR", VERB_READS, directory_plan,
+    { "DIR", VERB_READS, directory_run_plan_command,
       .options = { &opt_out, &opt_markdown, &opt_commit, &opt_change_log, &opt_confirm,
                    &opt_force } },
     { 0 },
@@ -181,7 +181,7 @@ const struct cli_command plan_command = {
 };
 
 static const struct cli_verb validate_verbs[] = {
-    { "DIR", VERB_READS, .run = directory_validate },
+    { "DIR", VERB_READS, .run = directory_run_validate_command },
     { 0 },
 };
 

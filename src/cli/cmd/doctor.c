@@ -88,7 +88,7 @@ static int run_doctor(const struct options *o, struct arena *arena)
     } while (health_switch_member_if_no_quorum(c, &report));
     bool unsupported = client_http_status(c) == 404;
     client_close(c);
-    const char *reason = report ? NULL : health_fetch_reason_writes_fail(o, arena);
+    const char *reason = report ? NULL : health_fetch_write_failure_reason(o, arena);
     if (reason)
         report = report_only(reason);
     if (!report)

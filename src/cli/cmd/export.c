@@ -21,7 +21,7 @@ static int run_export(const struct options *o, struct arena *arena)
     const char *format = option_text_or(o, "format", o->json ? "json" : "yaml");
     struct buf path;
     if (option_given(o, "dir"))
-        return directory_export(o, arena);
+        return directory_run_export_command(o, arena);
     if (option_given(o, "kinds"))
         return cli_error(EXIT_USAGE, "export: --kinds needs --dir");
     if (o->json && strcmp(format, "json") != 0)

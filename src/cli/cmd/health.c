@@ -39,7 +39,7 @@ bool health_switch_member_if_no_quorum(struct client *c, json_t **report)
     return true;
 }
 
-const char *health_fetch_reason_writes_fail(const struct options *o, struct arena *arena)
+const char *health_fetch_write_failure_reason(const struct options *o, struct arena *arena)
 {
     static const char *const reasons[][2] = {
         { "RAFT NO LEADER", "No quorum: this member knows no leader" },

@@ -12,7 +12,7 @@ json_t *health_fetch_report(struct client *c);
 bool health_switch_member_if_no_quorum(struct client *c, json_t **report);
 /* Asks /health why writes fail, and returns NULL if it names no reason. It sends no credentials,
  * because a password cannot be verified without a quorum. */
-const char *health_fetch_reason_writes_fail(const struct options *o, struct arena *arena);
+const char *health_fetch_write_failure_reason(const struct options *o, struct arena *arena);
 
 /* Returns the state to display for a member in the health report. A member that is up but stalled
  * is shown as "stalled". */

@@ -73,7 +73,7 @@ static int run_alarm(const struct options *o, struct arena *arena)
         print_alarms(o, &r);
     /* A full disk or store raises no alarm, because writes resume when there is space again. */
     const char *problem =
-        status == EXIT_DONE && !r.n_alarms ? health_fetch_reason_writes_fail(o, arena) : NULL;
+        status == EXIT_DONE && !r.n_alarms ? health_fetch_write_failure_reason(o, arena) : NULL;
     if (problem)
         cli_error(EXIT_DONE, "warning: %s. This needs no disarming; see confman status", problem);
     return status;

@@ -96,7 +96,7 @@ static const char *why_unwritable(const struct options *o, const struct pb_statu
     if (!r->leader)
         return "No quorum: this member knows no leader";
     return r->n_errors ? arena_text(arena, r->errors[0])
-                       : health_fetch_reason_writes_fail(o, arena);
+                       : health_fetch_write_failure_reason(o, arena);
 }
 
 static int fail_unwritable(const char *reason)
@@ -147,7 +147,7 @@ static int run_status(const struct options *o, struct arena *arena)
         fetch_live_bytes(c, &r.db_size_in_use);
     client_close(c);
     if (status != EXIT_DONE) {
-        const char *reason = health_fetch_reason_writes_fail(o, arena);
+        const char *reason = health_fetch_write_failure_reason(o, arena);
         return reason ? fail_unwritable(reason) : status;
     }
     if (report && !o->json && terminal_stdout_is_tty())

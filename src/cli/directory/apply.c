@@ -154,7 +154,7 @@ static enum outcome_of_write write_transaction(struct directory_command *r, stru
     /* An undo sends confirm=true without asking the user, because it deletes only what this apply
      * has created. */
     const char *path = undo ? "/v1/txn?confirm=true" : "/v1/txn";
-    if (undo && step.n == 1 && directory_change_declares_env_with_children(r, step.changes[0]))
+    if (undo && step.n == 1 && directory_change_creates_env_used_as_parent(r, step.changes[0]))
         path = "/v1/txn?confirm=true&force=true";
     path = directory_add_cli_options_to_url_query(r, path);
     int status =
@@ -577,7 +577,7 @@ static void advise(struct directory_command *r)
         cli_error(EXIT_REFUSED, "for a directory, add --%s", rollout ? "rollout" : "draft");
 }
 
-int directory_apply(const struct options *o, struct arena *arena)
+int directory_run_apply_command(const struct options *o, struct arena *arena)
 {
     struct directory_command r;
     directory_init_command_state(&r, o, arena);

@@ -11,7 +11,7 @@ enum {
     EXIT_PARTLY_APPLIED = 5, /* an apply failed, and all or part of it may be in effect */
 };
 
-int directory_export(const struct options *o, struct arena *arena);
-int directory_validate(const struct options *o, struct arena *arena);
-int directory_plan(const struct options *o, struct arena *arena);
-int directory_apply(const struct options *o, struct arena *arena);
+int directory_run_export_command(const struct options *o, struct arena *arena);
+int directory_run_validate_command(const struct options *o, struct arena *arena);
+int directory_run_plan_command(const struct options *o, struct arena *arena);
+int directory_run_apply_command(const struct options *o, struct arena *arena);

@@ -265,7 +265,7 @@ static int check_environment(struct directory_command *r)
 }
 
 /* confman.yaml is written last, so that an incomplete export cannot be applied. */
-int directory_export(const struct options *o, struct arena *arena)
+int directory_run_export_command(const struct options *o, struct arena *arena)
 {
     const char *folder = option_text(o, "dir");
     struct directory_command r;

@@ -39,7 +39,7 @@ int directory_refuse_deleting_parent_env(struct directory_command *r)
     return refused ? EXIT_REFUSED : EXIT_DONE;
 }
 
-bool directory_change_declares_env_with_children(struct directory_command *r,
+bool directory_change_creates_env_used_as_parent(struct directory_command *r,
                                                  const struct planned_change *c)
 {
     if (c->kind != KIND(ENVIRONMENT) || c->before)

@@ -731,7 +731,7 @@ static int plan(struct directory_command *r)
     return status == EXIT_DONE && (r->changes.n || r->rolling.n) ? EXIT_DRIFT : status;
 }
 
-int directory_plan(const struct options *o, struct arena *arena)
+int directory_run_plan_command(const struct options *o, struct arena *arena)
 {
     struct directory_command r;
     directory_init_command_state(&r, o, arena);
@@ -740,7 +740,7 @@ int directory_plan(const struct options *o, struct arena *arena)
     return status;
 }
 
-int directory_validate(const struct options *o, struct arena *arena)
+int directory_run_validate_command(const struct options *o, struct arena *arena)
 {
     struct directory_command r;
     struct buf messages;

@@ -152,7 +152,7 @@ bool migration_node_name_to_address(struct migration *m, struct span node,
                                     struct catalog_address *ip)
 {
     return catalog_parse_address(
-        catalog_agent_key_part_from_node_name(m->members, SPAN(CATALOG_NS), node, m->arena), ip);
+        catalog_node_name_to_key_segment(m->members, SPAN(CATALOG_NS), node, m->arena), ip);
 }
 
 static void read_members(struct migration *m)

@@ -354,8 +354,8 @@ const struct catalog_agent *catalog_find_node_ignoring_case(const struct catalog
                                                             struct span name);
 /* Returns the part of a store key that identifies the agent with this node name, whether or not the
  * node exists. The name must not contain a slash. */
-struct span catalog_agent_key_part_from_node_name(const struct catalog *c, struct span ns,
-                                                  struct span name, struct arena *arena);
+struct span catalog_node_name_to_key_segment(const struct catalog *c, struct span ns,
+                                             struct span name, struct arena *arena);
 /* Reads the host's own record: address, metadata, tagged addresses and checks. */
 void catalog_read_agent_record(const struct catalog_agent *a, struct arena *arena,
                                struct catalog_record *out);
@@ -543,9 +543,9 @@ void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64
 /* True if the instance is allowed to become critical after one member's probe timed out, without
  * confirmation by a second member. Only a limited number of a service's instances are allowed to
  * fail that way (guard.c). If the result is true, this instance counts against that limit. */
-bool catalog_mass_failure_guard_admit_timeout(struct catalog_mass_failure_guard *g,
-                                              const struct catalog_instance *i, int64_t now_ms,
-                                              int64_t wall_ms);
+bool catalog_mass_failure_guard_try_admit_failure(struct catalog_mass_failure_guard *g,
+                                                  const struct catalog_instance *i, int64_t now_ms,
+                                                  int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
  * instances are delayed at a time. */
 bool catalog_may_delay_flapping_recovery(const struct catalog_instance *i);
@@ -588,8 +588,8 @@ int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
  *
  * A committed revision R has the index R << 8. Provisional writes use the numbers between the
  * indexes of two revisions. */
-uint64_t catalog_provisional_blocking_index(const struct catalog *c, struct span ns,
-                                            struct span service);
+uint64_t catalog_blocking_query_index_if_provisional(const struct catalog *c, struct span ns,
+                                                     struct span service);
 /* Returns the blocking-query index of a response with this revision. The index rises whenever the
  * response changes, even if the cause is a dropped provisional write. */
 uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, struct span service,
@@ -810,4 +810,4 @@ void catalog_add_service_list_hash_updates(struct catalog *c, struct txn *out);
 /* Provisional writes can leave this member with a higher blocking-query index than the other
  * members. Adds writes to the empty transaction `out` that make the indexes equal again. Call it
  * periodically. */
-void catalog_build_txn_to_align_blocking_index(struct catalog *c, struct txn *out);
+void catalog_build_txn_to_sync_consul_indexes(struct catalog *c, struct txn *out);

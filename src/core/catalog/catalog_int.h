@@ -29,7 +29,7 @@ enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_p
  * it has neither. Sets *rest to the remaining JSON fields and the closing brace. */
 int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest);
 /* Compares two values, ignoring "late_ms" and "check_late_ms" in the stored one. */
-bool catalog_values_equal_except_commit_delay(struct span stored, struct span value);
+bool catalog_values_equal_ignoring_delay_fields(struct span stored, struct span value);
 
 /* The instance-wide fields of a health record. */
 struct catalog_health {

@@ -2,8 +2,8 @@
  * a name instead of an IP address. */
 #include "core/catalog/catalog_int.h"
 
-struct span catalog_agent_key_part_from_node_name(const struct catalog *c, struct span ns,
-                                                  struct span name, struct arena *arena)
+struct span catalog_node_name_to_key_segment(const struct catalog *c, struct span ns,
+                                             struct span name, struct arena *arena)
 {
     char text[CATALOG_ADDRESS_TEXT];
     struct catalog_address a;

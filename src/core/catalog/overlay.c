@@ -181,8 +181,8 @@ static uint64_t query_key(const struct catalog_ns *in, struct span service)
                                           : ALL_SERVICES);
 }
 
-uint64_t catalog_provisional_blocking_index(const struct catalog *c, struct span ns,
-                                            struct span service)
+uint64_t catalog_blocking_query_index_if_provisional(const struct catalog *c, struct span ns,
+                                                     struct span service)
 {
     const struct catalog_ns *in = c->overlay.marks.n ? catalog_find_namespace(c, ns) : NULL;
     if (!in || service.len > CATALOG_NAME_MAX)
@@ -210,7 +210,7 @@ static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, struct span service,
                                       int64_t revision)
 {
-    uint64_t index = catalog_provisional_blocking_index(c, ns, service);
+    uint64_t index = catalog_blocking_query_index_if_provisional(c, ns, service);
     if (index)
         return index;
     index = (uint64_t)revision << INDEX_SHIFT;
@@ -243,7 +243,7 @@ static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
     return service.len ? catalog_service_revision_by_escaped_name(in, service) : in->floor;
 }
 
-void catalog_build_txn_to_align_blocking_index(struct catalog *c, struct txn *out)
+void catalog_build_txn_to_sync_consul_indexes(struct catalog *c, struct txn *out)
 {
     const struct catalog_ns *lagging = NULL;
     if (!c->overlay.floors.n)

@@ -99,7 +99,7 @@ static struct span encode_draft(const struct catalog_write_context *x, const str
 
 static bool stored_equals(const struct kv_version *was, struct span now)
 {
-    return was && catalog_values_equal_except_commit_delay(kv_value(was), now);
+    return was && catalog_values_equal_ignoring_delay_fields(kv_value(was), now);
 }
 
 /* Adds puts of the instance's record and health key to the transaction, if they have changed. Both

@@ -562,11 +562,9 @@ TEST(catalog_nodes_by_name)
         .name = SPAN("web"), .address = SPAN("10.7.0.1"), .passing = 1, .warning = 1
     };
     EXPECT(catalog_parse_address(host.address, &at));
-    EXPECT(
-        span_is(catalog_agent_key_part_from_node_name(w.c, w.x.ns, SPAN("ip-10-0-0-5"), &w.arena),
-                "10.0.0.5"));
-    EXPECT(
-        span_is(catalog_agent_key_part_from_node_name(w.c, w.x.ns, SPAN("far"), &w.arena), "far"));
+    EXPECT(span_is(catalog_node_name_to_key_segment(w.c, w.x.ns, SPAN("ip-10-0-0-5"), &w.arena),
+                   "10.0.0.5"));
+    EXPECT(span_is(catalog_node_name_to_key_segment(w.c, w.x.ns, SPAN("far"), &w.arena), "far"));
     w.x.agent = SPAN("far");
     EXPECT(catalog_build_register_external_txn(&w.x, SPAN("w1"), NULL, &up, 1, &w.plan) ==
            ERR_INSTANCE_NOT_FOUND);

@@ -288,7 +288,7 @@ static struct catalog_key_parts place_of(const struct catalog_instance *i)
                                        catalog_instance_id(i) };
 }
 
-void provisional_on_heartbeat(struct provisional *p, const struct catalog_instance *i)
+void provisional_record_instance_heartbeat(struct provisional *p, const struct catalog_instance *i)
 {
     struct catalog_key_parts at = place_of(i);
     struct provisional_instance_writes *g = provisional_find_instance_writes(p, &at);
@@ -389,7 +389,7 @@ static void drop_shadows(struct tree_node *node, void *context)
     g->stale = true;
 }
 
-void provisional_on_catalog_rebuild(struct provisional *p)
+void provisional_reset_overlay_for_catalog_rebuild(struct provisional *p)
 {
     tree_walk(&p->groups, drop_shadows, p->catalog);
     map_close(&p->arrivals);
@@ -434,7 +434,7 @@ void provisional_set_store_and_clocks(struct provisional *p, struct provisional_
     arena_reset(&p->scratch);
 }
 
-void provisional_set_own_member_list_position(struct provisional *p, uint8_t position)
+void provisional_set_position_of_local_member(struct provisional *p, uint8_t position)
 {
     p->catalog->overlay.place = position;
 }

@@ -33,7 +33,7 @@ void provisional_writes_close(struct provisional *p);
 /* Sets the store and the clocks. Call it before any other function. */
 void provisional_set_store_and_clocks(struct provisional *p, struct provisional_context now);
 /* Sets this member's 1-based position in the member list. */
-void provisional_set_own_member_list_position(struct provisional *p, uint8_t position);
+void provisional_set_position_of_local_member(struct provisional *p, uint8_t position);
 
 struct provisional_stats {
     /* Count and size of the client writes; local probe results are not included. */
@@ -67,7 +67,7 @@ enum err provisional_add_write(struct provisional *p, const struct catalog_write
 /* True if the instance that this write refers to already has provisional writes pending. */
 bool provisional_has_writes_for_instance(struct provisional *p, const struct catalog_write *w);
 /* Records a heartbeat or a passed check for the instance. Does not update the index. */
-void provisional_on_heartbeat(struct provisional *p, const struct catalog_instance *i);
+void provisional_record_instance_heartbeat(struct provisional *p, const struct catalog_instance *i);
 /* Records the result of a probe that ran while this member had no leader. Such a result, called a
  * verdict, is visible only on this member and is never stored, copied or merged. A failure changes
  * the check's status only if the previous probe failed too and `trusted` is set. The caller clears
@@ -82,9 +82,11 @@ void provisional_record_leaderless_probe_result(struct provisional *p,
 /* Updates the pending writes after a commit; call it after catalog_apply_kv_changes. just_committed
  * is false during log replay. For each committed write that this member accepted, appends to
  * `write_ages_out` how long ago it was accepted. The caller sends that to the other members. */
-void provisional_on_kv_changes(struct provisional *p, const struct kv_change *changes, size_t n,
-                               bool just_committed, struct buf *write_ages_out);
-void provisional_on_catalog_rebuild(struct provisional *p); /* call after catalog_begin_rebuild */
+void provisional_update_writes_after_commit(struct provisional *p, const struct kv_change *changes,
+                                            size_t n, bool just_committed,
+                                            struct buf *write_ages_out);
+void provisional_reset_overlay_for_catalog_rebuild(
+    struct provisional *p); /* call after catalog_begin_rebuild */
 /* Updates the catalog to show the pending writes. Drops all local probe results if there is a
  * leader. */
 void provisional_refresh_overlay(struct provisional *p, bool has_leader);
@@ -105,18 +107,19 @@ enum err provisional_load_entries(struct provisional *p, struct span in, int64_t
 
 /* Records the time at which a client's write was accepted, once the write has committed or turned
  * out to change nothing. If out is not NULL, appends the write's age for other members. */
-void provisional_record_write_accept_time(struct provisional *p, enum catalog_op op,
-                                          const struct catalog_key_parts *key_parts,
-                                          int64_t accepted_ms, struct buf *write_ages_out);
+void provisional_record_when_write_was_accepted(struct provisional *p, enum catalog_op op,
+                                                const struct catalog_key_parts *key_parts,
+                                                int64_t accepted_ms, struct buf *write_ages_out);
 /* Records the time at which a client's update of a TTL check was accepted. */
-void provisional_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
-                                        const struct catalog_key_parts *key_parts,
-                                        int64_t accepted_ms, struct buf *write_ages_out);
+void provisional_record_when_ttl_check_was_updated(struct provisional *p,
+                                                   const struct catalog_write *w,
+                                                   const struct catalog_key_parts *key_parts,
+                                                   int64_t accepted_ms, struct buf *write_ages_out);
 /* Records the time at which a client's write defined or replaced checks or maintenance. w->record
  * may be NULL. */
-void provisional_record_health_check_edit_time(struct provisional *p, const struct catalog_write *w,
-                                               const struct catalog_key_parts *key_parts,
-                                               int64_t accepted_ms);
+void provisional_record_when_check_was_edited(struct provisional *p, const struct catalog_write *w,
+                                              const struct catalog_key_parts *key_parts,
+                                              int64_t accepted_ms);
 /* Makes the next merge into the store cover only the pending writes that exist now. Call it before
  * requesting the Raft read index for that merge. The merge checks each write's permissions again,
  * and this order ensures that the check sees every revocation that was acknowledged before the
@@ -126,13 +129,13 @@ void provisional_limit_merge_to_existing_writes(struct provisional *p);
  * `peer_request`. The request names the committed writes that may conflict with the batch, and asks
  * how long ago each was accepted. */
 void provisional_begin_merge(struct provisional *p, struct buf *peer_request);
-void provisional_answer_peer_write_time_query(const struct provisional *p, struct span request,
-                                              struct buf *out);
+void provisional_encode_write_ages_for_peer(const struct provisional *p, struct span request,
+                                            struct buf *out);
 /* Processes another member's response to the request from provisional_begin_merge, which says how
  * long ago each conflicting write was accepted. `response_age_ms` is the time that has passed since
  * that member computed the response. */
-void provisional_apply_peer_write_times(struct provisional *p, struct span response,
-                                        int64_t response_age_ms);
+void provisional_record_write_ages_from_peer(struct provisional *p, struct span response,
+                                             int64_t response_age_ms);
 
 /* ---- merging ---- */
 

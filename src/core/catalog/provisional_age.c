@@ -72,9 +72,9 @@ bool provisional_health_status_is_superseded(const struct provisional *p,
     return differs;
 }
 
-void provisional_record_health_check_edit_time(struct provisional *p, const struct catalog_write *w,
-                                               const struct catalog_key_parts *key_parts,
-                                               int64_t accepted_ms)
+void provisional_record_when_check_was_edited(struct provisional *p, const struct catalog_write *w,
+                                              const struct catalog_key_parts *key_parts,
+                                              int64_t accepted_ms)
 {
     struct provisional_write_time a = { accepted_ms, true };
     if (w->op == CATALOG_CHECK_ADD)
@@ -155,9 +155,9 @@ static void write_age(const struct provisional *p, uint64_t id, struct buf *out)
     buf_u8(out, a.exact);
 }
 
-void provisional_record_write_accept_time(struct provisional *p, enum catalog_op op,
-                                          const struct catalog_key_parts *key_parts,
-                                          int64_t accepted_ms, struct buf *write_ages_out)
+void provisional_record_when_write_was_accepted(struct provisional *p, enum catalog_op op,
+                                                const struct catalog_key_parts *key_parts,
+                                                int64_t accepted_ms, struct buf *write_ages_out)
 {
     if (!provisional_op_is_last_writer_wins(op))
         return;
@@ -168,9 +168,10 @@ void provisional_record_write_accept_time(struct provisional *p, enum catalog_op
         write_age(p, id, write_ages_out);
 }
 
-void provisional_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
-                                        const struct catalog_key_parts *key_parts,
-                                        int64_t accepted_ms, struct buf *write_ages_out)
+void provisional_record_when_ttl_check_was_updated(struct provisional *p,
+                                                   const struct catalog_write *w,
+                                                   const struct catalog_key_parts *key_parts,
+                                                   int64_t accepted_ms, struct buf *write_ages_out)
 {
     uint64_t id = event_id(key_parts, w->check_id, (int)w->status);
     note_arrival(p, id, (struct provisional_write_time){ accepted_ms, true });
@@ -217,15 +218,15 @@ void provisional_begin_merge(struct provisional *p, struct buf *peer_request)
     }
 }
 
-void provisional_answer_peer_write_time_query(const struct provisional *p, struct span question,
-                                              struct buf *out)
+void provisional_encode_write_ages_for_peer(const struct provisional *p, struct span question,
+                                            struct buf *out)
 {
     for (uint64_t id; span_u64(&question, &id);)
         write_age(p, id, out);
 }
 
-void provisional_apply_peer_write_times(struct provisional *p, struct span answer,
-                                        int64_t response_age_ms)
+void provisional_record_write_ages_from_peer(struct provisional *p, struct span answer,
+                                             int64_t response_age_ms)
 {
     struct decoder t = { .rest = answer };
     while (t.rest.len) {
@@ -330,8 +331,8 @@ static void on_new_version(struct provisional *p, struct provisional_instance_wr
         write_age(p, version_id(key, c->now->mod_revision), ages);
 }
 
-void provisional_on_kv_changes(struct provisional *p, const struct kv_change *changes, size_t n,
-                               bool fresh, struct buf *write_ages_out)
+void provisional_update_writes_after_commit(struct provisional *p, const struct kv_change *changes,
+                                            size_t n, bool fresh, struct buf *write_ages_out)
 {
     for (size_t i = 0; i < n; i++) {
         struct catalog_key_parts at;

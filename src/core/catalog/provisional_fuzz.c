@@ -34,8 +34,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     CHECK(e == ERR_OK || e == ERR_CORRUPT || e == ERR_JOURNAL_FULL);
     provisional_encode_pending_writes(p, 0, SIZE_MAX, &saved);
     CHECK(provisional_load_entries(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
-    provisional_apply_peer_write_times(p, span_of(data, size), 0);
-    provisional_answer_peer_write_time_query(p, span_of(data, size), &saved);
+    provisional_record_write_ages_from_peer(p, span_of(data, size), 0);
+    provisional_encode_write_ages_for_peer(p, span_of(data, size), &saved);
     buf_reset(&saved);
     provisional_limit_merge_to_existing_writes(p);
     provisional_begin_merge(p, &saved);

@@ -4,7 +4,7 @@
 
 enum { HISTORY_MAX = 32 }; /* maximum number of versions searched in a record's history */
 
-int64_t provisional_entry_accept_time_wall_ms(const struct provisional *p,
+int64_t provisional_entry_accepted_at_unix_ms(const struct provisional *p,
                                               const struct provisional_entry *e)
 {
     return p->now.wall_ms - (p->now.clock_ms - e->accepted_ms);
@@ -15,7 +15,7 @@ bool provisional_is_stored_version_newer(const struct provisional *p, const stru
 {
     struct span rest;
     return kv_updated_ms(v) - catalog_parse_commit_delay_ms(kv_value(v), &rest) >
-           provisional_entry_accept_time_wall_ms(p, e);
+           provisional_entry_accepted_at_unix_ms(p, e);
 }
 
 /* Returns the key's version before v, or NULL if there is none or it is compacted. */

@@ -171,7 +171,7 @@ bool provisional_history_has_health_check_edit(const struct provisional_history 
  * checks. Returns the first version that changed anything else, which can be `v` itself. */
 const struct kv_version *provisional_find_last_registration_version(struct provisional *p,
                                                                     const struct kv_version *v);
-int64_t provisional_entry_accept_time_wall_ms(const struct provisional *p,
+int64_t provisional_entry_accepted_at_unix_ms(const struct provisional *p,
                                               const struct provisional_entry *e);
 /* True if the committed version `v` has a later timestamp than the pending write `e`. This compares
  * the wall clocks of two members. So use it only if it is unknown how long ago the write of `v` was

@@ -135,7 +135,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
         (provisional_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
         return true;
     const struct catalog_check *c = catalog_record_find_check(&h.record, id);
-    return h.health_changed && c && c->since_ms > provisional_entry_accept_time_wall_ms(p, e);
+    return h.health_changed && c && c->since_ms > provisional_entry_accepted_at_unix_ms(p, e);
 }
 
 /* True if a pending check update is younger than both its check's TTL and one hour. After the TTL,
@@ -232,7 +232,7 @@ static void authorize(struct provisional *p, const struct provisional_entry *e,
     if (!p->authorizer || p->refused.entry || e->verdict)
         return;
     p->refused.access = (struct provisional_access){ b->author, b->credential, key,
-                                                     provisional_entry_accept_time_wall_ms(p, e) };
+                                                     provisional_entry_accepted_at_unix_ms(p, e) };
     p->refused.err = p->authorizer->authorize(p->authorizer->context, &p->refused.access);
     if (p->refused.err != ERR_OK)
         p->refused.entry = e;
@@ -269,7 +269,7 @@ static struct catalog_write_context scope_of(struct provisional *p,
                                            .kv = p->now.kv,
                                            .ns = at->ns,
                                            .agent = at->agent,
-                                           .now_ms = provisional_entry_accept_time_wall_ms(p, e),
+                                           .now_ms = provisional_entry_accepted_at_unix_ms(p, e),
                                            .arena = &p->scratch };
 }
 
@@ -443,7 +443,7 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
         later.write.status = c->status;
         later.write.text = c->output;
         step.accepted_ms =
-            e->accepted_ms + (c->since_ms - provisional_entry_accept_time_wall_ms(p, e));
+            e->accepted_ms + (c->since_ms - provisional_entry_accepted_at_unix_ms(p, e));
         if (step.accepted_ms > e->accepted_ms && !c->held)
             apply(p, g, &step, &later, true);
     }
@@ -614,7 +614,7 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
     for (size_t i = 0; i < g->entries.n; i++)
         if (is_check_edit(g->entries.items[i]) && g->entries.items[i]->fate == PROVISIONAL_WINS)
             check_late_ms =
-                delay_ms(p, provisional_entry_accept_time_wall_ms(p, g->entries.items[i]));
+                delay_ms(p, provisional_entry_accepted_at_unix_ms(p, g->entries.items[i]));
     for (const struct catalog_overlay_entry *s = g->shadows; s && fits; s = s->next)
         fits = write_shadow(p, s, check_late_ms, &out->txn);
     if (!fits)

@@ -251,7 +251,7 @@ void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, 2);
     batch_build_txn_to_store_metadata(b, arena, out);
     compares[0] = out->compares[0];
-    compares[1] = fence_build_range_unchanged_compare(kv, heads.key, heads.range_end);
+    compares[1] = fence_build_compare_for_unchanged_range(kv, heads.key, heads.range_end);
     out->compares = compares;
     out->n_compares = 2;
 }
@@ -281,9 +281,9 @@ static size_t step_size(const struct change *items, size_t n)
     return i;
 }
 
-size_t batch_build_txn_to_store_step(const struct batch *b, int64_t revision, int64_t step,
-                                     const struct change *items, size_t n, struct arena *arena,
-                                     struct kv_txn *out)
+size_t batch_build_txn_to_save_next_step(const struct batch *b, int64_t revision, int64_t step,
+                                         const struct change *items, size_t n, struct arena *arena,
+                                         struct kv_txn *out)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     struct buf data;
@@ -540,13 +540,13 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
      * run. */
     batch_build_txn_to_store_metadata(b, arena, &txn);
     if (m->level >= MACHINE_LEVEL_GUARDS)
-        fence_key_add_put_to_txn(&txn, arena);
+        config_txn_put_fence_key(&txn, arena);
     for (size_t i = 0; i < txn.n_success; i++)
         plan_op(q, m->kv, &txn.success[i]);
 }
 
-enum err batch_quota_check_next(struct batch_quota_check *q, const struct change_set *c,
-                                const struct kv *kv, struct arena *scratch, bool *more)
+enum err batch_quota_check_next_txn(struct batch_quota_check *q, const struct change_set *c,
+                                    const struct kv *kv, struct arena *scratch, bool *more)
 {
     if (q->at == c->n) {
         q->stored = true;

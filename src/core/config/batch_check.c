@@ -3,7 +3,8 @@
  *
  * A value can depend on several keys of a batch, and be invalid until all of them are written. Each
  * step is therefore validated against the batch's final state. This covers every value, because the
- * last write to the keys that it depends on is either such a step or an ordinary validated write. */
+ * last write to the keys that it depends on is either such a step or an ordinary validated
+ * write. */
 #include "core/config/impact.h"
 
 enum err batch_validate_step(const struct config_callbacks *author, const struct batch *b,

@@ -130,7 +130,7 @@ static bool is_unchanged(const struct change *x)
 
 static void check_version(struct change_set *c, const struct change *x)
 {
-    int64_t version = x->before ? kv_cumulative_version(x->before) : 0;
+    int64_t version = x->before ? kv_version_counted_across_deletes(x->before) : 0;
     if (!x->has_version && !(x->must_exist && !version))
         return;
     if (x->has_version && x->version == version)

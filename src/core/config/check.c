@@ -390,7 +390,7 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
         impact_charge_work_budget(&c->impact, IMPACT_LOOKUP_COST);
         if (!rule)
             continue;
-        if (schema_author_is_caller_without_full_read(&c->impact, rule) &&
+        if (schema_was_written_by_restricted_caller(&c->impact, rule) &&
             schema_validation_would_leak_value(&c->impact, v, c->scratch))
             refuse_schema_author(c, v);
         else if (v->change)
@@ -500,7 +500,7 @@ static void on_staged_config(void *context, const struct staged_config *x)
         const struct schema *schema = rule ? get_schema(c, rule) : NULL;
         if (!schema)
             continue;
-        if (x->hidden && schema_author_is_caller_without_full_read(&c->impact, rule))
+        if (x->hidden && schema_was_written_by_restricted_caller(&c->impact, rule))
             refuse_schema_author(c, x->value);
         else if (is_invalid(c, schema, x->read[IMPACT_AFTER]) &&
                  (before != ERR_OK || !is_invalid(c, schema, x->read[IMPACT_BEFORE])))
@@ -529,7 +529,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         struct guard_iterator w = { .impact = &all, .value = v, .arena = c->scratch };
         bool guarded = find_review_guard(&w);
         const struct rollout *r =
-            guarded ? impact_find_rollout_of_new_dependency(&all, v, c->scratch) : NULL;
+            guarded ? impact_find_rollout_changing_new_dependency(&all, v, c->scratch) : NULL;
         const struct rollout *hidden = NULL;
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
             hidden = impact_find_conflicting_rollout(&c->impact, &all, v, c->scratch);
@@ -544,11 +544,11 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         arena_reset(c->scratch);
     }
     if (c->guards)
-        impact_visit_staged_only_changes(&all, on_staged_reader, c);
+        impact_visit_changes_only_rollout_clients_see(&all, on_staged_reader, c);
     const struct rollout *user = impact_find_rollout_broken_by_write(&all, c->scratch);
     if (user && !c->consent->forced)
         add_staged_error(c, ERR_ROLLOUT_OVERLAPS, user, "a flag's shared rule would fail");
-    impact_visit_dependents_shared_with_rollout(&c->impact, &all, on_staged_config, c);
+    impact_visit_dependents_of_write_and_rollout(&c->impact, &all, on_staged_config, c);
 }
 
 static bool must_check_rollouts(const struct validator *c)
@@ -619,15 +619,16 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     bool fenced = c->world->guards_11 && (c->guards || c->schemas);
     bool links = prerequisite_write_must_put_fence_key(c->prerequisites);
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
-    ranges[0] = config_build_prefix_unchanged_compare(c->kv, KEYS_SCHEMA);
-    ranges[1] = config_build_prefix_unchanged_compare(c->kv, KEYS_GUARD);
+    ranges[0] = config_build_compare_for_unchanged_prefix(c->kv, KEYS_SCHEMA);
+    ranges[1] = config_build_compare_for_unchanged_prefix(c->kv, KEYS_GUARD);
     /* Make the transaction fail if an environment's record is written concurrently. This is
      * unnecessary if `fenced` is set: the transaction then compares the key "confman/fence", which
      * every change of an environment puts. */
     if (c->changes_environments && !fenced)
-        ranges[fixed++] = config_build_prefix_unchanged_compare(c->kv, KEYS_ENV);
+        ranges[fixed++] = config_build_compare_for_unchanged_prefix(c->kv, KEYS_ENV);
     if (links || !fenced)
-        fixed += prerequisite_build_compares(c->prerequisites, &ranges[fixed], n + fixed, c->arena);
+        fixed += prerequisite_checker_build_txn_conditions(c->prerequisites, &ranges[fixed],
+                                                           n + fixed, c->arena);
     c->impact.structural |= links;
     c->impact.seen = &c->seen;
     fenced |= links;
@@ -642,7 +643,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
         memcpy(all, txn->compares, n * sizeof(*all));
     memcpy(all + n, ranges, fixed * sizeof(*all));
     if (fenced) {
-        more = impact_build_txn_compares(&c->impact, txn, all + n + fixed, room, c->arena);
+        more = impact_build_preconditions_for_txn(&c->impact, txn, all + n + fixed, room, c->arena);
     } else if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + fixed, room, &more)) {
         struct span text = SPAN("what it refers to is too much to be watched while "
                                 "it is written: write fewer configs at once");
@@ -731,7 +732,7 @@ static void check_variants(struct validator *c, const struct kv_put *put)
         return;
     if (!c->variants)
         c->variants = variant_checker_open(c->world, c->kv, c->resolving.txn, &c->kept);
-    if (variant_checker_put_uses_undefined_variant(c->variants, put, c->scratch, c->arena, &f))
+    if (variant_checker_rejects_put(c->variants, put, c->scratch, c->arena, &f))
         add_error(c, ERR_FLAG_INVALID, &f);
 }
 

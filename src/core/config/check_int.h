@@ -1,4 +1,4 @@
-/* The state of validating one transaction, shared by check.c and check_rules.c. */
+/* check: the state of validating one transaction, shared by check.c and check_rules.c. */
 #pragma once
 #include "core/config/impact.h"
 

@@ -627,12 +627,12 @@ bool batch_change_set_overlaps_concurrent_writes(const struct change_set *c, con
 /* Adds a compare that fails if the key "confman/fence" is written before the transaction is
  * applied. Imports, rollbacks and writes that change dependencies between configs put that key, so
  * that concurrent writes can detect them (fence.c). */
-void fence_key_require_unchanged_in_txn(const struct kv *kv, struct kv_txn *txn,
-                                        struct arena *arena);
+void config_txn_require_fence_key_unchanged(const struct kv *kv, struct kv_txn *txn,
+                                            struct arena *arena);
 /* Adds a put of the key "confman/fence" to the transaction of an import, rollback or undo.
  * Concurrent writes compare that key, and so notice that this transaction committed first
  * (fence.c). */
-void fence_key_add_put_to_txn(struct kv_txn *txn, struct arena *arena);
+void config_txn_put_fence_key(struct kv_txn *txn, struct arena *arena);
 /* Returns the number of changes still to be written. */
 int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena);
 struct span batch_state_name(enum batch_state state);
@@ -649,9 +649,9 @@ void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct
 /* Builds the transaction that stores the leading items as the batch's next step, and returns how
  * many items it used. The transaction fails if the batch's metadata is no longer at
  * `revision`. */
-size_t batch_build_txn_to_store_step(const struct batch *b, int64_t revision, int64_t step,
-                                     const struct change *items, size_t n, struct arena *arena,
-                                     struct kv_txn *out);
+size_t batch_build_txn_to_save_next_step(const struct batch *b, int64_t revision, int64_t step,
+                                         const struct change *items, size_t n, struct arena *arena,
+                                         struct kv_txn *out);
 /* Lists up to max pending steps, starting at key `from` (empty for the first). Returns the
  * count. */
 size_t batch_list_pending_steps(const struct kv *kv, int64_t id, struct span from, size_t max,
@@ -686,8 +686,9 @@ struct batch_quota_check {
 void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
                             const struct machine *m, struct arena *arena);
 /* Checks one transaction, and sets *more if others remain. Errors: ERR_QUOTA_EXCEEDED. */
-enum err batch_quota_check_next(struct batch_quota_check *q, const struct change_set *c,
-                                const struct kv *kv, struct arena *scratch, bool *more) MUST_CHECK;
+enum err batch_quota_check_next_txn(struct batch_quota_check *q, const struct change_set *c,
+                                    const struct kv *kv, struct arena *scratch,
+                                    bool *more) MUST_CHECK;
 /* Also accepts a zeroed struct. */
 void batch_quota_check_close(struct batch_quota_check *q);
 
@@ -766,13 +767,13 @@ void change_set_write_impact_json(struct jsonw *w, const struct change_set *c, c
 
 /* True if a raw (key-value API) write touches a config, flag or environment. The check is cheap for
  * writes to other keys: it costs one comparison. */
-bool guard_raw_write_touches_config_flag_or_env(const struct kv *kv, const struct request *r);
+bool raw_kv_write_touches_configs_flags_or_envs(const struct kv *kv, const struct request *r);
 /*
  * True if a raw (key-value API) write touches a config, flag or environment, and some guard has
  * "refuse_raw" set.
  */
-bool guard_raw_write_needs_check(const struct links *references, const struct kv *kv,
-                                 const struct request *r);
+bool guards_must_check_raw_kv_write(const struct links *references, const struct kv *kv,
+                                    const struct request *r);
 /* Returns the names of the guards that lack "refuse_raw". The names point into the store. */
 const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *arena, size_t *n);
 enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFUSED };
@@ -917,9 +918,9 @@ enum wave_approval rollout_check_caller_may_approve_waves(const struct config_ca
                                                           const struct kv *kv, struct span key,
                                                           struct arena *arena);
 /* True if the caller's approval would count for a draft that changes only this key. */
-bool draft_caller_approval_would_count_for_key(const struct config_callbacks *callbacks,
-                                               const struct kv *kv, struct span key,
-                                               struct arena *arena);
+bool draft_caller_is_valid_approver_of_key(const struct config_callbacks *callbacks,
+                                           const struct kv *kv, struct span key,
+                                           struct arena *arena);
 /* The number of approvals that guards require for a draft's configs. */
 struct draft_required_approvals {
     int64_t approvals;

@@ -34,8 +34,8 @@ enum err environment_check_deletion(const struct config_callbacks *callbacks, co
 /* Returns a compare that fails if any key under a prefix is written after the current revision,
  * including a new key. `keys` selects schemas, guards or environment records. RULES_MAX and
  * ENVIRONMENTS_MAX limit the compare's cost. */
-struct kv_compare config_build_prefix_unchanged_compare(const struct kv *kv,
-                                                        enum keys_prefix_id keys);
+struct kv_compare config_build_compare_for_unchanged_prefix(const struct kv *kv,
+                                                            enum keys_prefix_id keys);
 
 /* Number of compares that are added to a write to detect a concurrent change of schemas or guards.
  * Compares for referenced keys are not included. */
@@ -222,9 +222,9 @@ struct variant_checker *variant_checker_open(const struct config_callbacks *call
 void variant_checker_close(struct variant_checker *c);
 /* True if, after this put of a flag or of shared rules, a targeting rule would return a variant
  * that its flag does not define. The error's message is allocated in `arena`. */
-bool variant_checker_put_uses_undefined_variant(struct variant_checker *c, const struct kv_put *put,
-                                                struct arena *scratch, struct arena *arena,
-                                                struct config_error *out);
+bool variant_checker_rejects_put(struct variant_checker *c, const struct kv_put *put,
+                                 struct arena *scratch, struct arena *arena,
+                                 struct config_error *out);
 
 /* ---- referrers.c ---- */
 

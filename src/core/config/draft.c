@@ -140,7 +140,7 @@ void draft_parse_changes(struct change_set *c, const struct draft *d, struct are
  * rewritten for replication. */
 static struct span version_mark(const struct kv_version *v, char out[2 * NUMBER_TEXT_MAX])
 {
-    size_t n = number_text(v ? (double)kv_cumulative_version(v) : 0, out);
+    size_t n = number_text(v ? (double)kv_version_counted_across_deletes(v) : 0, out);
     out[n++] = '@';
     return span_of(out, n + number_text(v ? (double)kv_updated_ms(v) : 0, out + n));
 }

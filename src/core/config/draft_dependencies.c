@@ -649,8 +649,8 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
     s->write->over = m.over;
 }
 
-void impact_visit_staged_only_changes(struct impact *write_impact, staged_reader_callback *visit,
-                                      void *context)
+void impact_visit_changes_only_rollout_clients_see(struct impact *write_impact,
+                                                   staged_reader_callback *visit, void *context)
 {
     struct staged_search s = { .write = write_impact, .visit = visit, .context = context };
     struct arena arena;

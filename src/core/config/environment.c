@@ -302,7 +302,7 @@ static struct kv_txn record_txn(const struct kv *kv, struct kv_op *ops, size_t n
                                 struct arena *arena)
 {
     struct kv_compare *unchanged = ARENA_NEW(arena, struct kv_compare);
-    *unchanged = config_build_prefix_unchanged_compare(kv, KEYS_ENV);
+    *unchanged = config_build_compare_for_unchanged_prefix(kv, KEYS_ENV);
     return (
         struct kv_txn){ .compares = unchanged, .success = ops, .n_compares = 1, .n_success = n };
 }

@@ -21,9 +21,9 @@ enum err draft_authorize_key(const struct config_callbacks *callbacks, const str
                                  : draft_authorize_publish(&c);
 }
 
-bool draft_caller_approval_would_count_for_key(const struct config_callbacks *callbacks,
-                                               const struct kv *kv, struct span key,
-                                               struct arena *arena)
+bool draft_caller_is_valid_approver_of_key(const struct config_callbacks *callbacks,
+                                           const struct kv *kv, struct span key,
+                                           struct arena *arena)
 {
     struct change_set c = { .world = callbacks };
     *change_set_add_item(&c, arena) = (struct change){ .key = key };

@@ -109,17 +109,17 @@ static void add_request(struct raw_write *w, const struct request *r)
         add_txn(w, &r->txn);
 }
 
-bool guard_raw_write_touches_config_flag_or_env(const struct kv *kv, const struct request *r)
+bool raw_kv_write_touches_configs_flags_or_envs(const struct kv *kv, const struct request *r)
 {
     struct raw_write w = { .kv = kv };
     add_request(&w, r);
     return w.touches;
 }
 
-bool guard_raw_write_needs_check(const struct links *references, const struct kv *kv,
-                                 const struct request *r)
+bool guards_must_check_raw_kv_write(const struct links *references, const struct kv *kv,
+                                    const struct request *r)
 {
-    return guard_raw_write_touches_config_flag_or_env(kv, r) &&
+    return raw_kv_write_touches_configs_flags_or_envs(kv, r) &&
            links_guard_may_refuse_raw(references);
 }
 
@@ -167,7 +167,7 @@ static enum guard_raw_verdict check_value(struct impact *m, const struct impact_
         if (!w.guard.refuse_raw)
             continue;
         bool may =
-            keys_map_permission_to_reserved_range(KEYS_OVERRIDE, impact_value_key(v, m->arena),
+            keys_get_range_that_grants_permission(KEYS_OVERRIDE, impact_value_key(v, m->arena),
                                                   SPAN_NONE, UINT32_MAX, &from, &to) &&
             may_override(m->world, from.key, SPAN_NONE);
         return may ? GUARD_RAW_OVERRIDDEN : GUARD_RAW_REFUSED;
@@ -207,7 +207,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
         verdict = one > verdict ? one : verdict;
     }
     if (verdict != GUARD_RAW_REFUSED)
-        impact_visit_staged_only_changes(&m, on_staged_reader, &verdict);
+        impact_visit_changes_only_rollout_clients_see(&m, on_staged_reader, &verdict);
     /* If the write is too complex to analyze, allow it only if the caller may override all guards.
      * This decision does not depend on stored values, so it needs no compares. */
     if (w.over || m.over)
@@ -219,7 +219,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
      * be safe, make such a write conflict with concurrent writes (fence.c). */
     m.structural |= w.deletes || w.branches;
     if (fence)
-        impact_build_raw_write_compares(&m, w.deleted, w.deleted_end, fence, arena);
+        impact_build_preconditions_for_raw_write(&m, w.deleted, w.deleted_end, fence, arena);
     return verdict;
 }
 

@@ -236,9 +236,9 @@ typedef void staged_config_callback(void *context, const struct staged_config *x
  * `write_impact` and `worst_case_impact` are two impact analyses of the same write. `write_impact`
  * is the normal one, and this function records its work and the keys that it reads there.
  * `worst_case_impact` must have been computed with `ignore_values` and `rollouts` set. */
-void impact_visit_dependents_shared_with_rollout(struct impact *write_impact,
-                                                 struct impact *worst_case_impact,
-                                                 staged_config_callback *visit, void *context);
+void impact_visit_dependents_of_write_and_rollout(struct impact *write_impact,
+                                                  struct impact *worst_case_impact,
+                                                  staged_config_callback *visit, void *context);
 /* Returns a running rollout that the write would break, because one of the rollout's flags would
  * lose a shared rule or no longer compile. Returns NULL if there is none. */
 const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_case,
@@ -248,8 +248,8 @@ const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_c
 
 /* True if the caller wrote the stored schema and cannot read all configs. Such a caller could use
  * the schema to guess values that it may not read (schema_access.c). */
-bool schema_author_is_caller_without_full_read(const struct impact *m,
-                                               const struct kv_version *schema);
+bool schema_was_written_by_restricted_caller(const struct impact *m,
+                                             const struct kv_version *schema);
 /* True if validating `v` against a schema could reveal something about a config that the caller may
  * not read, such as one that `v` refers to. */
 bool schema_validation_would_leak_value(struct impact *m, const struct impact_value *v,
@@ -359,8 +359,8 @@ typedef void staged_reader_callback(void *context, const struct rollout *r, stru
  * rollout, for example because the rollout's new value refers to a written key. A value may be
  * visited twice. `write_impact` must have been computed with `ignore_values` and `rollouts` set.
  * Check write_impact->over afterwards. */
-void impact_visit_staged_only_changes(struct impact *write_impact, staged_reader_callback *visit,
-                                      void *context);
+void impact_visit_changes_only_rollout_clients_see(struct impact *write_impact,
+                                                   staged_reader_callback *visit, void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
  * affects. */
 bool impact_may_affect_rollout_values(struct impact *write);
@@ -389,9 +389,9 @@ bool impact_adds_dependency_on_leased_key(struct impact *m, const struct impact_
 /* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
  * adding a reference to it. Returns that rollout from m->rollouts, or NULL. `m` must have been
  * computed with `ignore_values` set. */
-const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
-                                                            const struct impact_value *v,
-                                                            struct arena *arena);
+const struct rollout *impact_find_rollout_changing_new_dependency(struct impact *m,
+                                                                  const struct impact_value *v,
+                                                                  struct arena *arena);
 /* Returns a running rollout that conflicts with the write over the value `v`, or NULL. There are
  * two kinds of conflict. The write can hide the rollout's change from `v`, for example by adding an
  * override with the old value. Or the rollout can add such an override, and so hide the write from
@@ -426,8 +426,8 @@ struct span impact_to_json(struct impact *m, struct arena *arena);
 /* ---- fence.c ---- */
 
 /* Returns a compare that fails if a key in the range is put after the current revision. */
-struct kv_compare fence_build_range_unchanged_compare(const struct kv *kv, struct span key,
-                                                      struct span end);
+struct kv_compare fence_build_compare_for_unchanged_range(const struct kv *kv, struct span key,
+                                                          struct span end);
 
 enum { FENCE_COMPARES_MIN = 2 };
 
@@ -435,10 +435,11 @@ enum { FENCE_COMPARES_MIN = 2 };
  * `m`, and returns their number. `capacity` is at least FENCE_COMPARES_MIN. If m->structural is
  * set, also adds a put of the key "confman/fence", which makes the compares of concurrent writes
  * fail (fence.c). */
-size_t impact_build_txn_compares(const struct impact *m, struct kv_txn *txn, struct kv_compare *out,
-                                 size_t capacity, struct arena *arena);
-/* Like impact_build_txn_compares, for a raw write. deleted..deleted_end must cover all ranges
- * that the write deletes. The compares also fail if a key is created in that range. */
-void impact_build_raw_write_compares(const struct impact *m, struct span deleted,
-                                     struct span deleted_end, struct request_fence *out,
-                                     struct arena *arena);
+size_t impact_build_preconditions_for_txn(const struct impact *m, struct kv_txn *txn,
+                                          struct kv_compare *out, size_t capacity,
+                                          struct arena *arena);
+/* Like impact_build_preconditions_for_txn, for a raw write. deleted..deleted_end must cover all
+ * ranges that the write deletes. The compares also fail if a key is created in that range. */
+void impact_build_preconditions_for_raw_write(const struct impact *m, struct span deleted,
+                                              struct span deleted_end, struct request_fence *out,
+                                              struct arena *arena);

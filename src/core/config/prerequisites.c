@@ -465,18 +465,19 @@ bool prerequisite_write_must_put_fence_key(const struct prerequisite_checker *c)
     return c && c->links_unreadable && c->world->guards_11;
 }
 
-size_t prerequisite_build_compares(const struct prerequisite_checker *c, struct kv_compare *out,
-                                   size_t used, struct arena *arena)
+size_t prerequisite_checker_build_txn_conditions(const struct prerequisite_checker *c,
+                                                 struct kv_compare *out, size_t used,
+                                                 struct arena *arena)
 {
     struct span flags = keys_prefix(KEYS_FLAG);
     size_t n = 1;
     if (!c || !c->levels || !c->world->guards_11 || may_read(c, flags, keys_prefix_end(KEYS_FLAG)))
         return 0;
     if (!c->links_unreadable) {
-        out[0] = fence_build_range_unchanged_compare(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);
+        out[0] = fence_build_compare_for_unchanged_range(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);
         return 1;
     }
-    out[0] = fence_build_range_unchanged_compare(c->kv, flags, keys_prefix_end(KEYS_FLAGSET));
+    out[0] = fence_build_compare_for_unchanged_range(c->kv, flags, keys_prefix_end(KEYS_FLAGSET));
     for (const struct level *l = c->levels; l; l = l->next) {
         if (!l->linked)
             continue;
@@ -485,7 +486,8 @@ size_t prerequisite_build_compares(const struct prerequisite_checker *c, struct 
              * over all flags and shared rules. */
             return 1;
         struct span prefix = flagset_key(arena, l->name, SPAN_NONE);
-        out[n++] = fence_build_range_unchanged_compare(c->kv, prefix, kv_prefix_end(prefix, arena));
+        out[n++] =
+            fence_build_compare_for_unchanged_range(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
     /* out[0] is a range compare over all flags and shared rules. The relevant environments' flags
      * now have their own compares, so narrow out[0] to the shared rules, which sort after the
@@ -530,7 +532,7 @@ void flag_require_env_parents_unchanged(const struct config_callbacks *callbacks
     /* Add a compare that fails if an environment's parent changes before the write commits. If the
      * guard check has already added compares, they detect such a change too. */
     if (!fence->condition.n_compares && !raw_write_is_denied(&c, r) &&
-        prerequisite_build_compares(&c, compare, KV_OPS_MAX - 1, arena))
+        prerequisite_checker_build_txn_conditions(&c, compare, KV_OPS_MAX - 1, arena))
         fence->condition = (struct kv_txn){ .compares = compare, .n_compares = 1 };
 }
 

@@ -21,8 +21,9 @@ enum { PARENT_COMPARES_MAX = 32 };
  * environment's parent. Returns their number. `used` is the number of compares that the transaction
  * already has. If there is no room for one compare per environment, a single compare covers all
  * flags. `c` may be NULL. */
-size_t prerequisite_build_compares(const struct prerequisite_checker *c, struct kv_compare *out,
-                                   size_t used, struct arena *arena);
+size_t prerequisite_checker_build_txn_conditions(const struct prerequisite_checker *c,
+                                                 struct kv_compare *out, size_t used,
+                                                 struct arena *arena);
 /* Adds a compare to `fence` that makes the raw write `r` fail if an environment's parent changes
  * before the write commits. The permission check on the written flags' dependencies holds only for
  * the current parents. Does nothing if `fence` already has compares. */

@@ -269,7 +269,7 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
                                             arena));
         p->changes[p->n_changes++] =
             (struct rollout_change){ x->key, x->deletes, flag,
-                                     x->before ? kv_cumulative_version(x->before) : 0,
+                                     x->before ? kv_version_counted_across_deletes(x->before) : 0,
                                      rollout_value_checksum(x->before) };
     }
     p->seed = span_from(p->changes[0].key, SPAN("confman/").len);
@@ -370,7 +370,7 @@ static void set_start_compares(struct change_set *c, const struct kv *kv, struct
 {
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, c->n_guards + 2);
     memcpy(compares, c->guards, c->n_guards * sizeof(*compares));
-    compares[c->n_guards + 1] = config_build_prefix_unchanged_compare(kv, KEYS_ENV);
+    compares[c->n_guards + 1] = config_build_compare_for_unchanged_prefix(kv, KEYS_ENV);
     compares[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
                                                  .range_end = keys_prefix_end(KEYS_ROLLOUT_STATE),
                                                  .target = KV_IF_CREATE,
@@ -734,8 +734,8 @@ const char *rollout_build_state_transition_txn(const struct rollout *r,
         /* Fail the transaction if a guard or schema changes before it commits. The rollout's final
          * write (`done`) gets such compares when it is validated. */
         if (!done) {
-            c->guards[c->n_guards++] = config_build_prefix_unchanged_compare(kv, KEYS_GUARD);
-            c->guards[c->n_guards++] = config_build_prefix_unchanged_compare(kv, KEYS_SCHEMA);
+            c->guards[c->n_guards++] = config_build_compare_for_unchanged_prefix(kv, KEYS_GUARD);
+            c->guards[c->n_guards++] = config_build_compare_for_unchanged_prefix(kv, KEYS_SCHEMA);
         }
     }
     c->ops[c->n_ops++] = state_op(r->id, next, arena);

@@ -47,8 +47,8 @@ int64_t config_rule_count(const struct kv *kv, enum keys_prefix_id kind, struct 
     return r.count;
 }
 
-struct kv_compare config_build_prefix_unchanged_compare(const struct kv *kv,
-                                                        enum keys_prefix_id keys)
+struct kv_compare config_build_compare_for_unchanged_prefix(const struct kv *kv,
+                                                            enum keys_prefix_id keys)
 {
     return (struct kv_compare){ .key = keys_prefix(keys),
                                 .range_end = keys_prefix_end(keys),

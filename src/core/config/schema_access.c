@@ -3,8 +3,8 @@
  * before validation, unless the user may read the value. */
 #include "core/config/impact.h"
 
-bool schema_author_is_caller_without_full_read(const struct impact *m,
-                                               const struct kv_version *schema)
+bool schema_was_written_by_restricted_caller(const struct impact *m,
+                                             const struct kv_version *schema)
 {
     /* Ask whether the caller may read all configs. As a side effect, `permits` stores the caller's
      * name in r.author. */

@@ -313,9 +313,9 @@ bool flag_uses_undefined_variant(const struct kv *kv, struct span environment,
     return broken;
 }
 
-bool variant_checker_put_uses_undefined_variant(struct variant_checker *c, const struct kv_put *put,
-                                                struct arena *scratch, struct arena *arena,
-                                                struct config_error *out)
+bool variant_checker_rejects_put(struct variant_checker *c, const struct kv_put *put,
+                                 struct arena *scratch, struct arena *arena,
+                                 struct config_error *out)
 {
     enum reference_kind kind;
     struct span environment, name, missing;

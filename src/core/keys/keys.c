@@ -103,7 +103,7 @@ static bool replace_prefix(struct span key, struct span from, struct span to,
     return true;
 }
 
-bool keys_map_permission_to_reserved_range(enum keys_prefix_id right, struct span key,
+bool keys_get_range_that_grants_permission(enum keys_prefix_id right, struct span key,
                                            struct span end, unsigned level,
                                            struct keys_buffer *from, struct keys_buffer *to)
 {
@@ -115,7 +115,7 @@ bool keys_map_permission_to_reserved_range(enum keys_prefix_id right, struct spa
            (!end.len || replace_prefix(end, row->prefix, keys_prefix(right), to));
 }
 
-bool keys_changed_key_from_change_log_key(struct span change_log_key, struct keys_buffer *out)
+bool keys_parse_change_log_key(struct span change_log_key, struct keys_buffer *out)
 {
     const struct keys_row *row = row_of(change_log_key);
     return row && row->who == KEYS_WHO_REASONS &&

@@ -195,8 +195,8 @@ void kv_enable_history_retention(struct kv *kv)
         }
         const struct kv_version *v = key_newest(key);
         if (v->tombstone && v->mod_revision > kv->compact &&
-            kv_cumulative_version(v) > first.number)
-            first.number = kv_cumulative_version(v);
+            kv_version_counted_across_deletes(v) > first.number)
+            first.number = kv_version_counted_across_deletes(v);
     }
     k->rules.on = true;
     k->rules.floor = kv->compact > 0 ? kv->compact : 0;
@@ -207,7 +207,7 @@ void kv_enable_history_retention(struct kv *kv)
 
 /* ---- version numbers ---- */
 
-int64_t kv_cumulative_version(const struct kv_version *v)
+int64_t kv_version_counted_across_deletes(const struct kv_version *v)
 {
     return kv_version(v) + version_base(v);
 }
@@ -228,23 +228,23 @@ int64_t kv_version_offset_from_previous(const struct kv *kv, const struct kv_ver
     if (!kept || !prev)
         return 0;
     if (tombstone)
-        return kv_cumulative_version(prev);
+        return kv_version_counted_across_deletes(prev);
     return prev->tombstone && !kv->keeping.rules.on ? 0 : version_base(prev);
 }
 
-int64_t kv_retention_on_delete(struct kv *kv, const struct kv_key *key)
+int64_t kv_record_last_version_of_deleted_key(struct kv *kv, const struct kv_key *key)
 {
     struct kv_keeping *k = &kv->keeping;
     if (!keys_is_history_retained(key_span(key)))
         return 0;
-    int64_t ended = kv_cumulative_version(key_newest(key));
+    int64_t ended = kv_version_counted_across_deletes(key_newest(key));
     k->ended = ended > k->ended ? ended : k->ended;
     return ended;
 }
 
 /* Notes the first revision of each day, for the age limit on key histories. If the clock has moved
  * back, the last noted day is corrected. */
-void kv_retention_on_write(struct kv *kv)
+void kv_record_revision_day_for_retention(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;
     int64_t day = kv->now_ms / DAY_MS, ended = k->ended;

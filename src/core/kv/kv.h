@@ -57,7 +57,7 @@ struct span kv_author(const struct kv *kv, const struct kv_version *v);   /* "":
 /* The version as confman's own API counts: version starts at 1 with each life of a key, this goes
  * on from the life before. Of keys that keep no history it is version. Of a tombstone, the number
  * of the version that it ended. */
-int64_t kv_cumulative_version(const struct kv_version *v);
+int64_t kv_version_counted_across_deletes(const struct kv_version *v);
 
 /* When the life of a key began that a version (no tombstone) belongs to, and who wrote it then.
  * False: that is not known any more; always known of keys that keep their history, for what was
@@ -194,8 +194,8 @@ enum kv_compare_target {
     KV_IF_MOD,
     KV_IF_VALUE,
     KV_IF_LEASE,
-    KV_IF_NUMBER =
-        1 << 20, /* kv_cumulative_version; not etcd's. Only once kv_is_retention_enabled says yes */
+    /* Compares kv_version_counted_across_deletes; not in etcd. Needs kv_is_retention_enabled. */
+    KV_IF_NUMBER = 1 << 20,
 };
 enum kv_compare_result { KV_IF_EQUAL, KV_IF_GREATER, KV_IF_LESS, KV_IF_NOT_EQUAL };
 
@@ -352,7 +352,7 @@ bool kv_stamp_of(const struct kv_version *v, struct kv_stamp *out); /* false: it
 typedef const struct kv_stamp *kv_stamper(void *context, struct span key, int64_t *era);
 enum { KV_ERA_VERSIONS = 100000000 }; /* the size of each era's range */
 struct kv_counts {
-    /* kv_cumulative_version and kv_version; the version of a deleted key is 0 */
+    /* kv_version_counted_across_deletes and kv_version; the version of a deleted key is 0 */
     int64_t number, version;
 };
 /* Returns the counts of the put that follows a version with the given ones. */
@@ -360,7 +360,7 @@ struct kv_counts kv_counts_next(struct kv_counts last, int64_t era);
 /* True if the put created its key. Its version is then the first of its era, normally 1. */
 bool kv_is_creation(const struct kv_version *v);
 void kv_stamp_with(struct kv *kv, kv_stamper *stamper, void *context);
-/* A put with the given kv_cumulative_version, version and stamp. */
+/* A put with the given kv_version_counted_across_deletes, version and stamp. */
 void kv_put_copy(struct kv *kv, const struct kv_put *put, int64_t number, int64_t version,
                  const struct kv_stamp *stamp);
 
@@ -390,10 +390,10 @@ struct kv_keep {
 enum err kv_compact_with_retention(struct kv *kv, int64_t revision,
                                    const struct kv_keep *keep) MUST_CHECK;
 
-/* From here on keys keep their history, and numbers go on over deletions (kv_cumulative_version).
- * To be called at the same place among all calls that change something, on every node. Costs a look
- * at each key that keeps its history. Checkpoints have another format from then on, which tells
- * it. */
+/* From here on keys keep their history, and numbers go on over deletions
+ * (kv_version_counted_across_deletes). To be called at the same place among all calls that change
+ * something, on every node. Costs a look at each key that keeps its history. Checkpoints have
+ * another format from then on, which tells it. */
 void kv_enable_history_retention(struct kv *kv);
 bool kv_is_retention_enabled(const struct kv *kv);
 /* From here on it is kept when the first version of such a key goes (kv_get_creation_info). The
@@ -445,8 +445,8 @@ size_t kv_distinct_versions(const struct kv *kv, struct span key, int64_t revisi
 /* The newest revision that wrote a key of [key, range_end) at that time or before, by what is kept;
  * 0: none did. Costs a look at the kept versions of each key, newest first, until one is so old. */
 int64_t kv_revision_at(const struct kv *kv, struct span key, struct span range_end, int64_t at_ms);
-/* The revision that wrote this version (kv_cumulative_version) of a key; 0: it is not there, or not
- * kept. */
+/* The revision that wrote this version (kv_version_counted_across_deletes) of a key; 0: it is not
+ * there, or not kept. */
 int64_t kv_revision_of(const struct kv *kv, struct span key, int64_t number);
 
 /* One page of a walk through [key, range_end), by key, over what was written to those keys from

@@ -114,7 +114,7 @@ struct kv_version *key_last(const struct kv_key *key, int64_t revision);
 struct kv_facts {
     struct span value;
     int64_t mod_revision, create_revision, version, lease, updated_at_ms;
-    int64_t base; /* what kv_cumulative_version adds to the version */
+    int64_t base; /* what kv_version_counted_across_deletes adds to the version */
     const struct kv_stamp *stamp;
     uint32_t sub, author;
     uint8_t type;
@@ -344,16 +344,17 @@ void kv_load_creation_info(struct kv *kv, const struct kv_version *v);
 
 /* ---- keep.c ---- */
 
-/* The base of the next version of a key (NULL: there is none): what kv_cumulative_version adds. */
+/* The base of the next version of a key (NULL: there is none): what
+ * kv_version_counted_across_deletes adds. */
 int64_t kv_next_version_offset(const struct kv *kv, const struct kv_key *key, struct span name);
 /* What follows from the version before (NULL: none is kept): of a put its base, of a deletion what
  * it ended. kept: the key keeps its history. Checkpoints tell it only where it is another one. */
 int64_t kv_version_offset_from_previous(const struct kv *kv, const struct kv_version *prev,
                                         bool kept, bool tombstone);
 /* The key is being deleted: the base of its tombstone. */
-int64_t kv_retention_on_delete(struct kv *kv, const struct kv_key *key);
+int64_t kv_record_last_version_of_deleted_key(struct kv *kv, const struct kv_key *key);
 /* the transaction at work is over, and took a revision */
-void kv_retention_on_write(struct kv *kv);
+void kv_record_revision_day_for_retention(struct kv *kv);
 
 /* Whether what the key was at a revision from the floor on can still be told. */
 bool kv_key_has_history_at(const struct kv *kv, const struct kv_key *key, int64_t revision);

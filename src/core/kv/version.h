@@ -3,8 +3,8 @@
  * The first version of a key is usually embedded: it shares one allocation with the key and needs
  * only the 16 bytes of struct kv_version. Its version is 1, its create revision is its mod
  * revision, and its key directly precedes it. Any other version is preceded by a struct kv_detail.
- * Rarely used fields follow the value: the lease, the base of kv_cumulative_version, and the region
- * stamp. */
+ * Rarely used fields follow the value: the lease, the base of kv_version_counted_across_deletes,
+ * and the region stamp. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -19,7 +19,7 @@ struct kv_version {
     bool tombstone : 1;
     bool leased : 1;
     /* True if an offset is stored with the value. The version number in the REST API is etcd's
-     * version plus that offset (kv_cumulative_version). */
+     * version plus that offset (kv_version_counted_across_deletes). */
     bool based : 1;
     bool stamped : 1; /* a replication timestamp is stored, as the key is shared by regions */
     /* If this version shares one allocation with its key, this is its offset from the key, in units

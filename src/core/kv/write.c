@@ -64,7 +64,7 @@ void kv_end(struct kv *kv, const struct kv_change **changes, size_t *n)
     kv->open = false;
     kv->stamper = NULL;
     if (kv->changes.n)
-        kv_retention_on_write(kv);
+        kv_record_revision_day_for_retention(kv);
     *changes = kv->changes.items;
     *n = kv->changes.n;
 }
@@ -211,7 +211,8 @@ enum err kv_put(struct kv *kv, const struct kv_put *put, struct kv_put_result *o
 
 static void bury(struct kv *kv, struct kv_key *key)
 {
-    struct kv_facts f = { .base = kv_retention_on_delete(kv, key), .tombstone = true };
+    struct kv_facts f = { .base = kv_record_last_version_of_deleted_key(kv, key),
+                          .tombstone = true };
     bool was_live = add_version(kv, key, &f);
     CHECK(was_live);
 }

@@ -95,7 +95,7 @@ enum {
     MACHINE_LEVEL_LOGINS = 22,    /* a login may carry an auth_password_fingerprint */
     MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_durable_denylists */
     MACHINE_LEVEL_RESTORES = 23,  /* see region_enable_repeated_restore_handling */
-    MACHINE_LEVEL_RESTAMPS = 24,  /* see region_enable_canceling_clock_correction */
+    MACHINE_LEVEL_RESTAMPS = 24,  /* see region_make_clock_correction_cancelable */
     MACHINE_LEVEL_ARCHIVES = 24,  /* see region_enable_saving_deleted_transit_keys */
     MACHINE_LEVEL_REJOINS = 25,   /* see region_enable_rejoin_after_forced_failover */
     MACHINE_LEVEL_CALLERS = 26,   /* provisional writes record their credential and service */

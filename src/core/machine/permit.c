@@ -14,7 +14,7 @@ static bool lent(const struct machine *m, const struct request *r, enum keys_pre
                  struct span key, struct span range_end)
 {
     struct keys_buffer from, to;
-    return keys_map_permission_to_reserved_range(right, key, range_end, m->level, &from, &to) &&
+    return keys_get_range_that_grants_permission(right, key, range_end, m->level, &from, &to) &&
            auth_may(m->auth, r->author, r->auth_revision, AUTH_WRITE, from.key, to.key) == ERR_OK;
 }
 
@@ -124,8 +124,7 @@ static enum err may(const struct machine *m, const struct request *r, enum verb 
 {
     struct keys_buffer of;
     enum err e = may_key(m, r, verb, key, range_end);
-    if (e != ERR_PERMISSION_DENIED || range_end.len ||
-        !keys_changed_key_from_change_log_key(key, &of))
+    if (e != ERR_PERMISSION_DENIED || range_end.len || !keys_parse_change_log_key(key, &of))
         return e;
     e = may_key(m, r, verb, of.key, SPAN_NONE);
     if (e != ERR_PERMISSION_DENIED || verb == VERB_READ)

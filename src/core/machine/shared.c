@@ -82,7 +82,7 @@ void machine_set_region_rules_for_cluster_version(struct machine *m)
     region_enable_clock_correction(m->region, m->level >= MACHINE_LEVEL_CLOCKS);
     region_enable_durable_denylists(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
     region_enable_repeated_restore_handling(m->region, m->level >= MACHINE_LEVEL_RESTORES);
-    region_enable_canceling_clock_correction(m->region, m->level >= MACHINE_LEVEL_RESTAMPS);
+    region_make_clock_correction_cancelable(m->region, m->level >= MACHINE_LEVEL_RESTAMPS);
     region_enable_saving_deleted_transit_keys(m->region, m->level >= MACHINE_LEVEL_ARCHIVES);
     region_enable_rejoin_after_forced_failover(m->region, m->level >= MACHINE_LEVEL_REJOINS);
 }

@@ -83,7 +83,7 @@ static void exchange_messages(struct side *from, struct side *to, int64_t now_ms
     }
     region_encode_heartbeat(from->machine.region, to->name, b);
     (void)!region_sync_on_heartbeat(to->sync, from->name, damaged(b), now_ms);
-    for (int i = 0; i < 8 && region_sync_step(from->sync, now_ms, 1000); i++)
+    for (int i = 0; i < 8 && region_sync_run_leader_tasks(from->sync, now_ms, 1000); i++)
         ;
     for (struct span log = damaged(&from->log); region_command_decode(&log, &r.region);) {
         apply(from, r);
@@ -91,9 +91,9 @@ static void exchange_messages(struct side *from, struct side *to, int64_t now_ms
     }
     if (from->question.len)
         anti_entropy_server_on_request(to->source, damaged(&from->question), now_ms);
-    while (anti_entropy_server_step(to->source, now_ms, b))
+    while (anti_entropy_server_continue_request(to->source, now_ms, b))
         ;
-    region_sync_on_reply(from->sync, to->name, damaged(b));
+    region_sync_store_reply_from_peer(from->sync, to->name, damaged(b));
 }
 
 static void reload(struct side *s, struct buf *b)

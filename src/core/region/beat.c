@@ -145,8 +145,8 @@ bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint
     return *out != 0;
 }
 
-bool sync_chain_hash_mismatch(const struct region_sync *sync, uint32_t group, uint64_t writer_id,
-                              struct history_position tail)
+bool sync_chain_hash_differs_from_local(const struct region_sync *sync, uint32_t group,
+                                        uint64_t writer_id, struct history_position tail)
 {
     uint64_t chain;
     return tail.chain && sync_lookup_chain_hash(sync, group, writer_id, tail.number, &chain) &&
@@ -176,7 +176,7 @@ static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_
                             struct history_position tail)
 {
     const struct region_state *s = *y->state;
-    return sync_chain_hash_mismatch(y, group, origin, tail) ||
+    return sync_chain_hash_differs_from_local(y, group, origin, tail) ||
            (s->rewind_rules && origin == s->table->origin && !s->table->renewing &&
             tail.number < region_vector_get(&s->groups[group].applied, origin) &&
             record_is_unverified(y, group, origin, tail.number));
@@ -301,8 +301,8 @@ enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span 
     return err;
 }
 
-void region_sync_set_peer_heartbeat_freshness(struct region_sync *sync, struct span region,
-                                              int64_t peer_state_as_of_ms)
+void region_sync_set_time_of_peer_state(struct region_sync *sync, struct span region,
+                                        int64_t peer_state_as_of_ms)
 {
     struct sync_peer *p = sync_peer_find(sync, region);
     if (!p)
@@ -336,8 +336,8 @@ bool region_sync_may_accept_records_from(const struct region_sync *sync, struct 
            region_vector_get(&h->applied, own) <= region_vector_get(&s->groups[group].applied, own);
 }
 
-void region_sync_on_records_unavailable(struct region_sync *sync, struct span region,
-                                        uint32_t group)
+void region_sync_mark_peer_records_unavailable(struct region_sync *sync, struct span region,
+                                               uint32_t group)
 {
     struct sync_peer *p = sync_peer_find(sync, region);
     if (shares_group(sync, p, group))
@@ -447,7 +447,7 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
     return all;
 }
 
-void sync_advance_stable_vector(struct region_sync *sync, uint32_t group)
+void sync_propose_fully_replicated_positions(struct region_sync *sync, uint32_t group)
 {
     const struct region_state *s = *sync->state;
     const struct group *g = &s->groups[group];

@@ -132,7 +132,7 @@ static enum err do_table(struct execution *x)
 {
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
-    uint64_t cut = state_table(s)->cut, confirmed = region_last_acked_prefix_rule_change_time(s);
+    uint64_t cut = state_table(s)->cut, confirmed = region_get_time_of_last_acked_rule_change(s);
     struct saved_failover_epoch eras = failover_epoch_save_before_rule_change(s, x->arena);
     bool new_cluster = epoch && s->cluster && x->c->cluster && s->cluster != x->c->cluster;
     record_cluster_identity(x);
@@ -252,8 +252,8 @@ static enum err do_stable(struct execution *x)
     if (!decoder_consumed_all_input(&in) || x->c->number != s->table->version ||
         region_is_catching_up(s, x->c->group) || !region_vector_dominates(&g->applied, &v))
         return ERR_REGION_PENDING;
-    region_advance_stable_vector(s, x->c->group, &v);
-    region_gc_stable_tombstones(s, x->c->group, x->now_ms);
+    region_advance_fully_replicated_positions(s, x->c->group, &v);
+    region_purge_fully_replicated_tombstones(s, x->c->group, x->now_ms);
     region_expire_request_ids(s, x->now_ms - REGION_REQUEST_MS);
     return ERR_OK;
 }
@@ -288,8 +288,8 @@ static enum err do_leftover(struct execution *x)
 {
     if (x->c->number >= REGION_SPACES || !x->c->bytes.len)
         return ERR_BAD_REQUEST;
-    region_delete_key_left_by_rule_change(x->s, (uint8_t)x->c->number, x->c->bytes, x->c->flag,
-                                          x->now_ms);
+    region_delete_leftover_key_after_rule_change(x->s, (uint8_t)x->c->number, x->c->bytes,
+                                                 x->c->flag, x->now_ms);
     return ERR_OK;
 }
 
@@ -331,7 +331,7 @@ static enum err do_cancel_restamp(struct execution *x)
 
 static enum err do_forked(struct execution *x)
 {
-    region_apply_fork_detected_command(x->s, x->c, x->now_ms);
+    region_pause_or_rewind_on_diverged_history(x->s, x->c, x->now_ms);
     return ERR_OK;
 }
 

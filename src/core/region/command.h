@@ -34,8 +34,8 @@ enum region_command_kind {
     REGION_DO_RESTAMP,
     /* The leader's replication loop (sync.h) proposes the kinds from here on. */
     /* Advances the version vector of the records that all regions of `group` have. `bytes` is the
-     * new vector. `number` is the value of regions_change_counter when the vector was computed, to
-     * detect a change of the region table since. */
+     * new vector. `number` is the value of regions_get_change_count when the vector was computed,
+     * to detect a change of the region table since. */
     REGION_DO_STABLE,
     /* Replicates an existing key again, in a new replication record. `bytes` is the key, and
      * `number` is its kind (enum region_space). If timestamps from a wrong clock are being
@@ -65,7 +65,7 @@ enum region_command_kind {
      * the peer's last record; flag: the peer's cumulative hash of those records differs.
      */
     REGION_DO_FORKED,
-    /* Switches this region to a new writer id. `number` is regions_change_counter. `bytes` says
+    /* Switches this region to a new writer id. `number` is regions_get_change_count. `bytes` says
      * where the old id's stream ends in each group, and which records may exist on both sides of a
      * fork. Two more fields are used when timestamps from a wrong clock are corrected (restamp.c):
      * `chain` is the highest timestamp that remains valid, and `origin` is the timestamp above
@@ -82,7 +82,7 @@ enum region_command_kind {
     REGION_DO_LEFTOVER,
     /* Cancels the correction of timestamps from a wrong clock (REGION_DO_RESTAMP), and resumes
      * writes. This is possible only before the region switches to a new writer id. `number` is the
-     * value of regions_change_counter. Added in cluster version 24. */
+     * value of regions_get_change_count. Added in cluster version 24. */
     REGION_DO_CANCEL_RESTAMP,
     REGION_DO_KINDS
 };

@@ -141,7 +141,7 @@ void anti_entropy_close(struct region_sync *sync)
     struct comparison *c = sync->comparison;
     if (!c)
         return;
-    fork_check_return_to_anti_entropy_source(sync, &c->verification);
+    fork_check_switch_back_to_source_region(sync, &c->verification);
     if (sync->exchange.peer) {
         struct buf *q = sync_begin_request(sync, MESSAGE_CLOSE);
         if (c->asks_for_repair)
@@ -197,7 +197,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
 
 static enum progress step_begun(struct region_sync *y, struct comparison *c)
 {
-    if (!fork_check_compare_chain_hashes_step(y, &c->verification))
+    if (!fork_check_continue_comparing_histories(y, &c->verification))
         return WAITING;
     y->status.unverified += c->verification.unverified.n > 0;
     CHECK(!c->pin);
@@ -446,7 +446,7 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
      * it. The source region can then lack it only because the key was deleted, which is not a
      * conflict. Replace the entry with a tombstone, so that no conflict is stored. reshare.c
      * removes the tombstone later. */
-    if (region_entry_replicated_by_old_prefix_rule(*y->state, &here) && c->theirs.n &&
+    if (region_entry_was_replicated_under_old_rule(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
                                                region_entry_find_prefix_rule(*y->state, &here))) {
         next.there = THERE_DELETED;
@@ -583,7 +583,7 @@ static void finish(struct region_sync *y, struct comparison *c)
     }
 }
 
-bool anti_entropy_client_step(struct region_sync *sync)
+bool anti_entropy_client_continue_comparison(struct region_sync *sync)
 {
     static enum progress (*const phases[PHASES])(struct region_sync *, struct comparison *) = {
         step_opened,      step_begun,           step_save_strays,   step_hashing, step_digested,

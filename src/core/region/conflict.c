@@ -31,7 +31,7 @@ static void write_writer(const struct region_state *s, struct jsonw *w, const ch
     jsonw_object_end(w);
 }
 
-void conflict_store_from_remote(struct region_state *s, const struct region_entry *e)
+void conflict_add_from_remote_region(struct region_state *s, const struct region_entry *e)
 {
     struct kv_put_result result;
     if (kv_get(s->kv, e->key, 0))
@@ -81,20 +81,20 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
 static bool takes_effect(const struct region_state *s, uint32_t group,
                          const struct region_entry *lost, const struct region_entry *won)
 {
-    if (region_conflict_loser_repeats_existing_value(s, lost, won))
+    if (region_losing_write_is_redundant_copy(s, lost, won))
         return true;
     if (!regions_all_confirmed_min_cluster_version(s->table) || lost->space == REGION_PART)
         return false;
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
     if (s->denylist_rules && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
-        return !region_denylist_value_revokes_more(lost->value, won->value, 0);
-    if (revocation_markers_cover_losing_secret_write(s, lost, won))
+        return !denylist_value_is_stricter_than_current(lost->value, won->value, 0);
+    if (revocation_will_reapply_losing_secret_write(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !deletion_may_be_undone(s, group, lost)) ||
                entry_is_marker(lost) || deletion_has_revocation_marker(s, lost) ||
-               revocation_of_mount_or_approle_covers_winner(s, lost, won);
+               revocation_of_parent_will_delete_winning_entry(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
 }
@@ -222,10 +222,10 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
     if (!revoked)
         erase_from_earlier_conflicts(s, lost);
     if (nothing_lost(lost, won) ||
-        (!revoked_key && keyring_archive_keys_lost_in_conflict(s, lost, won)) ||
+        (!revoked_key && keyring_preserve_keys_of_losing_write(s, lost, won)) ||
         takes_effect(s, group, lost, won) ||
         (lost->space == REGION_PART &&
-         !crdt_convert_losing_part_to_client_op(s, &write, won, may_exist)))
+         !crdt_rewrite_lost_update_as_client_op(s, &write, won, may_exist)))
         return;
     /* The losing value was local to this region before its prefix was shared. Other regions may
      * lose local values for the same key, so add our writer id and the write's time to keep the
@@ -244,7 +244,7 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
     if (!revoked)
         revocation_erase_destroyed_secret_versions(s, &write, &arena);
     struct region_entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);
-    conflict_store_from_remote(s, &conflict);
+    conflict_add_from_remote_region(s, &conflict);
     arena_close(&arena);
 }
 

@@ -78,7 +78,7 @@ struct region_entry region_entry_from_kv_version(const struct region_state *s,
                               .time_ms = kv_updated_ms(v),
                               .author = kv_author(s->kv, v),
                               .type = v->type,
-                              .count = kv_cumulative_version(v),
+                              .count = kv_version_counted_across_deletes(v),
                               .version = kv_version(v),
                               .value = kv_value(v) };
     if (kv_stamp_of(v, &stamp))
@@ -129,7 +129,8 @@ uint32_t region_entry_group_id(const struct region_state *s, const struct region
             region_find_prefix_rule_for_key(s->table, crdt_key_from_part_name(e->key));
         return rule && rule->type ? rule->group : 0;
     }
-    return e->space == REGION_KEY ? region_table_key_group_id(s->table, e->key) : AUTH_GROUP;
+    return e->space == REGION_KEY ? region_get_replication_group_of_key(s->table, e->key)
+                                  : AUTH_GROUP;
 }
 
 uint64_t region_count_home_moves_before_entry(const struct region_state *s,

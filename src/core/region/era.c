@@ -164,7 +164,7 @@ void failover_epoch_bump_after_data_loss(struct region_state *s,
  * forked. The number comes from the current range of version numbers (era.h), which neither side of
  * the fork has used. That range is new because it is computed from the region table's version,
  * which rose when this region switched to a new writer id. */
-void region_assign_new_entry_version_after_fork(struct region_state *s, struct region_entry *e,
+void region_bump_entry_version_after_divergence(struct region_state *s, struct region_entry *e,
                                                 int64_t now_ms)
 {
     const struct regions *r = s->table;

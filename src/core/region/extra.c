@@ -147,8 +147,8 @@ static void append(struct region_state *s, struct non_kv_item *x, const struct r
     g->last = x;
 }
 
-bool non_kv_item_update(struct region_state *s, struct non_kv_item *item,
-                        const struct region_entry *e, struct kv_stamp stamp)
+bool non_kv_item_try_overwrite_in_place(struct region_state *s, struct non_kv_item *item,
+                                        const struct region_entry *e, struct kv_stamp stamp)
 {
     if (!item || item->until || item->held || s->pins.n || item->key_len != e->key.len ||
         item->author_len != e->author.len || item->value_len != e->value.len)
@@ -246,7 +246,8 @@ static void collect_tombstones(struct region_state *s, const struct group *list,
     }
 }
 
-void region_gc_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms)
+void region_purge_fully_replicated_tombstones(struct region_state *s, uint32_t group,
+                                              int64_t now_ms)
 {
     struct collection c = { group, s->rewind_rules && has_removed_region(state_table(s)), now_ms,
                             COLLECT_MAX };

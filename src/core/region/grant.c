@@ -211,7 +211,7 @@ static void walk_secret(struct walk *w, const struct region_entry *e)
         secret_write(&s, &w->out);
 }
 
-void secret_entry_raise_update_time_to_entry_time(struct region_entry *e, struct arena *arena)
+void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena *arena)
 {
     struct secret *s = ARENA_NEW(arena, struct secret);
     struct buf b;

@@ -53,7 +53,7 @@ bool grants_remove_revoked_from_entry(struct region_entry *e, const struct map *
 /* Raises the update time of the secret `e` to e->time_ms. Call it after
  * grants_remove_revoked_from_entry has soft-deleted versions. They then count as deleted even on a
  * member whose clock has not reached their deletion time (see secret_deleted). */
-void secret_entry_raise_update_time_to_entry_time(struct region_entry *e, struct arena *arena);
+void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena *arena);
 
 /* True if the secret `kept` has the same settings as `loser`, and has every version of `loser` in
  * the same state. */

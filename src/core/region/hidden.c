@@ -66,7 +66,7 @@ void anti_entropy_undo_log_add_losing_write(struct region_state *s, uint32_t gro
 {
     if (s->recovery_rules && !entry_is_in_vector(local, &s->groups[group].applied))
         store_if_newer(s, group, local, loser);
-    clock_correction_save_loser_that_may_win(s, group, local, loser);
+    clock_correction_save_losing_write_if_needed(s, group, local, loser);
 }
 
 bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
@@ -76,9 +76,9 @@ bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t 
            !entry_is_in_vector(e, &s->groups[group].stable);
 }
 
-void clock_correction_save_loser_that_may_win(struct region_state *s, uint32_t group,
-                                              const struct region_entry *local,
-                                              const struct region_entry *loser)
+void clock_correction_save_losing_write_if_needed(struct region_state *s, uint32_t group,
+                                                  const struct region_entry *local,
+                                                  const struct region_entry *loser)
 {
     if (region_entry_is_unacked_local_write(s, group, local) &&
         region_count_home_moves_before_entry(s, loser) ==

@@ -104,7 +104,7 @@ void keyring_add_conflicts_for_deleted_archives(struct region_state *s)
     VEC_CLOSE(&all.entries, s->alloc);
 }
 
-bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct region_entry *loser,
+bool keyring_preserve_keys_of_losing_write(struct region_state *s, const struct region_entry *loser,
                                            const struct region_entry *winner)
 {
     if (loser->space != REGION_KEY || loser->there != THERE_VALUE ||

@@ -160,7 +160,7 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
     /* Take over the source's stable vector (the records that all regions have). The source has
      * already dropped the tombstones of those records, so the data that we copied lacks them
      * too. */
-    region_advance_stable_vector(s, c->group, &heads.stable);
+    region_advance_fully_replicated_positions(s, c->group, &heads.stable);
     anti_entropy_abort_merge(s, c->group);
     regions_mark_local_region_joined(s->table, c->group);
     g->voids = false;
@@ -231,7 +231,7 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
     /* An entry that was replicated under the prefix's previous sharing rule can be replaced without
      * a conflict. All regions had it when the rule changed, so the source's entry is the same or
      * newer. */
-    bool superseded = theirs->there && region_entry_replicated_by_old_prefix_rule(s, here);
+    bool superseded = theirs->there && region_entry_was_replicated_under_old_rule(s, here);
     anti_entropy_undo_log_add_entry(s, group, here, theirs);
     region_entry_store(s, group, theirs);
     if (conflict ||
@@ -271,7 +271,7 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
         if (order > 0) {
             replace(s, group, &here, theirs, !known_there);
         } else if (order < 0 && !known_here && !theirs->past) {
-            clock_correction_save_loser_that_may_win(s, group, &here, theirs);
+            clock_correction_save_losing_write_if_needed(s, group, &here, theirs);
             conflict_add(s, group, theirs, &here, NULL);
         }
     }
@@ -312,7 +312,7 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
         return ERR_CORRUPT;
     g->entries++;
     if (entry_is_conflict(&e))
-        conflict_store_from_remote(s, &e);
+        conflict_add_from_remote_region(s, &e);
     else if (!c->flag || !replace_outdated(s, c->group, &e))
         merge(s, c->group, &e, s->recovery_rules && c->number);
     if (e.there == THERE_DELETED && !entry_is_in_vector(&e, &g->applied))

@@ -10,12 +10,13 @@
 
 /* If e is a mount record, returns the UUID-based key under which its revocation markers are stored.
  * Otherwise returns an empty span. */
-struct span mount_revocation_marker_key(const struct region_state *s, const struct region_entry *e,
-                                        struct arena *arena);
+struct span mount_build_key_for_revocation_markers(const struct region_state *s,
+                                                   const struct region_entry *e,
+                                                   struct arena *arena);
 /* True if the write of a mount's record only moved the mount to this path. */
 bool mount_write_is_remount(const struct region_entry *before, const struct region_entry *after);
-/* The inverse of mount_revocation_marker_key: given a UUID-based marker key, appends the keys of
- * the mount records that may have that UUID. */
+/* The inverse of mount_build_key_for_revocation_markers: given a UUID-based marker key, appends the
+ * keys of the mount records that may have that UUID. */
 void mount_list_keys_for_revocation_marker(const struct region_state *s, struct span marker_key,
                                            struct arena *arena, struct revocation_children *out);
 /* If the marker key names a built-in auth method that is active but has no stored record, returns

@@ -39,7 +39,7 @@ region_global_quorum_catch_up_needed_for_op(const struct region_state *s, const 
     if (op->type != KV_OP_RANGE)
         need.kind = is_homed_here(s, op) ? REGION_NEEDS_HOME : REGION_NEEDS_ALL;
     else if (!op->range.range_end.len && !op->range.revision &&
-             !region_table_key_crdt_type(s->table, op->range.key))
+             !region_get_crdt_type_of_key(s->table, op->range.key))
         need = (struct global_quorum_requirement){ REGION_NEEDS_KEY, op->range.key };
     return need;
 }

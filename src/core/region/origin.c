@@ -160,8 +160,8 @@ void region_update_streams_on_table_change(struct region_state *s,
         }
 }
 
-void region_apply_fork_detected_command(struct region_state *s, const struct region_command *c,
-                                        int64_t now_ms)
+void region_pause_or_rewind_on_diverged_history(struct region_state *s,
+                                                const struct region_command *c, int64_t now_ms)
 {
     const struct group *g = &s->groups[c->group];
     uint64_t applied = region_vector_get(&g->applied, c->origin);
@@ -184,7 +184,7 @@ void region_apply_fork_detected_command(struct region_state *s, const struct reg
 
 /* ---- the new origin ---- */
 
-void region_encode_old_writer_id_last_records(
+void region_encode_final_positions_of_old_writer(
     const struct region_state *s, const struct writer_final_position *last_record_by_group,
     struct buf *out)
 {

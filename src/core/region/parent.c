@@ -150,9 +150,9 @@ void revocation_list_keys_of_mount_or_approle(const struct region_state *s,
 /* A write of the key KEYS_DISABLED_STORE usually means that a mount was disabled, but a tool that
  * copies or restores all keys writes it too. To tell the two apart, also check that none of the
  * mount's keys remain. Otherwise a restore would delete the mount's keys. */
-bool revocation_write_has_disabled_vault_mount(const struct region_state *s,
-                                               const struct region_entry *e, struct arena *arena,
-                                               struct revocation_parent *out)
+bool revocation_find_mount_disabled_by_write(const struct region_state *s,
+                                             const struct region_entry *e, struct arena *arena,
+                                             struct revocation_parent *out)
 {
     struct revocation_children left = { 0 };
     if (e->space != REGION_KEY || !span_is(e->key, KEYS_DISABLED_STORE) || !e->value.len ||

@@ -33,8 +33,8 @@ void revocation_list_keys_of_mount_or_approle(const struct region_state *s,
 
 /* True if the applied write `e` records that a Vault mount was disabled, and no key of that mount
  * exists any more. In that case, *out identifies the mount. */
-bool revocation_write_has_disabled_vault_mount(const struct region_state *s,
-                                               const struct region_entry *e, struct arena *arena,
-                                               struct revocation_parent *out);
+bool revocation_find_mount_disabled_by_write(const struct region_state *s,
+                                             const struct region_entry *e, struct arena *arena,
+                                             struct revocation_parent *out);
 /* True for the key that marks a mount's storage name as in use. */
 bool revocation_is_mount_storage_key(struct span key);

@@ -97,7 +97,7 @@ static bool visit_key(void *context, struct span key, const struct kv_version *v
         return false;
     }
     w->budget--;
-    if (!v || !(w->conflicts || v->stamped || region_table_key_group_id(s->table, key)))
+    if (!v || !(w->conflicts || v->stamped || region_get_replication_group_of_key(s->table, key)))
         return true;
     struct region_entry e = region_entry_from_kv_version(s, v);
     visit_and_charge(w, &e);

@@ -78,7 +78,7 @@ static bool has_heads(const struct region_sync *y, uint32_t group, struct span h
     for (uint64_t origin; head_read(&in, &origin, &tail);)
         if (region_vector_get(region_applied_version_vector(*y->state, group), origin) <
                 tail.number ||
-            sync_chain_hash_mismatch(y, group, origin, tail))
+            sync_chain_hash_differs_from_local(y, group, origin, tail))
             return false;
     return !in.bad;
 }
@@ -102,7 +102,7 @@ static bool heads_cover(struct span heads, struct span wanted)
 static bool may_vote(const struct region_state *s, uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX && region_self_is_in_replication_group(s, group) &&
-           !regions_writer_id_change_reason(s->table) &&
+           !regions_get_reason_for_new_writer_id(s->table) &&
            !regions_local_region_is_joining_group(s->table, group) &&
            !region_is_catching_up(s, group);
 }
@@ -259,7 +259,7 @@ static bool lacks_takeover(const struct region_state *s, uint32_t group,
 
 static bool has_new_home(const struct region_state *s, uint32_t group)
 {
-    return lacks_takeover(s, group, region_stable_version_vector(s, group));
+    return lacks_takeover(s, group, region_get_fully_replicated_positions(s, group));
 }
 
 bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group)
@@ -360,8 +360,8 @@ static void begin_confirm_round(struct global_quorum_state *q, int64_t now_ms)
  * catch up first. That is unnecessary if the request wrote a replication record, because the
  * confirmation then gives the same guarantee: a member that has applied the record has also applied
  * everything that its own region committed before. */
-void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool whole,
-                                              int64_t now_ms)
+void region_global_quorum_mark_request_executed(struct global_quorum_state *q, bool whole,
+                                                int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     CHECK(q->phase == RUNS);
@@ -397,7 +397,8 @@ static enum global_quorum_step step_confirm_round(struct global_quorum_state *q,
                : REGION_QUORUM_LINGER;
 }
 
-enum global_quorum_step region_global_quorum_step(struct global_quorum_state *q, int64_t now_ms)
+enum global_quorum_step region_global_quorum_advance_request(struct global_quorum_state *q,
+                                                             int64_t now_ms)
 {
     if (q->phase == RUNS)
         return REGION_QUORUM_WAIT;

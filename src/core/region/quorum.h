@@ -54,8 +54,8 @@ struct region_voters {
 enum global_quorum_step {
     REGION_QUORUM_WAIT,   /* waiting for votes, records, or the request itself */
     REGION_QUORUM_LINGER, /* waiting for time to pass: step again within a few ms */
-    REGION_QUORUM_RUN,    /* run the request, then call region_global_quorum_on_request_executed */
-    REGION_QUORUM_DONE,   /* return the response of the request */
+    REGION_QUORUM_RUN,  /* run the request, then call region_global_quorum_mark_request_executed */
+    REGION_QUORUM_DONE, /* return the response of the request */
     REGION_QUORUM_UNREACHABLE, /* failed, and the request has not run */
     REGION_QUORUM_UNKNOWN,     /* failed after the request ran; do not return its response */
 };
@@ -69,11 +69,12 @@ struct global_quorum_state *region_global_quorum_open(struct region_sync *sync,
                                                       struct global_quorum_requirement requirement,
                                                       const uint8_t *request_id, int64_t now_ms);
 void region_global_quorum_close(struct global_quorum_state *q); /* call before region_sync_close */
-enum global_quorum_step region_global_quorum_step(struct global_quorum_state *q, int64_t now_ms);
+enum global_quorum_step region_global_quorum_advance_request(struct global_quorum_state *q,
+                                                             int64_t now_ms);
 /* Reports that the request has run. `state_is_loaded` is false while a checkpoint is replacing the
  * state. */
-void region_global_quorum_on_request_executed(struct global_quorum_state *q, bool state_is_loaded,
-                                              int64_t now_ms);
+void region_global_quorum_mark_request_executed(struct global_quorum_state *q, bool state_is_loaded,
+                                                int64_t now_ms);
 /* True if the request ran without first catching up with a majority of regions. */
 bool region_global_quorum_ran_without_catching_up(const struct global_quorum_state *q);
 void region_global_quorum_on_vote(struct global_quorum_state *q, struct span voting_region,

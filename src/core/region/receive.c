@@ -112,7 +112,7 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
                           const struct region_record *r)
 {
     if (region_entry_predates_current_prefix_rule(s, group, op)) {
-        region_save_old_rule_write_as_conflict(s, op);
+        region_save_late_write_as_conflict(s, op);
         return;
     }
     if (region_entry_group_id(s, op) != group)
@@ -208,7 +208,7 @@ enum err region_apply_remote_record(struct region_state *s, const struct region_
         receive_op(s, c, &r, &r.ops[i]);
     if (c->group != AUTH_GROUP)
         return ERR_OK;
-    revocation_enforce_after_remote_record(s, c->origin, &r);
+    revocation_remove_grants_after_remote_write(s, c->origin, &r);
     for (size_t i = 0; i < r.n_ops; i++)
         if (r.ops[i].kind == REGION_OP_PUT)
             keyring_add_conflict_if_archive_deleted(s, r.ops[i].put.key);

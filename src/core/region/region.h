@@ -109,7 +109,8 @@ struct region_op {
         struct {
             struct span key;
             uint8_t type;    /* the value's type (enum kv_type) */
-            int64_t number;  /* the key's version in the REST API (kv_cumulative_version) */
+            int64_t
+                number; /* the key's version in the REST API (kv_version_counted_across_deletes) */
             int64_t version; /* the key's version in the etcd API */
             struct span value;
         } put; /* for REGION_OP_PUT; REGION_OP_DELETE uses only the key */
@@ -183,8 +184,8 @@ struct region_vector region_client_visible_version_vector(const struct region_st
                                                           uint32_t group, struct arena *arena);
 /* Returns the version vector of the records that every region of the group has. Tombstones from
  * those records can be dropped. */
-const struct region_vector *region_stable_version_vector(const struct region_state *s,
-                                                         uint32_t group);
+const struct region_vector *region_get_fully_replicated_positions(const struct region_state *s,
+                                                                  uint32_t group);
 /* Returns the cumulative hash of the writer's applied records, or 0 if none is applied. */
 uint64_t region_get_applied_chain_hash(const struct region_state *s, uint32_t group,
                                        uint64_t writer_id);
@@ -357,8 +358,8 @@ bool region_is_denylist_key(struct span key);
  * the losing `losing_value` has not expired and revokes more than the key's `current` value. It
  * revokes more if `current` is empty, or if it takes effect at once while `current` only schedules
  * a revocation. */
-bool region_denylist_value_revokes_more(struct span losing_value, struct span current,
-                                        int64_t now_ms);
+bool denylist_value_is_stricter_than_current(struct span losing_value, struct span current,
+                                             int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation
  * (revocation.c). Users never write such keys. */

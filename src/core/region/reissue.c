@@ -5,7 +5,7 @@
 #include "core/region/reshare.h"
 #include "core/region/sync_int.h"
 
-void region_rereplication_stop(struct region_sync *sync)
+void region_stop_rereplicating_entries(struct region_sync *sync)
 {
     region_snapshot_close(sync->reissuing);
     sync->reissuing = NULL;
@@ -110,13 +110,13 @@ static bool reissue_abandoned_branch(struct region_sync *y, const struct region_
     return false;
 }
 
-bool region_rereplication_step(struct region_sync *sync)
+bool region_continue_rereplicating_entries(struct region_sync *sync)
 {
     const struct region_state *s = *sync->state;
     struct region_home_move move;
     if (sync->reissue_version != s->table->version ||
         (sync->reissuing && !region_snapshot_is_valid(sync->reissuing)))
-        region_rereplication_stop(sync);
+        region_stop_rereplicating_entries(sync);
     sync->reissue_version = s->table->version;
     if (s->table->reissuing)
         return reissue_abandoned_branch(sync, s);

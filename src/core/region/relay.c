@@ -75,12 +75,12 @@ int region_relay_choose_region_to_pull_from(struct region_relay *r,
     return chosen;
 }
 
-void region_relay_on_records_received(struct region_relay *r)
+void region_relay_reset_stall_timer(struct region_relay *r)
 {
     r->wanting_ms = 0;
 }
 
-void region_relay_on_records_unavailable(struct region_relay *r, int64_t now_ms)
+void region_relay_reset_and_back_off(struct region_relay *r, int64_t now_ms)
 {
     *r = (struct region_relay){ .stay_ms = now_ms + RETRY_MS };
 }

@@ -41,9 +41,9 @@ struct region_relay {
 int region_relay_choose_region_to_pull_from(struct region_relay *r,
                                             const struct region_relay_candidates *c,
                                             int64_t now_ms);
-void region_relay_on_records_received(struct region_relay *r); /* Call when records have arrived. */
+void region_relay_reset_stall_timer(struct region_relay *r); /* Call when records have arrived. */
 /* Call when the source region cannot send the next records. */
-void region_relay_on_records_unavailable(struct region_relay *r, int64_t now_ms);
+void region_relay_reset_and_back_off(struct region_relay *r, int64_t now_ms);
 
 /* ---- proposing a received record ---- */
 

@@ -50,8 +50,8 @@ bool region_detect_diverged_history(struct region_sync *sync)
     for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++) {
         uint64_t chain = region_get_applied_chain_hash(s, e->group, e->origin);
         if (region_self_is_in_replication_group(s, e->group) &&
-            sync_chain_hash_mismatch(sync, e->group, e->origin,
-                                     (struct history_position){ e->last, e->chain })) {
+            sync_chain_hash_differs_from_local(sync, e->group, e->origin,
+                                               (struct history_position){ e->last, e->chain })) {
             sync_propose_command(sync, (struct region_command){ .kind = REGION_DO_FORKED,
                                                                 .group = e->group,
                                                                 .origin = e->origin,
@@ -66,7 +66,7 @@ static bool end_is_verified(const struct region_sync *y, const struct region_ret
 {
     const struct region_state *s = *y->state;
     uint64_t chain;
-    if (e->last <= region_vector_get(region_stable_version_vector(s, e->group), e->origin))
+    if (e->last <= region_vector_get(region_get_fully_replicated_positions(s, e->group), e->origin))
         return true;
     /* We lack the last records of this retired writer id. If the id is another region's, they will
      * simply arrive later. If it is our own, we could write different records under the same
@@ -121,8 +121,7 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
     const struct region_state *s = *y->state;
     struct region_command c = { .kind = REGION_DO_ORIGIN, .number = b->version };
     if (s->table->renewing == REGION_END_RESTAMPED) {
-        enum restamp_step step =
-            clock_correction_check_ready_for_new_writer(y, b->endings, &c.chain);
+        enum restamp_step step = clock_correction_decide_next_step(y, b->endings, &c.chain);
         if (step == RESTAMP_CANCEL)
             sync_propose_command(y, (struct region_command){ .kind = REGION_DO_CANCEL_RESTAMP,
                                                              .number = b->version });
@@ -130,7 +129,7 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
             return;
         c.origin = y->restamp.hlc;
     }
-    region_encode_old_writer_id_last_records(s, b->endings, sync_get_scratch_buffer(y));
+    region_encode_final_positions_of_old_writer(s, b->endings, sync_get_scratch_buffer(y));
     c.bytes = buf_all(&y->bytes);
     sync_propose_command(y, c);
 }
@@ -155,7 +154,7 @@ static enum branch branch_of(const struct region_sync *y, const struct report *r
     const struct region_state *s = *y->state;
     uint64_t origin = s->table->origin, chain;
     if (r->tail.number > own_tail(y, r->group).number ||
-        sync_chain_hash_mismatch(y, r->group, origin, r->tail))
+        sync_chain_hash_differs_from_local(y, r->group, origin, r->tail))
         return BRANCH_OTHER;
     bool unknown = s->table->renewing == REGION_END_FORKED &&
                    r->tail.number > region_vector_get(&s->groups[r->group].stable, origin) &&
@@ -312,14 +311,14 @@ static void bisect(struct region_sync *y, struct bisection *b)
     y->duty_ms = y->now_ms + SYNC_RETRY_MS;
 }
 
-bool region_writer_id_change_step(struct region_sync *sync)
+bool region_continue_switch_to_new_writer_id(struct region_sync *sync)
 {
     const struct regions *t = (*sync->state)->table;
     struct bisection *b = &sync->bisection;
     anti_entropy_close(sync);
     if (t->reissuing)
-        return region_rereplication_step(sync);
-    region_rereplication_stop(sync);
+        return region_continue_rereplicating_entries(sync);
+    region_stop_rereplicating_entries(sync);
     if (!regions_proposed_table(t))
         sync_propose_region_table_change(sync,
                                          (struct region_change){ .kind = REGION_CHANGE_RENEW });

@@ -49,7 +49,7 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
             (!rule->previous_group && !span_equal(rule->founder, regions_local_name(s->table))));
 }
 
-bool region_entry_replicated_by_old_prefix_rule(const struct region_state *s,
+bool region_entry_was_replicated_under_old_rule(const struct region_state *s,
                                                 const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
@@ -73,9 +73,9 @@ static bool has_failed_since(const struct region_table *t, struct span name, uin
     return false;
 }
 
-bool region_conflict_loser_repeats_existing_value(const struct region_state *s,
-                                                  const struct region_entry *loser,
-                                                  const struct region_entry *winner)
+bool region_losing_write_is_redundant_copy(const struct region_state *s,
+                                           const struct region_entry *loser,
+                                           const struct region_entry *winner)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, loser);
     if (is_copy(s, rule, loser))
@@ -95,7 +95,7 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
                                              const struct region_entry *resent,
                                              const struct region_entry *local)
 {
-    return region_entry_replicated_by_old_prefix_rule(s, local) &&
+    return region_entry_was_replicated_under_old_rule(s, local) &&
            is_copy(s, region_entry_find_prefix_rule(s, resent), resent) &&
            resent->time_ms < local->time_ms;
 }
@@ -126,7 +126,7 @@ bool region_prefix_data_may_be_from_backup(const struct region_state *s,
     return false;
 }
 
-uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s)
+uint64_t region_get_time_of_last_acked_rule_change(const struct region_state *s)
 {
     const struct region_table *next = regions_proposed_table(s->table);
     if (!region_self_is_in_replication_group(s, AUTH_GROUP))
@@ -253,7 +253,7 @@ bool region_value_is_from_stale_backup(const struct region_sync *sync, const str
 
 /* ---- commands ---- */
 
-void region_save_old_rule_write_as_conflict(struct region_state *s, const struct region_entry *late)
+void region_save_late_write_as_conflict(struct region_state *s, const struct region_entry *late)
 {
     uint32_t group = region_entry_group_id(s, late);
     struct region_entry here = region_entry_find(s, late->space, late->key);
@@ -307,8 +307,8 @@ bool region_entry_is_shared_but_never_replicated(const struct region_state *s,
     return rule->type ? !region_count_crdt_parts(s, e->key) : !e->hlc && is_settled(s, rule);
 }
 
-void region_delete_key_left_by_rule_change(struct region_state *s, uint8_t space, struct span key,
-                                           bool outdated, int64_t now_ms)
+void region_delete_leftover_key_after_rule_change(struct region_state *s, uint8_t space,
+                                                  struct span key, bool outdated, int64_t now_ms)
 {
     struct region_entry here = region_entry_find(s, space, key);
     struct region_entry none = { .key = key, .space = space, .time_ms = now_ms };
@@ -321,7 +321,7 @@ void region_delete_key_left_by_rule_change(struct region_state *s, uint8_t space
     if (outdated && region_key_existed_before_prefix_was_shared(s, &here))
         return;
     if ((listed && !founder_has_newer_keys(s, rule)) ||
-        !region_entry_replicated_by_old_prefix_rule(s, &here))
+        !region_entry_was_replicated_under_old_rule(s, &here))
         conflict_add(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }
@@ -345,7 +345,7 @@ static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
     return true;
 }
 
-void prefix_rule_change_activate_if_ready(struct region_sync *sync)
+void region_activate_rule_change_if_ready(struct region_sync *sync)
 {
     const struct region_state *s = *sync->state;
     const struct region_table *t = state_table(s);
@@ -371,7 +371,7 @@ void prefix_rule_change_activate_if_ready(struct region_sync *sync)
                                                         .bytes = buf_all(&sync->bytes) });
 }
 
-void prefix_rule_change_cleanup_stop(struct region_sync *sync)
+void region_stop_cleanup_after_rule_change(struct region_sync *sync)
 {
     region_snapshot_close(sync->sweep.pin);
     sync->sweep = (struct sweep){ 0 };
@@ -408,14 +408,14 @@ static uint32_t settled_groups(const struct region_state *s)
     return changed & ~unsettled;
 }
 
-bool prefix_rule_change_cleanup_step(struct region_sync *sync)
+bool region_continue_cleanup_after_rule_change(struct region_sync *sync)
 {
     struct region_state *s = *sync->state;
     struct sweep *w = &sync->sweep;
     if (!state_table(s)->cut)
         return false;
     if (w->version != s->table->version || (w->pin && !region_snapshot_is_valid(w->pin)))
-        prefix_rule_change_cleanup_stop(sync);
+        region_stop_cleanup_after_rule_change(sync);
     w->version = s->table->version;
     uint32_t settled = settled_groups(s), due = settled & ~w->done;
     if (!w->pin && !due)

@@ -23,9 +23,9 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
 /* After a prefix's sharing rule changes, its existing values are replicated again. Returns true if
  * `loser` is such a copy, and the other regions already have its value or a newer one. It then need
  * not be stored as a conflict. */
-bool region_conflict_loser_repeats_existing_value(const struct region_state *s,
-                                                  const struct region_entry *loser,
-                                                  const struct region_entry *winner);
+bool region_losing_write_is_redundant_copy(const struct region_state *s,
+                                           const struct region_entry *loser,
+                                           const struct region_entry *winner);
 /* True if `resent`, an entry that was replicated again after its prefix's rule changed, has an
  * older value than our entry `local`. That happens if the sending region was restored from a
  * backup. */
@@ -40,10 +40,10 @@ bool region_prefix_data_may_be_from_backup(const struct region_state *s,
                                            const struct region_prefix_rule *rule);
 /* Returns the timestamp of the last change of a sharing rule that this region has confirmed, or
  * UINT64_MAX if this region is not in the region table. */
-uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s);
+uint64_t region_get_time_of_last_acked_rule_change(const struct region_state *s);
 /* Pauses writes to shared keys if the region table has a change of a sharing rule that this region
  * does not remember confirming, which means that its disk was rolled back. Call this when a new
- * table takes effect. `last_acked_time` is what region_last_acked_prefix_rule_change_time returned
+ * table takes effect. `last_acked_time` is what region_get_time_of_last_acked_rule_change returned
  * under the previous table. */
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms);

@@ -116,9 +116,10 @@ static bool floor_is_complete(const struct region_sync *y,
     return true;
 }
 
-enum restamp_step clock_correction_check_ready_for_new_writer(
-    struct region_sync *sync, const struct writer_final_position *last_record_by_group,
-    uint64_t *valid_hlc)
+enum restamp_step
+clock_correction_decide_next_step(struct region_sync *sync,
+                                  const struct writer_final_position *last_record_by_group,
+                                  uint64_t *valid_hlc)
 {
     /* How long to wait for the other regions' missing records before giving up. Some records can
      * arrive only through anti-entropy, which does not run while timestamps from a wrong clock are

@@ -116,7 +116,7 @@ static void find_markers_for(const struct region_state *s, const struct region_e
     if (e->space == REGION_USER)
         find_markers(s, REGION_USER, SPAN_NONE, NULL, out);
     arena_open_small(&arena, s->alloc);
-    struct span mount = mount_revocation_marker_key(s, e, &arena);
+    struct span mount = mount_build_key_for_revocation_markers(s, e, &arena);
     if (mount.len)
         find_markers(s, REGION_KEY, mount, NULL, out);
     arena_close(&arena);
@@ -228,7 +228,7 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
                          acl_restriction_extract_from_write(s, before, after, arena) };
     if (m.replacement.len)
         add_marker(s, &m);
-    m.key = mount_revocation_marker_key(s, after, arena);
+    m.key = mount_build_key_for_revocation_markers(s, after, arena);
     if (m.replacement.len && m.key.len && !mount_write_is_remount(before, after))
         add_marker(s, &m);
 }
@@ -262,7 +262,7 @@ void revocation_prepare_markers_for_local_write(struct region_state *s,
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
                                         grant_id_for_secret_settings(before, &arena), SPAN_NONE });
-    if (s->cascade_rules && revocation_write_has_disabled_vault_mount(s, after, &arena, &mount))
+    if (s->cascade_rules && revocation_find_mount_disabled_by_write(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
 }
@@ -388,9 +388,9 @@ static bool is_orphan(const struct region_state *s, const struct region_entry *e
     return orphan;
 }
 
-bool revocation_of_mount_or_approle_covers_winner(const struct region_state *s,
-                                                  const struct region_entry *losing_deletion,
-                                                  const struct region_entry *winner)
+bool revocation_of_parent_will_delete_winning_entry(const struct region_state *s,
+                                                    const struct region_entry *losing_deletion,
+                                                    const struct region_entry *winner)
 {
     struct items markers = { 0 };
     bool deletes = false;
@@ -554,9 +554,9 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-bool revocation_markers_cover_losing_secret_write(const struct region_state *s,
-                                                  const struct region_entry *loser,
-                                                  const struct region_entry *winner)
+bool revocation_will_reapply_losing_secret_write(const struct region_state *s,
+                                                 const struct region_entry *loser,
+                                                 const struct region_entry *winner)
 {
     struct region_entry result = *winner, cause = { 0 };
     struct arena arena;
@@ -596,7 +596,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     arena_open_small(&arena, s->alloc);
     bool changed = remove_revoked(s, &next, before, false, &arena, &cause);
     if (changed && s->clock_rules && is_secret(&next))
-        secret_entry_raise_update_time_to_entry_time(&next, &arena);
+        secret_entry_advance_updated_timestamp(&next, &arena);
     /* The old value is stored as a conflict. For a secret, store the new value instead, so that the
      * conflict does not keep the destroyed versions. */
     struct region_entry lost = e;
@@ -769,8 +769,8 @@ static void enforce_new_markers(struct region_state *s, uint64_t origin,
     region_vector_close(&before, s->alloc);
 }
 
-void revocation_enforce_after_remote_record(struct region_state *s, uint64_t writer_id,
-                                            const struct region_record *r)
+void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_t writer_id,
+                                                 const struct region_record *r)
 {
     bool home = is_home(s);
     for (const struct region_op *op = r->ops; op < r->ops + r->n_ops; op++) {

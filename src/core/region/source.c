@@ -317,8 +317,8 @@ static bool visit_entry(void *context, const struct region_entry *e)
     return x->body.len < x->sync->set.answer_bytes;
 }
 
-bool anti_entropy_server_step(struct anti_entropy_server *server, int64_t now_ms,
-                              struct buf *answer)
+bool anti_entropy_server_continue_request(struct anti_entropy_server *server, int64_t now_ms,
+                                          struct buf *answer)
 {
     if (server->pin &&
         (!region_snapshot_is_valid(server->pin) || now_ms - server->opened_ms > REGION_PIN_MS ||

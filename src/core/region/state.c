@@ -119,7 +119,7 @@ void region_enable_repeated_restore_handling(struct region_state *s, bool enable
     s->table->restore_rules = enabled;
 }
 
-void region_enable_canceling_clock_correction(struct region_state *s, bool enabled)
+void region_make_clock_correction_cancelable(struct region_state *s, bool enabled)
 {
     s->cancels_restamps = enabled;
 }
@@ -166,7 +166,7 @@ uint32_t region_find_or_add_writer_state(struct region_state *s, uint32_t group,
     if (row)
         return (uint32_t)(row - s->rows.items);
     /* There is always room for another row. Each writer id and each fork needs one, and both are
-     * limited: ids by the region table, forks by region_apply_fork_detected_command. */
+     * limited: ids by the region table, forks by region_pause_or_rewind_on_diverged_history. */
     CHECK(s->rows.n < ROWS_MAX);
     VEC_PUSH(&s->groups[group].rows, s->alloc, (uint32_t)s->rows.n);
     VEC_PUSH(&s->rows, s->alloc, ((struct writer_state){ .origin = writer_id, .group = group }));
@@ -252,8 +252,8 @@ bool region_can_apply_records(const struct region_state *s, uint32_t group)
     return !region_is_replication_paused(s, group);
 }
 
-void region_advance_stable_vector(struct region_state *s, uint32_t group,
-                                  const struct region_vector *v)
+void region_advance_fully_replicated_positions(struct region_state *s, uint32_t group,
+                                               const struct region_vector *v)
 {
     struct group *g = &s->groups[group];
     for (size_t i = 0; i < v->n; i++) {
@@ -426,8 +426,8 @@ struct region_vector region_client_visible_version_vector(const struct region_st
     return out;
 }
 
-const struct region_vector *region_stable_version_vector(const struct region_state *s,
-                                                         uint32_t group)
+const struct region_vector *region_get_fully_replicated_positions(const struct region_state *s,
+                                                                  uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX ? &s->groups[group].stable : &empty;
 }

@@ -111,7 +111,7 @@ void region_enable_repeated_restore_handling(struct region_state *s, bool enable
 /* From cluster version 24 on, a region cancels the correction of its wrong timestamps (restamp.c)
  * if it cannot first catch up with the other regions. A corrected write could otherwise override a
  * write that the region has not received. Call this before each region command. */
-void region_enable_canceling_clock_correction(struct region_state *s, bool enabled);
+void region_make_clock_correction_cancelable(struct region_state *s, bool enabled);
 
 /* From cluster version 24 on, the archived versions of a transit key are saved as conflicts if a
  * deletion removes them during a possible split brain (keyring.c). The other home region may have

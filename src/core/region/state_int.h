@@ -152,7 +152,7 @@ struct region_state {
     bool conflict_rules;   /* see region_enable_trimming_of_stored_conflicts */
     bool clock_rules;      /* see region_enable_clock_correction */
     bool denylist_rules;   /* see region_enable_durable_denylists */
-    bool cancels_restamps; /* see region_enable_canceling_clock_correction */
+    bool cancels_restamps; /* see region_make_clock_correction_cancelable */
     bool archive_rules;    /* see region_enable_saving_deleted_transit_keys */
     bool rejoin_rules;     /* see region_enable_rejoin_after_forced_failover */
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
@@ -205,8 +205,8 @@ bool region_can_apply_records(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied entries from records that the applied version vector does not
  * include yet. */
 bool region_has_partial_anti_entropy_data(const struct region_state *s, uint32_t group);
-void region_advance_stable_vector(struct region_state *s, uint32_t group,
-                                  const struct region_vector *v);
+void region_advance_fully_replicated_positions(struct region_state *s, uint32_t group,
+                                               const struct region_vector *v);
 /* Begins a store transaction, unless this command already has one. */
 void region_begin_store_txn_if_needed(struct region_state *s, int64_t time_ms, struct span author);
 void region_remember_request_id(struct region_state *s, struct span id, int64_t revision,
@@ -294,13 +294,14 @@ void non_kv_item_add(struct region_state *s, uint32_t group, const struct region
                      struct kv_stamp stamp);
 /* Overwrites `item`, a stored tombstone, user, role or CRDT part, with `e` in place. This avoids
  * the three tree searches of non_kv_item_add. Returns false if `item` cannot be reused. */
-bool non_kv_item_update(struct region_state *s, struct non_kv_item *item,
-                        const struct region_entry *e, struct kv_stamp stamp);
+bool non_kv_item_try_overwrite_in_place(struct region_state *s, struct non_kv_item *item,
+                                        const struct region_entry *e, struct kv_stamp stamp);
 void non_kv_item_remove(struct region_state *s, struct non_kv_item *item); /* `item` may be NULL */
 void non_kv_items_free_removed(struct region_state *s); /* does nothing while a snapshot is open */
 /* Drops a batch of the tombstones that every region of the group has, and of the overwritten
  * entries that hidden.c saved. The group must not be catching up. */
-void region_gc_stable_tombstones(struct region_state *s, uint32_t group, int64_t now_ms);
+void region_purge_fully_replicated_tombstones(struct region_state *s, uint32_t group,
+                                              int64_t now_ms);
 /* Call this for each item that is loaded from a checkpoint. It adds the item to the counter s->held
  * if the item is a tombstone that all current regions have. Such a tombstone is kept only in case a
  * removed region returns. */
@@ -322,9 +323,9 @@ void anti_entropy_undo_log_add_losing_write(struct region_state *s, uint32_t gro
 /* Call when a replicated write `loser` loses to the entry `local`. Saves `loser` if the
  * timestamp of `local` could still be corrected for a wrong clock (restamp.c), because `loser`
  * might then win. */
-void clock_correction_save_loser_that_may_win(struct region_state *s, uint32_t group,
-                                              const struct region_entry *local,
-                                              const struct region_entry *loser);
+void clock_correction_save_losing_write_if_needed(struct region_state *s, uint32_t group,
+                                                  const struct region_entry *local,
+                                                  const struct region_entry *loser);
 /* True if `e` is a write of this region that some region has not confirmed. */
 bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
                                          const struct region_entry *e);
@@ -385,14 +386,14 @@ void conflict_add_revoked_write(struct region_state *s, const struct region_entr
 /* Deletes the stored conflict that holds the losing write `loser`, if there is one. */
 void conflict_remove(struct region_state *s, const struct region_entry *loser);
 /* Stores a conflict that was received from another region. */
-void conflict_store_from_remote(struct region_state *s, const struct region_entry *e);
+void conflict_add_from_remote_region(struct region_state *s, const struct region_entry *e);
 
 /* ---- keyring.c ---- */
 
 /* If `loser`, the losing write of a conflict, contains encryption keys that `winner` lacks,
  * archives them so that data encrypted with them stays readable. Returns true if nothing else is
  * lost, so that no conflict needs to be stored. */
-bool keyring_archive_keys_lost_in_conflict(struct region_state *s, const struct region_entry *loser,
+bool keyring_preserve_keys_of_losing_write(struct region_state *s, const struct region_entry *loser,
                                            const struct region_entry *winner);
 /* A deletion marker makes the archived versions of a transit key that it lists unusable. This
  * function saves each affected archive entry as a conflict. `key` is the store key of an archive
@@ -463,7 +464,7 @@ void failover_epoch_bump_after_data_loss(struct region_state *s,
                                          struct span earlier_home, int64_t now_ms);
 /* Gives an entry that is replicated again after a fork a version number from a new range (era.h).
  * Does nothing unless this region is the key's home. */
-void region_assign_new_entry_version_after_fork(struct region_state *s, struct region_entry *e,
+void region_bump_entry_version_after_divergence(struct region_state *s, struct region_entry *e,
                                                 int64_t now_ms);
 /* True if a write to e's key that arrives now may have been made while two regions both acted as
  * its home. */
@@ -510,14 +511,14 @@ void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
 /* True if a deletion takes effect although it lost a conflict to the write `winner`. That happens
  * if the deleting region also deleted the Vault mount or AppRole that contains the key. The home
  * region will then delete `winner` too. */
-bool revocation_of_mount_or_approle_covers_winner(const struct region_state *s,
-                                                  const struct region_entry *losing_deletion,
-                                                  const struct region_entry *winner);
+bool revocation_of_parent_will_delete_winning_entry(const struct region_state *s,
+                                                    const struct region_entry *losing_deletion,
+                                                    const struct region_entry *winner);
 /* True if revocation markers will apply every change of the losing write `loser` to the winning
  * secret `winner`. */
-bool revocation_markers_cover_losing_secret_write(const struct region_state *s,
-                                                  const struct region_entry *loser,
-                                                  const struct region_entry *winner);
+bool revocation_will_reapply_losing_secret_write(const struct region_state *s,
+                                                 const struct region_entry *loser,
+                                                 const struct region_entry *winner);
 /* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
  * that secret, for example by destroying a version. */
 bool secret_has_revocation_marker_by_same_region(const struct region_state *s,
@@ -535,8 +536,8 @@ bool deletion_has_revocation_marker(const struct region_state *s, const struct r
 bool revocation_marker_will_be_resent(const struct region_state *s, struct span marker);
 /* Call after applying another region's record. If this is the home region, removes revoked grants
  * from the entries that the record affects. */
-void revocation_enforce_after_remote_record(struct region_state *s, uint64_t writer_id,
-                                            const struct region_record *r);
+void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_t writer_id,
+                                                 const struct region_record *r);
 /* In the home region, removes revoked grants from all entries. `before` is the version vector from
  * before the anti-entropy run that has just ended, or NULL. */
 void revocation_remove_all_revoked_grants(struct region_state *s,
@@ -611,9 +612,9 @@ struct state_before_table_change {
 /* Call when a new version of the region table takes effect. */
 void region_update_streams_on_table_change(struct region_state *s,
                                            struct state_before_table_change before);
-void region_apply_fork_detected_command(struct region_state *s, const struct region_command *c,
-                                        int64_t now_ms);
-void region_encode_old_writer_id_last_records(
+void region_pause_or_rewind_on_diverged_history(struct region_state *s,
+                                                const struct region_command *c, int64_t now_ms);
+void region_encode_final_positions_of_old_writer(
     const struct region_state *s, const struct writer_final_position *last_record_by_group,
     struct buf *out);
 enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
@@ -633,17 +634,16 @@ bool region_entry_predates_current_prefix_rule(const struct region_state *s, uin
                                                const struct region_entry *e);
 /* True if `e` was replicated under an earlier sharing rule of its prefix. Every region under that
  * rule had `e`, because a rule is replaced only once they all have the same writes. */
-bool region_entry_replicated_by_old_prefix_rule(const struct region_state *s,
+bool region_entry_was_replicated_under_old_rule(const struct region_state *s,
                                                 const struct region_entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */
-void region_save_old_rule_write_as_conflict(struct region_state *s,
-                                            const struct region_entry *late);
+void region_save_late_write_as_conflict(struct region_state *s, const struct region_entry *late);
 /* Call after sharing rules were replaced. Moves CRDT parts to their new replication group, and
  * drops the items that are no longer needed. */
 void region_move_crdt_parts_to_new_group(struct region_state *s);
-void region_delete_key_left_by_rule_change(struct region_state *s, uint8_t space, struct span key,
-                                           bool outdated, int64_t now_ms);
+void region_delete_leftover_key_after_rule_change(struct region_state *s, uint8_t space,
+                                                  struct span key, bool outdated, int64_t now_ms);
 
 /* ---- verdict.c ---- */
 

@@ -27,8 +27,8 @@ void region_sync_set_leader(struct region_sync *sync, bool leads)
     sync->exchange.peer = NULL;
     sync->exchange.waits = false;
     anti_entropy_close(sync);
-    region_rereplication_stop(sync);
-    prefix_rule_change_cleanup_stop(sync);
+    region_stop_rereplicating_entries(sync);
+    region_stop_cleanup_after_rule_change(sync);
     sync->bisection.version = 0;
     sync->restamp = (struct restamp){ 0 };
     sync->pending = 0;
@@ -120,7 +120,8 @@ void sync_send_request_to_peer(struct region_sync *sync)
     sync->io.ask(sync->io.context, name_of(&x->peer->name), buf_all(&x->question));
 }
 
-void region_sync_on_reply(struct region_sync *sync, struct span from, struct span answer)
+void region_sync_store_reply_from_peer(struct region_sync *sync, struct span from,
+                                       struct span answer)
 {
     struct exchange *x = &sync->exchange;
     struct decoder in = { .rest = answer };
@@ -243,15 +244,15 @@ static void each_second(struct region_sync *y, const struct region_state *s)
             sync_propose_region_table_change(
                 y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
     for (size_t i = 0; i < t->n_groups; i++)
-        sync_advance_stable_vector(y, t->groups[i].id);
-    prefix_rule_change_activate_if_ready(y);
+        sync_propose_fully_replicated_positions(y, t->groups[i].id);
+    region_activate_rule_change_if_ready(y);
 }
 
 static void step_while_removed(struct region_sync *y, const struct region_state *s)
 {
-    prefix_rule_change_cleanup_stop(y);
+    region_stop_cleanup_after_rule_change(y);
     anti_entropy_close(y);
-    region_rereplication_stop(y);
+    region_stop_rereplicating_entries(y);
     if (regions_local_region_removal_reason(s->table) == REGION_END_LEFT &&
         region_has_replicated_data(s))
         sync_propose_command(y, (struct region_command){ .kind = REGION_DO_PURGE });
@@ -260,7 +261,7 @@ static void step_while_removed(struct region_sync *y, const struct region_state 
         sync_propose_region_table_change(y, (struct region_change){ .kind = REGION_CHANGE_REJOIN });
 }
 
-bool region_sync_step(struct region_sync *sync, int64_t now_ms, int64_t wall_ms)
+bool region_sync_run_leader_tasks(struct region_sync *sync, int64_t now_ms, int64_t wall_ms)
 {
     const struct region_state *s = *sync->state;
     const struct exchange *x = &sync->exchange;
@@ -279,14 +280,14 @@ bool region_sync_step(struct region_sync *sync, int64_t now_ms, int64_t wall_ms)
     }
     if (region_detect_diverged_history(sync))
         return false;
-    bool more =
-        s->table->renewing ? region_writer_id_change_step(sync) : region_rereplication_step(sync);
+    bool more = s->table->renewing ? region_continue_switch_to_new_writer_id(sync)
+                                   : region_continue_rereplicating_entries(sync);
     if (!s->table->renewing && !sync->pending)
         anti_entropy_start_if_needed(sync);
     if (sync->comparison && !sync->pending)
-        more = anti_entropy_client_step(sync) || more;
+        more = anti_entropy_client_continue_comparison(sync) || more;
     if (!sync->pending)
-        more = prefix_rule_change_cleanup_step(sync) || more;
+        more = region_continue_cleanup_after_rule_change(sync) || more;
     if (now_ms >= sync->stable_ms)
         each_second(sync, s);
     return more;

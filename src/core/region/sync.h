@@ -63,12 +63,14 @@ void region_sync_on_backup_restored(struct region_sync *sync);
 bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf *out);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
 void region_sync_set_leader(struct region_sync *sync, bool is_leader);
-/* Call every 100 ms, and after region_sync_on_proposal_finished or region_sync_on_reply. Returns
- * true if it must be called again in the next loop iteration. */
-bool region_sync_step(struct region_sync *sync, int64_t now_ms, int64_t wall_ms);
+/* Call every 100 ms, and after region_sync_on_proposal_finished or
+ * region_sync_store_reply_from_peer. Returns true if it must be called again in the next loop
+ * iteration. */
+bool region_sync_run_leader_tasks(struct region_sync *sync, int64_t now_ms, int64_t wall_ms);
 /* Call when a proposed command was applied, or was rejected before it reached the log. */
 void region_sync_on_proposal_finished(struct region_sync *sync);
-void region_sync_on_reply(struct region_sync *sync, struct span from, struct span reply);
+void region_sync_store_reply_from_peer(struct region_sync *sync, struct span from,
+                                       struct span reply);
 
 /* ---- beats: the heartbeat payloads with a region's replication positions, sent in both directions
  * ---- */
@@ -83,8 +85,8 @@ enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span 
 /* Records how fresh the last heartbeat of region `region` is: it shows that region's state at
  * `peer_state_as_of_ms` or later. Call right after region_sync_on_heartbeat, if the transit time is
  * known. */
-void region_sync_set_peer_heartbeat_freshness(struct region_sync *sync, struct span region,
-                                              int64_t peer_state_as_of_ms);
+void region_sync_set_time_of_peer_state(struct region_sync *sync, struct span region,
+                                        int64_t peer_state_as_of_ms);
 void region_sync_set_rtt(struct region_sync *sync, struct span region, int64_t rtt_ms);
 /* Call when the connection that carries our requests to the region has closed. */
 void region_sync_on_disconnect(struct region_sync *sync, struct span region);
@@ -103,8 +105,8 @@ bool region_sync_may_accept_records_from(const struct region_sync *sync, struct 
  * Call when the region cannot send the next records, because it no longer has them or its history
  * differs from ours.
  */
-void region_sync_on_records_unavailable(struct region_sync *sync, struct span region,
-                                        uint32_t group);
+void region_sync_mark_peer_records_unavailable(struct region_sync *sync, struct span region,
+                                               uint32_t group);
 
 /* Call before proposing REGION_DO_GOSSIP. If the message's table retires a writer id, our records
  * of that writer may differ from other regions' records with the same numbers. Returns a bit mask
@@ -175,8 +177,8 @@ void anti_entropy_server_on_request(struct anti_entropy_server *server, struct s
 /* Continues the work on the current anti-entropy request, and appends the reply once it is
  * complete. Call it after each request and once a second. Returns true if it must be called again
  * in the next loop iteration. */
-bool anti_entropy_server_step(struct anti_entropy_server *server, int64_t now_ms,
-                              struct buf *reply);
+bool anti_entropy_server_continue_request(struct anti_entropy_server *server, int64_t now_ms,
+                                          struct buf *reply);
 
 /* True if authentication is off in this region but on in another region of the group. Anybody could
  * then control this region, so it must not become a home region or remove other regions. */

@@ -74,7 +74,7 @@ struct sync_peer {
     bool auth, drained, trusted, clock_ahead;
     uint64_t origin, proof;
     int64_t heard_ms, rtt_ms, ask_from_ms;
-    /* True if region_sync_set_peer_heartbeat_freshness has set state_ms for the peer's last
+    /* True if region_sync_set_time_of_peer_state has set state_ms for the peer's last
      * heartbeat. */
     bool timed;
     int64_t state_ms;
@@ -111,13 +111,13 @@ struct bisection {
 /* State of the scan for entries left over from a replaced sharing rule. */
 struct sweep {
     struct region_snapshot *pin;
-    uint64_t version; /* regions_change_counter when the scan began */
+    uint64_t version; /* regions_get_change_count when the scan began */
     uint32_t done;    /* bit (id - 1) is set for each group without leftover entries */
     bool found;       /* the current pass has found a leftover entry */
 };
 
 struct restamp {
-    uint64_t version; /* regions_change_counter when this timestamp correction began */
+    uint64_t version; /* regions_get_change_count when this timestamp correction began */
     int64_t since_ms; /* when the current wait for heartbeats began */
     /* The corrected timestamp that was assigned last. It is 0 until the highest valid timestamp is
      * known, and counts up from there (restamp.c). */
@@ -197,8 +197,8 @@ bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint
  * True if the local cumulative hash of the writer's records up to tail.number differs from
  * tail.chain. False if either hash is unknown.
  */
-bool sync_chain_hash_mismatch(const struct region_sync *sync, uint32_t group, uint64_t writer_id,
-                              struct history_position tail);
+bool sync_chain_hash_differs_from_local(const struct region_sync *sync, uint32_t group,
+                                        uint64_t writer_id, struct history_position tail);
 /* Compares a peer's replication positions `positions` with ours. Returns the id of a writer whose
  * cumulative hash differs, or 0. If several differ, this region's own id is preferred. Our own id
  * is also returned if we have lost the hash needed to check it. */
@@ -206,7 +206,7 @@ uint64_t sync_find_diverged_writer(const struct region_sync *sync, uint32_t grou
                                    const struct replication_positions *positions);
 /* True if this region can serve the group to a region that is catching up. */
 bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group);
-void sync_advance_stable_vector(struct region_sync *sync, uint32_t group);
+void sync_propose_fully_replicated_positions(struct region_sync *sync, uint32_t group);
 
 /* ---- restamp.c ---- */
 
@@ -217,9 +217,10 @@ enum restamp_step { RESTAMP_WAIT, RESTAMP_SWITCH, RESTAMP_CANCEL };
  * from the other regions' heartbeats. If the heartbeats do not arrive in time, the correction is
  * cancelled. Before cluster version 24, the region instead switches to the new id without
  * correcting any timestamp. */
-enum restamp_step clock_correction_check_ready_for_new_writer(
-    struct region_sync *sync, const struct writer_final_position *last_record_by_group,
-    uint64_t *valid_hlc);
+enum restamp_step
+clock_correction_decide_next_step(struct region_sync *sync,
+                                  const struct writer_final_position *last_record_by_group,
+                                  uint64_t *valid_hlc);
 void clock_correction_queue_write(struct region_sync *sync, const struct region_entry *e);
 bool clock_correction_propose_queued_writes(
     struct region_sync *sync); /* returns false if no writes were queued */
@@ -228,12 +229,12 @@ void clock_correction_clear_write_queue(struct region_sync *sync);
 /* ---- the leader's work; a step returns true if it has more to do at once ---- */
 
 bool region_detect_diverged_history(struct region_sync *sync); /* true if it proposed a command */
-bool region_writer_id_change_step(struct region_sync *sync);
-bool region_rereplication_step(struct region_sync *sync);
-void region_rereplication_stop(struct region_sync *sync);
-void prefix_rule_change_activate_if_ready(struct region_sync *sync);
-bool prefix_rule_change_cleanup_step(struct region_sync *sync);
-void prefix_rule_change_cleanup_stop(struct region_sync *sync);
+bool region_continue_switch_to_new_writer_id(struct region_sync *sync);
+bool region_continue_rereplicating_entries(struct region_sync *sync);
+void region_stop_rereplicating_entries(struct region_sync *sync);
+void region_activate_rule_change_if_ready(struct region_sync *sync);
+bool region_continue_cleanup_after_rule_change(struct region_sync *sync);
+void region_stop_cleanup_after_rule_change(struct region_sync *sync);
 void anti_entropy_start_if_needed(struct region_sync *sync);
 
 /* ---- verify.c ---- */
@@ -253,11 +254,11 @@ struct fork_check {
 /* Continues to check that the anti-entropy source has the same history of each writer as we do.
  * Call it only while no request is waiting for a reply. Returns true once all writers have been
  * checked. */
-bool fork_check_compare_chain_hashes_step(struct region_sync *sync, struct fork_check *check);
+bool fork_check_continue_comparing_histories(struct region_sync *sync, struct fork_check *check);
 /* Makes further requests go to the region that anti-entropy copies from. The check for diverged
  * histories may have redirected them to the region that wrote the records. */
-void fork_check_return_to_anti_entropy_source(struct region_sync *sync,
-                                              const struct fork_check *check);
+void fork_check_switch_back_to_source_region(struct region_sync *sync,
+                                             const struct fork_check *check);
 /* True if the local entry `e` comes from a writer whose history we could not verify against the
  * source region's. The source then may never have had `e`, even though it has applied a record with
  * the same number. */
@@ -267,7 +268,7 @@ bool fork_check_is_entry_unverified(const struct region_sync *sync, const struct
 /* ---- compare.c ---- */
 
 void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t group, bool repair);
-bool anti_entropy_client_step(struct region_sync *sync);
+bool anti_entropy_client_continue_comparison(struct region_sync *sync);
 void anti_entropy_close(struct region_sync *sync);
 /* Returns the group that an anti-entropy repair is running for, or 0. */
 uint32_t anti_entropy_group_under_repair(const struct region_sync *sync);

@@ -191,7 +191,7 @@ uint64_t regions_local_writer_id(const struct regions *r); /* this region's writ
 /* Returns why this region is not in the table, or REGION_END_NONE. */
 enum writer_retirement_reason regions_local_region_removal_reason(const struct regions *r);
 /* Returns why this region is switching to a new origin (writer id), or REGION_END_NONE. */
-enum writer_retirement_reason regions_writer_id_change_reason(const struct regions *r);
+enum writer_retirement_reason regions_get_reason_for_new_writer_id(const struct regions *r);
 /* True if this region is listed first in the replication group. The first region does the tasks
  * that must run in only one region. */
 bool regions_local_region_is_first_in_group(const struct regions *r, uint32_t group);
@@ -206,7 +206,7 @@ bool regions_local_region_is_drained(const struct regions *r);
 bool regions_all_confirmed_min_cluster_version(const struct regions *r);
 /* Returns the regions that have not confirmed this region's proposed table, as a bit mask of
  * indexes into that table. */
-uint32_t regions_yet_to_ack_proposed_table_mask(const struct regions *r);
+uint32_t regions_get_missing_acks_for_proposed_table(const struct regions *r);
 /*
  * Lists the writer ids of the regions that must have a tombstone before it can be dropped: the
  * group's regions in the current and the proposed table. Writes at most 2 * REGIONS_MAX ids to out.
@@ -390,10 +390,10 @@ enum err regions_dry_run_prefix_rule_change(const struct regions *r, const struc
                                             struct arena *arena) MUST_CHECK;
 
 /* Encodes the gossip message for region `to`, with the current and the proposed table. Send it when
- * a connection opens, when regions_change_counter changes, and every few seconds while a proposal
+ * a connection opens, when regions_get_change_count changes, and every few seconds while a proposal
  * is pending. */
 void regions_gossip_encode(const struct regions *r, struct span to, struct buf *out);
-uint64_t regions_change_counter(const struct regions *r); /* increases with each state change */
+uint64_t regions_get_change_count(const struct regions *r); /* increases with each state change */
 /* Sets *changes_state if applying the gossip message would change anything; only then does it need
  * a log command. r may be NULL. Errors: ERR_CORRUPT, ERR_FORMAT, ERR_REGION_FOREIGN (another
  * federation, or addressed to another region), ERR_REGION_SPLIT (two tables with the same epoch;

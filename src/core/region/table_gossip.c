@@ -400,7 +400,7 @@ static bool proposes_new_origin(const struct regions *r)
 
 bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r)
 {
-    return proposes_new_origin(r) && !regions_yet_to_ack_proposed_table_mask(r);
+    return proposes_new_origin(r) && !regions_get_missing_acks_for_proposed_table(r);
 }
 
 /* Completes the proposed table with what the confirming regions reported: the final records of
@@ -433,7 +433,7 @@ static struct region_retired_writer *fill_in_proposal(const struct regions *r, s
 static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;
-    if (regions_yet_to_ack_proposed_table_mask(r) || proposes_new_origin(r))
+    if (regions_get_missing_acks_for_proposed_table(r) || proposes_new_origin(r))
         return;
     fill_in_proposal(r, arena, &t);
     region_table_activate(r, &t, now_ms);

@@ -107,14 +107,14 @@ static uint8_t key_policy(const struct region_prefix_rule *rule, struct span key
     return REGION_HOME;
 }
 
-uint32_t region_table_key_group_id(const struct regions *r, struct span key)
+uint32_t region_get_replication_group_of_key(const struct regions *r, struct span key)
 {
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
     struct span own;
     return rule && !rule->type && key_policy(rule, key, &own) != REGION_LOCAL ? rule->group : 0;
 }
 
-uint8_t region_table_key_crdt_type(const struct regions *r, struct span key)
+uint8_t region_get_crdt_type_of_key(const struct regions *r, struct span key)
 {
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
     return rule ? rule->type : REGION_TYPE_LAST;

@@ -123,8 +123,8 @@ bool region_decode_item_count(struct span *s, size_t max, size_t *out);
 const struct region_prefix_rule *region_find_prefix_rule_for_key(const struct regions *r,
                                                                  struct span key);
 /* Returns the key's group, or 0 if the key is local or is the computed value of a CRDT. */
-uint32_t region_table_key_group_id(const struct regions *r, struct span key);
-uint8_t region_table_key_crdt_type(const struct regions *r, struct span key);
+uint32_t region_get_replication_group_of_key(const struct regions *r, struct span key);
+uint8_t region_get_crdt_type_of_key(const struct regions *r, struct span key);
 /* Returns the home region's state for the prefix, or NULL if none has been recorded. */
 struct prefix_home *region_find_home_of_prefix(const struct regions *r, struct span prefix);
 void region_table_activate(struct regions *r, const struct region_table *t, int64_t now_ms);

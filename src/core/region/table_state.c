@@ -82,7 +82,7 @@ uint64_t regions_local_writer_id(const struct regions *r)
     return r ? r->origin : 0;
 }
 
-uint64_t regions_change_counter(const struct regions *r)
+uint64_t regions_get_change_count(const struct regions *r)
 {
     return r ? r->version : 0;
 }
@@ -98,7 +98,7 @@ enum writer_retirement_reason regions_local_region_removal_reason(const struct r
     return REGION_END_REMOVED;
 }
 
-enum writer_retirement_reason regions_writer_id_change_reason(const struct regions *r)
+enum writer_retirement_reason regions_get_reason_for_new_writer_id(const struct regions *r)
 {
     return r ? r->renewing : REGION_END_NONE;
 }
@@ -120,7 +120,7 @@ bool regions_all_confirmed_min_cluster_version(const struct regions *r)
     return r && r->now.table.upgraded;
 }
 
-uint32_t regions_yet_to_ack_proposed_table_mask(const struct regions *r)
+uint32_t regions_get_missing_acks_for_proposed_table(const struct regions *r)
 {
     uint32_t needed = 0;
     if (!regions_proposed_table(r) || r->proposer != r->origin)

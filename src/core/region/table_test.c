@@ -87,11 +87,11 @@ static enum err receive_gossip(int to, struct span word)
 {
     struct regions_callbacks a = context_of(&clusters[to]);
     bool news;
-    uint64_t version = regions_change_counter(clusters[to].regions);
+    uint64_t version = regions_get_change_count(clusters[to].regions);
     enum err err = regions_gossip_validate(clusters[to].regions, word, &arena, &news);
     if (err == ERR_OK && news)
         err = regions_gossip_apply(clusters[to].regions, word, &arena, &a);
-    CHECK((regions_change_counter(clusters[to].regions) != version) == news);
+    CHECK((regions_get_change_count(clusters[to].regions) != version) == news);
     return err;
 }
 

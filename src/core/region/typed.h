@@ -83,7 +83,7 @@ void crdt_flush_merged_value_of_previous_key(struct region_state *s, struct span
  * such as {"add": 5}. Users can then read and redo it from the conflict list. Returns false if
  * there is nothing to report. Set `may_exist_elsewhere` if other regions may still have the part
  * although `winner` is empty. */
-bool crdt_convert_losing_part_to_client_op(struct region_state *s, struct region_entry *loser,
+bool crdt_rewrite_lost_update_as_client_op(struct region_state *s, struct region_entry *loser,
                                            const struct region_entry *winner,
                                            bool may_exist_elsewhere);
 

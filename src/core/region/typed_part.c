@@ -120,7 +120,7 @@ struct crdt *crdt_load_parts(const struct region_state *s, struct span key, stru
 {
     struct crdt *t = ARENA_NEW(arena, struct crdt);
     *t = (struct crdt){ .key = key,
-                        .type = region_table_key_crdt_type(s->table, key),
+                        .type = region_get_crdt_type_of_key(s->table, key),
                         .arena = arena };
     collect(s->parts.root, key, false, false, t);
     return t;

@@ -250,7 +250,7 @@ static bool continues_winner(const struct region_state *s, const struct region_e
     return won->origin == lost->origin;
 }
 
-bool crdt_convert_losing_part_to_client_op(struct region_state *s, struct region_entry *loser,
+bool crdt_rewrite_lost_update_as_client_op(struct region_state *s, struct region_entry *loser,
                                            const struct region_entry *winner,
                                            bool may_exist_elsewhere)
 {
@@ -262,7 +262,7 @@ bool crdt_convert_losing_part_to_client_op(struct region_state *s, struct region
         return false;
     if (p.gone && ((kept.gone && !may_exist_elsewhere) || was_replaced(s, key, &p, loser)))
         return false;
-    uint8_t type = region_table_key_crdt_type(s->table, key);
+    uint8_t type = region_get_crdt_type_of_key(s->table, key);
     bool exact = continues_winner(s, loser, winner);
     bool deletes = p.tag == TAG_RESET || (p.gone && p.tag != TAG_MEMBER);
     loser->space = REGION_KEY;

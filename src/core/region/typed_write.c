@@ -224,7 +224,7 @@ static enum err plan_parts(struct region_state *s, struct crdt *t, struct span t
 enum err region_rewrite_crdt_put_as_merged_value(struct region_state *s, struct kv_put *put,
                                                  struct region_verdict *v, struct arena *arena)
 {
-    if (!region_table_key_crdt_type(s->table, put->key))
+    if (!region_get_crdt_type_of_key(s->table, put->key))
         return ERR_OK;
     struct crdt *t = crdt_load_parts(s, put->key, arena);
     enum err err = put->ignore_value ? ERR_REGION_TYPE : plan_parts(s, t, put->value);

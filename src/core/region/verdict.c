@@ -58,7 +58,7 @@ static bool check_key(struct check *j, struct span key, bool lease)
         out->other_home = place.home;
     }
     out->needs_home = out->needs_home || belongs_to_home(place, key);
-    out->typed = out->typed || region_table_key_crdt_type(j->state->table, key);
+    out->typed = out->typed || region_get_crdt_type_of_key(j->state->table, key);
     if (lease)
         refuse(j, ERR_REGION_LEASE, key);
     out->bytes += OP_OVERHEAD_BYTES + key.len;
@@ -73,7 +73,7 @@ static bool check_key(struct check *j, struct span key, bool lease)
 static void check_put(struct check *j, const struct kv_put *put)
 {
     if (!check_key(j, put->key, put->lease != 0) ||
-        region_table_key_crdt_type(j->state->table, put->key))
+        region_get_crdt_type_of_key(j->state->table, put->key))
         return;
     const struct kv_version *kept = put->ignore_value ? kv_get(j->state->kv, put->key, 0) : NULL;
     j->out->bytes += kept ? kv_value(kept).len : put->value.len;
@@ -82,7 +82,7 @@ static void check_put(struct check *j, const struct kv_put *put)
 /* A bounded counter cannot be deleted, because other regions would keep spending their shares. */
 static void check_key_deletion(struct check *j, struct span key)
 {
-    uint8_t type = region_table_key_crdt_type(j->state->table, key);
+    uint8_t type = region_get_crdt_type_of_key(j->state->table, key);
     size_t parts = type ? region_count_crdt_parts(j->state, key) : 0;
     j->out->ops += parts;
     j->out->bytes += parts * (PART_OVERHEAD_BYTES + key.len);
@@ -126,7 +126,7 @@ static bool visit_local(void *context, struct span key, const struct kv_version 
 {
     struct check *j = context;
     (void)v;
-    if (in_range(j, key) && !region_table_key_group_id(j->state->table, key))
+    if (in_range(j, key) && !region_get_replication_group_of_key(j->state->table, key))
         j->local = key;
     return in_range(j, key) && !j->local.len;
 }

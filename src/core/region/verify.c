@@ -15,9 +15,10 @@ enum { VERIFY_ATTEMPTS = 3 };
 static bool is_stable(const struct region_sync *y, const struct fork_check *v,
                       struct region_record_id dot)
 {
-    bool stable = dot.number <= region_vector_get(&v->theirs.stable, dot.origin) ||
-                  dot.number <= region_vector_get(region_stable_version_vector(*y->state, v->group),
-                                                  dot.origin);
+    bool stable =
+        dot.number <= region_vector_get(&v->theirs.stable, dot.origin) ||
+        dot.number <= region_vector_get(region_get_fully_replicated_positions(*y->state, v->group),
+                                        dot.origin);
     for (size_t i = 0; !stable && i < y->peers.n; i++) {
         const struct peer_group *g = &y->peers.items[i]->groups[v->group];
         stable = g->told && dot.number <= region_vector_get(&g->heads.stable, dot.origin);
@@ -38,8 +39,8 @@ static void ask_for_hash(struct region_sync *y, struct fork_check *v, struct syn
     sync_send_request_to_peer(y);
 }
 
-void fork_check_return_to_anti_entropy_source(struct region_sync *sync,
-                                              const struct fork_check *check)
+void fork_check_switch_back_to_source_region(struct region_sync *sync,
+                                             const struct fork_check *check)
 {
     struct exchange *x = &sync->exchange;
     if (!check->source || !x->peer || x->peer == check->source)
@@ -81,12 +82,12 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
     return true;
 }
 
-bool fork_check_compare_chain_hashes_step(struct region_sync *sync, struct fork_check *check)
+bool fork_check_continue_comparing_histories(struct region_sync *sync, struct fork_check *check)
 {
     struct exchange *x = &sync->exchange;
     uint64_t answer = x->answered == MESSAGE_CHAIN ? decoder_read_u64(&x->in) : 0;
     x->asked = x->answered = 0;
-    fork_check_return_to_anti_entropy_source(sync, check);
+    fork_check_switch_back_to_source_region(sync, check);
     for (; check->next < check->theirs.n; check->next++) {
         if (!verify_stream(sync, check, &check->theirs.items[check->next], answer))
             return false;

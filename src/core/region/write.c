@@ -100,7 +100,7 @@ struct region_op region_op_from_entry(const struct region_entry *e)
 static const struct kv_stamp *stamp_key(void *context, struct span key, int64_t *era)
 {
     const struct region_state *s = context;
-    if (!region_table_key_group_id(s->table, key))
+    if (!region_get_replication_group_of_key(s->table, key))
         return NULL;
     *era = regions_get_key_failover_epoch(s->table, key);
     return &s->stamp;
@@ -128,7 +128,7 @@ static void store_changed_parts(struct region_state *s, const struct crdt *t,
         struct region_entry e = crdt_part_to_entry(s, t->key, &t->parts[i]);
         e.time_ms = about->time_ms;
         e.author = about->author;
-        if (!non_kv_item_update(s, t->parts[i].stored, &e, s->stamp))
+        if (!non_kv_item_try_overwrite_in_place(s, t->parts[i].stored, &e, s->stamp))
             non_kv_item_add(s, s->writing, &e, s->stamp);
         e = region_entry_from_non_kv_item(s, s->groups[s->writing].last);
         VEC_PUSH(&ops->list, s->alloc, region_op_from_entry(&e));
@@ -143,9 +143,9 @@ void region_end_write_and_replicate(struct region_state *s, const struct kv_chan
     for (size_t i = 0; i < n; i++) {
         const struct kv_version *v = changes[i].now;
         bool last = i + 1 == n || kv_get(s->kv, kv_key(v), 0) == (v->tombstone ? NULL : v);
-        if (last && !v->stamped && region_table_key_crdt_type(s->table, kv_key(v)))
+        if (last && !v->stamped && region_get_crdt_type_of_key(s->table, kv_key(v)))
             store_changed_parts(s, crdt_get_changed_parts(s, v, arena), about, &ops);
-        if (!last || !region_table_key_group_id(s->table, kv_key(v)))
+        if (!last || !region_get_replication_group_of_key(s->table, kv_key(v)))
             continue;
         struct region_entry e = region_entry_from_kv_version(s, v);
         VEC_PUSH(&ops.list, s->alloc, region_op_from_entry(&e));
@@ -250,7 +250,7 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
               !clock_correction_set_entry_timestamp(s, group, &e, hlc, now_ms)))
         return;
     else if (r->renewing == REGION_END_FORKED && s->rewind_rules)
-        region_assign_new_entry_version_after_fork(s, &e, now_ms);
+        region_bump_entry_version_after_divergence(s, &e, now_ms);
     region_set_entry_timestamp_and_record_id(s, group, e.hlc, &e);
     struct region_op op = region_op_from_entry(&e);
     region_entry_store(s, group, &e);

@@ -350,8 +350,8 @@ static bool withdraws_version(const struct kv_version *stored, struct span value
     return false;
 }
 
-bool space_reserve_put_may_disable_or_revoke(const struct kv *kv, struct span key,
-                                             struct span value, struct arena *arena)
+bool writing_key_might_disable_or_revoke(const struct kv *kv, struct span key, struct span value,
+                                         struct arena *arena)
 {
     switch (keys_find_reserved_prefix(key)) {
     case KEYS_FLAG:
@@ -371,7 +371,7 @@ bool space_reserve_put_may_disable_or_revoke(const struct kv *kv, struct span ke
     }
 }
 
-bool space_reserve_delete_may_revoke_access(struct span key)
+bool deleting_key_might_revoke_access(struct span key)
 {
     int keys = keys_find_reserved_prefix(key);
     return keys == KEYS_ACCOUNT || keys == KEYS_APPROLE || keys == KEYS_POLICY ||

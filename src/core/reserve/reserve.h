@@ -20,6 +20,6 @@ int64_t space_reserve_limit_bytes(enum reserve_class class);
 /* True if a put from another region may switch something off or revoke access. Earlier writes of
  * the key may still be queued, so the check does not assume that the stored value is the one that
  * the put replaces. */
-bool space_reserve_put_may_disable_or_revoke(const struct kv *kv, struct span key,
-                                             struct span value, struct arena *arena);
-bool space_reserve_delete_may_revoke_access(struct span key);
+bool writing_key_might_disable_or_revoke(const struct kv *kv, struct span key, struct span value,
+                                         struct arena *arena);
+bool deleting_key_might_revoke_access(struct span key);

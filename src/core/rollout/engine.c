@@ -177,14 +177,14 @@ static bool fill_wave(struct step_context *x)
 
 static void set_goal(struct step_context *x, int64_t goal)
 {
-    int64_t stop = rollout_find_mid_wave_pause_bucket(&x->r->plan, x->s, x->f->census);
+    int64_t stop = rollout_find_bucket_where_wave_must_pause(&x->r->plan, x->s, x->f->census);
     x->s->goal = stop < goal ? stop : goal;
     x->s->final_goal = stop < goal ? goal : 0;
 }
 
 /* Resumes adding clients to a wave that was paused before it reached its full size. A wave pauses
  * to give an observation period to an environment whose clients missed an earlier, smaller wave
- * (rollout_find_mid_wave_pause_bucket). */
+ * (rollout_find_bucket_where_wave_must_pause). */
 static bool continue_wave(struct step_context *x)
 {
     set_goal(x, x->s->final_goal);

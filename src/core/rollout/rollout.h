@@ -427,9 +427,8 @@ const struct rollout_set *rollouts_active_at_revision(const struct rollout_index
                                                       struct arena *arena);
 /* Returns synthetic change events, without values, for the flags whose served definition was
  * switched by the last change. */
-size_t rollout_build_events_for_switched_flags(const struct rollout_index *index,
-                                               const struct kv *kv, struct arena *arena,
-                                               struct kv_change **out);
+size_t rollout_synthesize_flag_change_events(const struct rollout_index *index, const struct kv *kv,
+                                             struct arena *arena, struct kv_change **out);
 /* The users whose service registrations can belong to a client. */
 struct rollout_registrants {
     /* The user that the client authenticated as; that user's registration is preferred. */

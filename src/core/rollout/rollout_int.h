@@ -92,9 +92,9 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 /* Returns the hash value at which the current wave must pause for observation, or ROLLOUT_BOUND_ALL
  * for no pause. This keeps an environment from skipping a wave. For example, if it had no clients
  * during the 10% wave, the 50% wave pauses once 10% of its clients have the new values. */
-int64_t rollout_find_mid_wave_pause_bucket(const struct rollout_plan *p,
-                                           const struct rollout_state *s,
-                                           const struct rollout_census *c);
+int64_t rollout_find_bucket_where_wave_must_pause(const struct rollout_plan *p,
+                                                  const struct rollout_state *s,
+                                                  const struct rollout_census *c);
 /* Returns how far the current wave's hash bound can rise without restarting too many instances of
  * one application at once. */
 int64_t rollout_max_bucket_within_restart_limit(const struct rollout_plan *p,

@@ -52,7 +52,8 @@ static bool is_unchanged(const struct kv *kv, const struct rollout_change *c, in
 {
     const struct kv_version *v = kv_get(kv, c->key, revision);
     if (v)
-        return kv_cumulative_version(v) == c->version && rollout_value_checksum(v) == c->crc;
+        return kv_version_counted_across_deletes(v) == c->version &&
+               rollout_value_checksum(v) == c->crc;
     return !c->version && (!kv_versions(kv, c->key, revision, &v, 1) || v->mod_revision < started);
 }
 
@@ -299,9 +300,8 @@ const struct rollout_set *rollouts_active_at_revision(const struct rollout_index
     return set_load(kv, revision, index->now->region, arena);
 }
 
-size_t rollout_build_events_for_switched_flags(const struct rollout_index *index,
-                                               const struct kv *kv, struct arena *arena,
-                                               struct kv_change **out)
+size_t rollout_synthesize_flag_change_events(const struct rollout_index *index, const struct kv *kv,
+                                             struct arena *arena, struct kv_change **out)
 {
     int64_t revision = kv_revision(kv);
     size_t n = 0, total = index->before->n + index->now->n;

@@ -197,13 +197,13 @@ struct rollout_version_info rollout_get_served_version_info(const struct rollout
                                                             const struct kv_version *served)
 {
     struct rollout_version_info m = { .key = kv_key(served),
-                                      .number = kv_cumulative_version(served) };
+                                      .number = kv_version_counted_across_deletes(served) };
     if (!v)
         return m;
     struct keys_buffer buffer;
     if (rollout_override_key_to_flag_key(m.key, &buffer).len) {
         const struct kv_version *stored = kv_get(v->kv, buffer.key, v->revision);
-        m.number = stored ? kv_cumulative_version(stored) : 0;
+        m.number = stored ? kv_version_counted_across_deletes(stored) : 0;
         m.local = true;
         return m;
     }

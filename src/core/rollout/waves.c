@@ -209,9 +209,9 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-int64_t rollout_find_mid_wave_pause_bucket(const struct rollout_plan *p,
-                                           const struct rollout_state *s,
-                                           const struct rollout_census *c)
+int64_t rollout_find_bucket_where_wave_must_pause(const struct rollout_plan *p,
+                                                  const struct rollout_state *s,
+                                                  const struct rollout_census *c)
 {
     int64_t lowest = ROLLOUT_BOUND_ALL;
     for (struct rollout_census one = *c; next_environment(&one);)

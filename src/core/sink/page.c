@@ -98,7 +98,7 @@ static void add_change(struct page_builder *f, const struct kv_version *v, bool 
                              .value = kv_value(v),
                              .author = kv_author(f->kv, v),
                              .revision = v->mod_revision,
-                             .version = kv_cumulative_version(v),
+                             .version = kv_version_counted_across_deletes(v),
                              .updated_ms = time_of(v) };
     struct span creator;
     if (!split_key(f, kv_key(v), &c)) {

@@ -88,5 +88,5 @@ const char *timeline_action_name(const struct timeline_change *c); /* for exampl
 struct secret;
 /* Returns true if this write of a secret is known to have added its newest version. Use it when the
  * previous write is not available for comparison. Reads the write's record into *record. */
-bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
-                                           struct secret *record);
+bool timeline_is_new_secret_version(const struct kv *kv, const struct kv_version *write,
+                                    struct secret *record);

@@ -750,7 +750,7 @@ static void on_read_index(struct waiter *t, enum err e)
     struct call *call = call_of(t);
     if (!is_still_open(call))
         return;
-    if (!call_must_wait_for_later_iteration(call)) {
+    if (!call_must_yield_to_event_loop(call)) {
         continue_after_read_index(call, e);
         return;
     }

@@ -295,7 +295,7 @@ bool conn_any_bytes_sent_this_iteration(const struct node *n);
 void conn_close_all(struct node *n); /* discards unsent output */
 void listen_close(struct node *n);   /* stops accepting connections */
 /* Returns the expiry time of a client certificate, or 0 if --client-crl-file revokes it. */
-int64_t listen_client_cert_expiry_ms(struct node *n, struct span der);
+int64_t conn_get_client_cert_expiry_ms(struct node *n, struct span der);
 /* Called when the mesh CA changes. TLS listeners then request certificates issued by these roots
  * (PEM), and connections with a mesh certificate are verified again. */
 void listen_set_mesh_ca_roots(struct node *n, struct span roots);

@@ -212,7 +212,7 @@ static void on_authenticated(struct call *call)
 }
 
 const struct work_ops call_gateway_ops = { .known = on_authenticated,
-                                           .read = call_on_read_index,
+                                           .read = call_execute_after_read_index,
                                            .replied = call_send_grpc_reply };
 
 static void on_websocket_message(struct call *call, struct span text)

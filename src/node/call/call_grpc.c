@@ -60,7 +60,7 @@ static bool postpone_request(struct call *call)
 {
     enum grpc_kind kind = call->method->kind;
     if (kind == GRPC_WATCH || kind == GRPC_KEEP_ALIVE || kind == GRPC_REFLECTION ||
-        kind == GRPC_DISCOVERY || call->asked || !call_must_wait_for_later_iteration(call))
+        kind == GRPC_DISCOVERY || call->asked || !call_must_yield_to_event_loop(call))
         return false;
     /* A postponed message is kept inflated, so a little input could occupy much memory. */
     const struct serve *s = call->node->state.serve;
@@ -143,7 +143,7 @@ static void on_authenticated(struct call *call)
 }
 
 const struct work_ops call_grpc_ops = { .known = on_authenticated,
-                                        .read = call_on_read_index,
+                                        .read = call_execute_after_read_index,
                                         .replied = call_send_grpc_reply };
 
 void call_on_h2_stream_closed(struct net_stream *s)

@@ -303,7 +303,7 @@ void call_free_upgrade_request(struct call *call)
 
 static void read_again(struct call *call)
 {
-    call_on_read_index(call, ERR_OK);
+    call_execute_after_read_index(call, ERR_OK);
 }
 
 static void send_rest_response(struct call *call, const struct http_answer *a)
@@ -385,7 +385,7 @@ static void on_reply(struct call *call, const struct reply *reply)
 }
 
 const struct work_ops call_http_ops = { .known = call_dispatch_rest,
-                                        .read = call_on_read_index,
+                                        .read = call_execute_after_read_index,
                                         .replied = on_reply };
 
 static enum err parse_rest(struct call *call, const char **detail)

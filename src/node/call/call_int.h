@@ -180,17 +180,17 @@ void conn_stop_all(struct node *n); /* stops accepting new requests */
 
 /* True if the call must wait, because this event loop iteration has used up its time for requests,
  * or because earlier calls of the same connection are waiting. */
-bool call_must_wait_for_later_iteration(struct call *call);
+bool call_must_yield_to_event_loop(struct call *call);
 /* Queues the call behind its connection's other postponed calls. When it is the call's turn, calls
  * resume(call, e), unless the call has ended by then. */
 void call_postpone(struct call *call, void (*resume)(struct call *call, enum err e), enum err e);
 /* Call this from a timer's callback. If this event loop iteration has used up its time for timers,
  * it sets the timer to fire again in 1 ms and returns true. */
-bool call_postpone_timer(struct node *n, struct loop_timer *expired_timer);
+bool call_postpone_timer_if_loop_is_busy(struct node *n, struct loop_timer *expired_timer);
 /* Calls call_route_http_request, now or after the call has been postponed. */
 void call_route_or_postpone(struct call *call, const struct http_request *r);
-bool call_resume_postponed_step(struct node *n); /* returns true if more work is ready */
-void call_reset_iteration_time_share(struct node *n); /* called at the end of each iteration */
+bool call_resume_some_postponed_calls(struct node *n); /* returns true if more work is ready */
+void call_reset_event_loop_budget(struct node *n);     /* called at the end of each iteration */
 /* Empties the connection's queue of postponed calls, which must already be disconnected. */
 void conn_drop_postponed_calls(struct conn *c);
 
@@ -292,8 +292,8 @@ bool call_consistency_needs_read_index(const struct call *call);
 void call_await_read_index_unauthenticated(struct call *call, void (*resume)(struct call *call));
 /* Fills in and submits a request that only waits for a read index. ops->run must authorize the
  * caller. */
-void call_submit_barrier(struct call *call, struct call_request *request,
-                         const struct call_ops *ops);
+void call_submit_read_barrier_request(struct call *call, struct call_request *request,
+                                      const struct call_ops *ops);
 /* Authorizes the requests that are suspended in call_suspend again, and refuses those that have
  * lost their credential or permissions. */
 void call_reauthorize_suspended_requests(struct node *n);
@@ -334,7 +334,7 @@ void call_send_grpc_reply(struct call *call, const struct reply *reply);
  * instead. */
 bool call_try_encode_reply_on_network_thread(struct call *call, const struct reply *reply);
 
-void call_on_read_index(struct call *call, enum err e);
+void call_execute_after_read_index(struct call *call, enum err e);
 /* Rebuilds the request of a call that has waited, using the current state and the caller's current
  * identity. */
 enum err call_rebuild_request_after_wait(struct call *call, struct request *r) MUST_CHECK;
@@ -465,7 +465,7 @@ void slow_log_set_key(struct call *call, const struct request *r);
 /* Logs the call if it was slow. `status` is a gRPC code or an HTTP status. Calling it again for the
  * same call has no effect. */
 void slow_log_end(struct call *call, int status);
-void slow_log_tick(struct node *n);
+void slow_log_report_and_reset_omitted_count(struct node *n);
 
 /* ---- dry_run.c ---- */
 

@@ -172,7 +172,7 @@ struct member_change {
 
 static void change_gone(struct call *call)
 {
-    reconfigure_cancel_callback(((struct member_change *)call->work)->by);
+    reconfigure_detach_done_callback(((struct member_change *)call->work)->by);
 }
 
 static const struct work_ops change_work = { .gone = change_gone };

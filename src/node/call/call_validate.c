@@ -98,7 +98,7 @@ static uint64_t list_state(void *context)
     struct call *call = context;
     struct request r = { .type = REQUEST_RANGE };
     bool known = login_set_request_author(call, &r) == ERR_OK && r.auth_revision != REQUEST_BY_NODE;
-    return known ? config_list_state_hash(call->node, r.author) : 0;
+    return known ? config_hash_state_for_list_cache(call->node, r.author) : 0;
 }
 
 void call_prepare_rest(struct call *call)
@@ -236,7 +236,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     struct node *n = call->node;
     struct arena scratch;
     struct request_fence fence = { 0 };
-    if (!guard_raw_write_touches_config_flag_or_env(n->machine.kv, r))
+    if (!raw_kv_write_touches_configs_flags_or_envs(n->machine.kv, r))
         return ERR_OK;
     struct config_callbacks world = { .permits = auth_enabled(n->machine.auth) ? permits : NULL,
                                       .provides = has_provider,
@@ -244,7 +244,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     config_fill_callbacks(n, &world);
     arena_open(&scratch, &n->alloc);
     enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
-    if (guard_raw_write_needs_check(world.links, n->machine.kv, r))
+    if (guards_must_check_raw_kv_write(world.links, n->machine.kv, r))
         verdict = guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);
     flag_require_env_parents_unchanged(&world, n->machine.kv, r, &fence, &scratch);
     if (fence.condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE)

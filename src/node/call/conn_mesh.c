@@ -43,7 +43,7 @@ bool conn_authenticate_cert(struct conn *c, bool mesh, struct span peer)
     return !mesh || verify_mesh_certificate(c);
 }
 
-int64_t listen_client_cert_expiry_ms(struct node *n, struct span der)
+int64_t conn_get_client_cert_expiry_ms(struct node *n, struct span der)
 {
     return tls_certificate_ends_s(n->state.serve->tls, der) * 1000;
 }

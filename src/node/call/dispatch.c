@@ -90,7 +90,7 @@ bool call_buffer_message_until_read_index(struct call *call, struct span message
     if (is_first_message) {
         if (!method_needs_barrier(call))
             return false;
-        call_submit_barrier(call, &hold_first_message(call, message)->request, &ops);
+        call_submit_read_barrier_request(call, &hold_first_message(call, message)->request, &ops);
         return true;
     }
     struct held_messages *held = find_held_messages(call, &ops);
@@ -109,7 +109,7 @@ bool call_buffer_message_until_read_index(struct call *call, struct span message
 static void run_denied_messages(struct call_request *request)
 {
     struct call *call = request->call;
-    if (!call_read_barrier(request, CALL_AVAILABLE))
+    if (!call_pass_or_await_read_barrier(request, CALL_AVAILABLE))
         return;
     struct span message, rest = take_held_messages(request);
     uint32_t len;
@@ -237,8 +237,8 @@ static enum err store_authorize(struct call *call, const struct request *r)
     return e == ERR_OK && !keys ? request_check(r, &n->turn) : e;
 }
 
-/* Waits for a read index, and continues in call_on_read_index. A gRPC message is kept until
- * then. */
+/* Waits for a read index, and continues in call_execute_after_read_index. A gRPC message is kept
+ * until then. */
 static void store_barrier(struct call *call, struct span message)
 {
     if (call_lacks_leader(call)) {
@@ -271,7 +271,7 @@ static void store_write(struct call *call, const struct request *r, struct span 
     bool needs_current_state =
         r->plain &&
         (call->waiter.dry_run || (n->machine.level >= MACHINE_LEVEL_GUARDS &&
-                                  guard_raw_write_touches_config_flag_or_env(n->machine.kv, r)));
+                                  raw_kv_write_touches_configs_flags_or_envs(n->machine.kv, r)));
     if (needs_current_state && !replica_can_skip_read_index(n))
         store_barrier(call, message);
     else if (call_validate_write(call))
@@ -312,7 +312,7 @@ enum err call_rebuild_request_after_wait(struct call *call, struct request *r)
     return login_set_request_author(call, r);
 }
 
-void call_on_read_index(struct call *call, enum err e)
+void call_execute_after_read_index(struct call *call, enum err e)
 {
     struct node *n = call->node;
     struct request r;

@@ -43,7 +43,7 @@ struct rest_handler {
     /* Called once call->rest is parsed and planned, in the region that runs the request. */
     void (*start)(struct call *call);
     /* Receives the store's replies. If NULL, call_answer_rest encodes the reply with the route's
-     * own response function, such as rest_answer_config. */
+     * own response function, such as rest_build_config_response. */
     void (*replied)(struct call *call, const struct reply *reply);
     /* If set, call_answer_rest calls this with the HTTP response that it has built, provided that
      * the request to the store succeeded. */

@@ -157,7 +157,8 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     return false;
 }
 
-bool call_read_barrier(struct call_request *request, enum call_consistency consistency)
+bool call_pass_or_await_read_barrier(struct call_request *request,
+                                     enum call_consistency consistency)
 {
     return pass_barrier(request, consistency, CALL_CONFIRM_MS);
 }
@@ -257,7 +258,7 @@ static void advance(struct call_request *request)
         e = authorize(request);
         /* A write that did not wait for a read index may have missed a recent grant. */
         if (e == ERR_PERMISSION_DENIED && request->writes &&
-            !call_read_barrier(request, CALL_AVAILABLE))
+            !call_pass_or_await_read_barrier(request, CALL_AVAILABLE))
             return;
     }
     if (e == ERR_OK && !request->unmetered)
@@ -497,7 +498,7 @@ static void expire_read_index(struct call_request *request)
 static void on_timer(void *context)
 {
     struct call_request *request = context;
-    if (call_postpone_timer(request->call->node, &request->timer) ||
+    if (call_postpone_timer_if_loop_is_busy(request->call->node, &request->timer) ||
         (request->stage == CALL_AT_BARRIER &&
          call_extend_quorum_wait(request->call->node, &request->timer, request->barrier_limit_ms)))
         return;
@@ -665,8 +666,8 @@ void call_await_read_index(struct call *call, enum call_consistency consistency,
     call_submit(call, &c->request);
 }
 
-void call_submit_barrier(struct call *call, struct call_request *request,
-                         const struct call_ops *ops)
+void call_submit_read_barrier_request(struct call *call, struct call_request *request,
+                                      const struct call_ops *ops)
 {
     struct request who = { .type = REQUEST_TXN };
     *request = (struct call_request){ .ops = ops, .consistency = CALL_STRICT, .unmetered = true };
@@ -681,5 +682,5 @@ void call_await_read_index_unauthenticated(struct call *call, void (*resume)(str
     static const struct call_ops ops = { .run = caught_up };
     struct catch_up *c = ARENA_NEW(&call->arena, struct catch_up);
     c->resume = resume;
-    call_submit_barrier(call, &c->request, &ops);
+    call_submit_read_barrier_request(call, &c->request, &ops);
 }

@@ -22,8 +22,8 @@
  * - It may be called many times. It reads the state anew each time, and keeps no pointer into the
  *   store when it returns.
  * - It ends in exactly one of these ways: it answers the call; call_refuse; call_commit;
- *   call_suspend; call_read_barrier returns false; or it starts work of its own, which later
- *   answers or calls call_resume.
+ *   call_suspend; call_pass_or_await_read_barrier returns false; or it starts work of its own,
+ *   which later answers or calls call_resume.
  * - A write compares everything that it was planned from and nothing else, because each compare is
  *   a reason to run again. A precondition of the client is checked by run, which reports the
  *   failure itself. The pipeline never reports a conflict.
@@ -38,7 +38,7 @@
 
 enum {
     CALL_CATCH_UP_MS = 250, /* How long a CALL_AVAILABLE read waits for its read index. */
-    /* How long a CALL_AVAILABLE write or call_read_barrier waits for its read
+    /* How long a CALL_AVAILABLE write or call_pass_or_await_read_barrier waits for its read
      * index. */
     CALL_CONFIRM_MS = 1000,
     /* While this member still receives messages from the leader, the wait for a read index is
@@ -208,7 +208,8 @@ enum err call_commit_pipelined_txn(struct call_request *request,
 /* Waits for a read index in a request that started without one, for example before it reports that
  * something does not exist. Returns true if the state is recent enough to continue. On false the
  * caller must return; the request is run again or refused. */
-bool call_read_barrier(struct call_request *request, enum call_consistency consistency) MUST_CHECK;
+bool call_pass_or_await_read_barrier(struct call_request *request,
+                                     enum call_consistency consistency) MUST_CHECK;
 
 /* Suspends a blocking query or a stream until call_resume, or for at most timeout_ms (0 for no
  * timeout). The request is refused as soon as it loses its credential or a needed permission. After
@@ -255,7 +256,7 @@ enum err call_reserve_response_memory(struct call *call, size_t bytes) MUST_CHEC
  * postponed automatically, but the messages of an open stream are not. So a stream's handler must
  * call this before it does costly work for a message, and on true leave the work to a later
  * iteration. */
-bool call_iteration_time_share_is_spent(struct node *n);
+bool call_event_loop_budget_is_spent(struct node *n);
 
 /* ---- authorizing single items (authorize.c) ---- */
 

@@ -41,7 +41,7 @@ static bool calls_run(struct node *n)
     /* `standing` lists the long-lived calls, which include the gRPC health watches. */
     if (n->state.serve->standing.n)
         call_notify_health_watchers(n);
-    bool more = call_resume_postponed_step(n);
+    bool more = call_resume_some_postponed_calls(n);
     more = chunked_range_read_step(n) || more;
     return bulk_flag_eval_step(n) || more;
 }
@@ -59,7 +59,7 @@ static void calls_tick(struct node *n)
         call_end_leaderless(n);
     if (replica_is_stalled(n))
         call_end_strict_blocking_queries(n);
-    slow_log_tick(n);
+    slow_log_report_and_reset_omitted_count(n);
 }
 
 static void calls_measure(struct node *n, struct gauges *g)
@@ -181,7 +181,7 @@ static bool connections_run(struct node *n)
     bool more = net_flush(n->state.serve->net);
     n->state.room = n->state.room || conn_any_bytes_sent_this_iteration(n);
     call_free_ended(n);
-    call_reset_iteration_time_share(n);
+    call_reset_event_loop_budget(n);
     return more;
 }
 

@@ -20,7 +20,7 @@ struct postponed {
     enum err e;
 };
 
-void call_reset_iteration_time_share(struct node *n)
+void call_reset_event_loop_budget(struct node *n)
 {
     n->state.serve->share.ends_us = 0;
     n->state.serve->share.timers_began = false;
@@ -33,7 +33,7 @@ static void begin_share(struct node *n)
     n->state.serve->share.spent = false;
 }
 
-bool call_iteration_time_share_is_spent(struct node *n)
+bool call_event_loop_budget_is_spent(struct node *n)
 {
     struct share *s = &n->state.serve->share;
     if (!s->ends_us)
@@ -45,7 +45,7 @@ bool call_iteration_time_share_is_spent(struct node *n)
 
 /* Only every 32nd etcd request reads the clock, and the others reuse the last result. These
  * requests are the hot path, and large etcd reads already run in short steps (long_range.c). */
-inline bool call_must_wait_for_later_iteration(struct call *call)
+inline bool call_must_yield_to_event_loop(struct call *call)
 {
     struct node *n = call->node;
     struct share *s = &n->state.serve->share;
@@ -54,7 +54,7 @@ inline bool call_must_wait_for_later_iteration(struct call *call)
     if (call->method && call->method->api == GRPC_ETCD &&
         ++s->etcd_calls % ETCD_CALLS_PER_CLOCK_READ)
         return s->spent && !call->conn->relay;
-    return call_iteration_time_share_is_spent(n) && !call->conn->relay;
+    return call_event_loop_budget_is_spent(n) && !call->conn->relay;
 }
 
 static void join_turns(struct share *s, struct conn *c)
@@ -78,7 +78,7 @@ void call_postpone(struct call *call, void (*resume)(struct call *call, enum err
     node_request_loop_iteration(n);
 }
 
-bool call_postpone_timer(struct node *n, struct loop_timer *expired_timer)
+bool call_postpone_timer_if_loop_is_busy(struct node *n, struct loop_timer *expired_timer)
 {
     struct share *s = &n->state.serve->share;
     /* Start a new time budget for this iteration's timers. They fire after new requests have been
@@ -88,7 +88,7 @@ bool call_postpone_timer(struct node *n, struct loop_timer *expired_timer)
         begin_share(n);
         return false;
     }
-    if (!call_iteration_time_share_is_spent(n))
+    if (!call_event_loop_budget_is_spent(n))
         return false;
     loop_timer_set(n->loop, expired_timer, loop_now_ms(n->loop) + 1);
     return true;
@@ -102,7 +102,7 @@ static struct postponed pop_postponed(struct conn *c)
     return p;
 }
 
-bool call_resume_postponed_step(struct node *n)
+bool call_resume_some_postponed_calls(struct node *n)
 {
     struct share *s = &n->state.serve->share;
     if (!s->first)
@@ -119,7 +119,7 @@ bool call_resume_postponed_step(struct node *n)
             continue;
         p.resume(p.call, p.e);
         conn_close_if_half_closed_and_waiting(c);
-    } while (s->first && !call_iteration_time_share_is_spent(n));
+    } while (s->first && !call_event_loop_budget_is_spent(n));
     return true; /* The calls may have queued proposals or reads for the next iteration. */
 }
 
@@ -153,7 +153,7 @@ void call_route_or_postpone(struct call *call, const struct http_request *r)
      * a liveness probe. If it does need the store during the load, it is refused when it is
      * routed. */
     static const struct work_ops unrouted = { .stateless = true };
-    if (!call_must_wait_for_later_iteration(call)) {
+    if (!call_must_yield_to_event_loop(call)) {
         call_route_http_request(call, r);
         return;
     }

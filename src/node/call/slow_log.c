@@ -128,7 +128,7 @@ inline void slow_log_end(struct call *call, int status)
         write_line(call, took_us, status);
 }
 
-void slow_log_tick(struct node *n)
+void slow_log_report_and_reset_omitted_count(struct node *n)
 {
     int64_t omitted = n->state.serve->slow_requests - SLOW_LOG_LINES_MAX;
     if (omitted > 0)

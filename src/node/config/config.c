@@ -68,7 +68,7 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
     rollout_index_apply_changes(rollouts, n->machine.kv, regions_local_name(n->machine.regions),
                                 d->own, d->n_own);
     size_t count =
-        rollout_build_events_for_switched_flags(rollouts, n->machine.kv, &n->apply, &served);
+        rollout_synthesize_flag_change_events(rollouts, n->machine.kv, &n->apply, &served);
     flagsets_changed(n->state.config->flags, served, count);
     flagsets_changed(n->state.config->flags, d->own, d->n_own);
     for (size_t i = 0; i < d->n_own; i++)
@@ -145,7 +145,7 @@ struct rollout_index *config_get_rollout_index(const struct node *n)
     return n->state.config->rollouts;
 }
 
-uint64_t config_list_state_hash(const struct node *n, struct span user)
+uint64_t config_hash_state_for_list_cache(const struct node *n, struct span user)
 {
     const uint64_t state[] = { n->state.config->changes, auth_revision(n->machine.auth),
                                auth_enabled(n->machine.auth), n->machine.level,

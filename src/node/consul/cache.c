@@ -94,8 +94,8 @@ static void store_list(struct node *n, void *context, const struct encoded *resu
     (void)result;
     x->zipped = buf_all(&x->response->zipped);
     if (x->answer->status == 200 && !x->api->encoding_is_outdated)
-        response_cache_adopt_worker_response(&x->api->large_lists, &n->alloc, x->key,
-                                             (uint64_t[2]){ x->index }, x->response);
+        response_cache_store_response_from_worker(&x->api->large_lists, &n->alloc, x->key,
+                                                  (uint64_t[2]){ x->index }, x->response);
 }
 
 static void on_list_encoded(struct call *call, void *context, const struct encoded *result)

@@ -172,7 +172,7 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     struct call *call = p->request.call;
     const struct consul_call *asked = &consul_of(call)->call;
     bool ahead = asked->index > (uint64_t)kv_revision(call->node->machine.kv);
-    if (ahead && !call_read_barrier(&p->request, CALL_STRICT))
+    if (ahead && !call_pass_or_await_read_barrier(&p->request, CALL_STRICT))
         return true;
     if (r->err != ERR_OK) {
         respond_with_error(call, r->err, r->detail);
@@ -267,7 +267,7 @@ bool consul_try_read_configs_through_kv_api(struct consul_query *q)
     c->poll.wait_ms = asked->blocks ? asked->wait_ms : 0;
     c->poll.respond = respond;
     if (parse_key(q, c))
-        config_poll_submit(q->owner, &c->poll);
+        config_poll_submit_request(q->owner, &c->poll);
     else
         respond_with_error(q->owner, ERR_BAD_REQUEST,
                            "this folder holds confman's configs: continue the key with "

@@ -296,7 +296,7 @@ static void read_agent(struct consul_query *q, const struct catalog *c)
         wait_for_change(q, consul_remaining_blocking_wait_ms(q));
     /* Pass a read barrier before answering 404, because the instance may just have been registered
      * through another member. */
-    else if (a.status != 404 || call_read_barrier(&q->request, CALL_AVAILABLE))
+    else if (a.status != 404 || call_pass_or_await_read_barrier(&q->request, CALL_AVAILABLE))
         consul_respond(q->owner, &a);
     buf_close(&body);
 }
@@ -350,7 +350,7 @@ static bool is_fresh_enough(struct consul_query *q)
         return true;
     q->owner->current = false;
     q->confirming = true;
-    if (!call_read_barrier(&q->request, CALL_STRICT))
+    if (!call_pass_or_await_read_barrier(&q->request, CALL_STRICT))
         return false;
     q->confirming = false;
     return true;
@@ -501,10 +501,10 @@ static void describe_lookup(struct consul_query *q)
     q->request.unmetered = servers || op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
 }
 
-/* Fills in q->request for a registration. Normally registry_write authorizes and rate-limits each
- * instance as it writes it. But /v1/catalog/register writes the node first, so a refusal of the
- * service would come after the node had changed. For that endpoint, the service's rate limit is
- * therefore checked before any write. */
+/* Fills in q->request for a registration. Normally registry_submit_catalog_write authorizes and
+ * rate-limits each instance as it writes it. But /v1/catalog/register writes the node first, so a
+ * refusal of the service would come after the node had changed. For that endpoint, the service's
+ * rate limit is therefore checked before any write. */
 static void describe_registration(struct consul_query *q)
 {
     bool service = q->call.entry && q->call.entry->has_service;
@@ -632,7 +632,7 @@ static bool adopt_agent_node(struct consul_query *q)
         consul_build_text_response(500, SPAN("The agent has closed the connection"), &a);
     } else {
         struct span key =
-            catalog_agent_key_part_from_node_name(c, SPAN(CATALOG_NS), q->agent_node, &call->arena);
+            catalog_node_name_to_key_segment(c, SPAN(CATALOG_NS), q->agent_node, &call->arena);
         if (!catalog_parse_address(key, &ip) || span_equal(key, q->agent)) {
             q->agent = key;
             return true;
@@ -779,9 +779,9 @@ static void close(struct node *n)
 
 static void changed(struct node *n, const struct machine_done *d)
 {
-    consul_blocking_queries_on_applied(n, d);
-    consul_sessions_on_applied(n, d);
-    consul_session_checks_on_applied(n, d);
+    consul_wake_queries_on_kv_changes(n, d);
+    consul_queue_cleanup_of_ended_sessions(n, d);
+    consul_session_checks_apply_kv_changes(n, d);
 }
 
 static bool turn(struct node *n)

@@ -137,7 +137,7 @@ int64_t consul_newest_key_revision(struct node *n);
 void consul_unregister_blocking_query(struct consul_query *q);
 void consul_blocking_queries_open(struct node *n, struct consul_blocking_queries *queries);
 void consul_blocking_queries_close(struct node *n, struct consul_blocking_queries *queries);
-void consul_blocking_queries_on_applied(struct node *n, const struct machine_done *d);
+void consul_wake_queries_on_kv_changes(struct node *n, const struct machine_done *d);
 /* Wakes the queries affected by the last change of `c`, which may be a copy of another region's
  * catalog. */
 void consul_wake_affected_queries(struct node *n, const struct catalog *c);
@@ -211,7 +211,7 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
 /* ---- write.c, entry.c ---- */
 
 void consul_handle_agent_write(struct call *call);
-/* Responds with an error that registry_write has reported. */
+/* Responds with an error that registry_submit_catalog_write has reported. */
 void consul_respond_write_error(struct call *call, enum err e);
 void consul_handle_catalog_write(struct call *call); /* handles catalog/register and /deregister */
 
@@ -256,7 +256,7 @@ void consul_execute_prepared_query(struct consul_query *q, const struct catalog 
 
 /* ---- sessions.c: the leader's cleanup after a session ends ---- */
 
-void consul_sessions_on_applied(struct node *n, const struct machine_done *d);
+void consul_queue_cleanup_of_ended_sessions(struct node *n, const struct machine_done *d);
 bool consul_release_ended_session_locks_step(struct node *n);
 void consul_sessions_close(struct node *n, struct consul_sessions *s);
 
@@ -265,7 +265,7 @@ void consul_sessions_close(struct node *n, struct consul_sessions *s);
 void consul_session_checks_open(struct node *n, struct consul_session_checks *checks);
 void consul_session_checks_close(struct node *n);
 void consul_session_checks_rebuild(struct node *n);
-void consul_session_checks_on_applied(struct node *n, const struct machine_done *d);
+void consul_session_checks_apply_kv_changes(struct node *n, const struct machine_done *d);
 bool consul_evaluate_session_health_checks_step(struct node *n);
 void consul_session_checks_tick(struct node *n);
 /* Finds the instance on Consul node `a` that has the health check `check_id`, on which a session

@@ -392,7 +392,7 @@ static void remove_next(struct call *call, enum err e)
         return;
     }
     struct catalog_write ask = make_write(call, CATALOG_DEREGISTER, id);
-    registry_write(call, &ask, id.len ? remove_next : on_removed);
+    registry_submit_catalog_write(call, &ask, id.len ? remove_next : on_removed);
 }
 
 /* Revokes one session of a node that is being deregistered, and runs again until none is left. This
@@ -423,7 +423,7 @@ static void deregister(struct call *call)
         make_write(call, check ? CATALOG_CHECK_REMOVE : CATALOG_DEREGISTER, entry->service_id);
     ask.check_id = entry->check_id;
     if (check || entry->service_id.len)
-        registry_write(call, &ask, on_removed);
+        registry_submit_catalog_write(call, &ask, on_removed);
     else if (may_remove_node(call))
         end_next_session(consul_of(call), NULL);
     else
@@ -522,8 +522,8 @@ void consul_handle_catalog_write(struct call *call)
         return;
     }
     q->entering = ARENA_NEW(&call->arena, struct consul_registration);
-    q->entering->agent = catalog_agent_key_part_from_node_name(c, q->call.name_space,
-                                                               q->call.entry->node, &call->arena);
+    q->entering->agent =
+        catalog_node_name_to_key_segment(c, q->call.name_space, q->call.entry->node, &call->arena);
     if (q->call.op == CONSUL_CATALOG_DEREGISTER) {
         deregister(call);
         return;

@@ -28,7 +28,7 @@ static bool needs_cleanup(struct node *n, struct span deleted, struct span *key)
     return key->len && consul_kv_key_has_orphaned_metadata(n->machine.kv, *key, &n->turn);
 }
 
-void consul_sessions_on_applied(struct node *n, const struct machine_done *d)
+void consul_queue_cleanup_of_ended_sessions(struct node *n, const struct machine_done *d)
 {
     struct consul_sessions *s = sessions_of(n);
     struct span key;

@@ -233,7 +233,7 @@ void consul_wake_affected_queries(struct node *n, const struct catalog *c)
     }
 }
 
-void consul_blocking_queries_on_applied(struct node *n, const struct machine_done *d)
+void consul_wake_queries_on_kv_changes(struct node *n, const struct machine_done *d)
 {
     for (size_t i = 0; i < d->n_own; i++) {
         const struct kv_version *now = d->own[i].now;

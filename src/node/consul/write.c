@@ -152,5 +152,5 @@ void consul_handle_agent_write(struct call *call)
         CHECK(catalog_parse_status(c->status, &ask.status));
     registry_record_who_registered_checks(call, c->record.checks, c->record.n_checks);
     registry_record_who_registered_checks(call, &c->check, 1);
-    registry_write(call, &ask, on_written);
+    registry_submit_catalog_write(call, &ask, on_written);
 }

@@ -148,7 +148,7 @@ static void tick(struct node *n)
         return;
     uint64_t before = g->seen;
     g->seen = version_of(&n->params);
-    if (geo_is_rtt_learning_enabled(g->now->map) && geo_client_rtts_tick(&g->learner))
+    if (geo_is_rtt_learning_enabled(g->now->map) && geo_client_rtts_sample_and_publish(&g->learner))
         g->learned = true;
     bool due = g->seen != g->tried || (g->learned && loop_now_ms(n->loop) >= g->relearn_ms);
     if (g->seen != before || !due)

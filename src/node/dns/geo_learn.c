@@ -178,7 +178,7 @@ void geo_client_rtts_close(struct geo_client_rtts *rtts)
     buf_close(&rtts->published);
 }
 
-bool geo_client_rtts_tick(struct geo_client_rtts *rtts)
+bool geo_client_rtts_sample_and_publish(struct geo_client_rtts *rtts)
 {
     struct node *n = rtts->node;
     conn_each_socket(n, SAMPLES_PER_SECOND, sample, rtts);

@@ -19,8 +19,8 @@ struct geo_client_rtts {
 void geo_client_rtts_open(struct geo_client_rtts *rtts, struct node *n);
 void geo_client_rtts_close(struct geo_client_rtts *rtts);
 /* True if there are new measurements. */
-bool geo_client_rtts_tick(struct geo_client_rtts *rtts);
+bool geo_client_rtts_sample_and_publish(struct geo_client_rtts *rtts);
 /* Adds the measurements to the map. May run on any thread, but not concurrently with
- * geo_client_rtts_tick. Returns false if the map is full. */
+ * geo_client_rtts_sample_and_publish. Returns false if the map is full. */
 bool geo_client_rtts_add_to_map(const struct geo_client_rtts *rtts, struct geo *geo_map,
                                 struct alloc *alloc);

@@ -239,7 +239,7 @@ static void ask_members(struct survey *s)
     struct node *n = s->request.call->node;
     struct doctor *d = n->state.doctor;
     s->id = ++d->last_id;
-    s->barrier = read_barrier_request(n);
+    s->barrier = read_barrier_begin(n);
     s->asked_us = loop_clock_us();
     s->asked_wall_ms = loop_wall_now_ms();
     s->timer = (struct loop_timer){ .callback = finish_waiting, .context = s };

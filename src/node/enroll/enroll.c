@@ -94,10 +94,10 @@ static void on_end(struct node *n)
 {
     struct enroll *s = n->state.enroll;
     if (s->change)
-        reconfigure_cancel_callback(s->change);
+        reconfigure_detach_done_callback(s->change);
     s->change = NULL;
     if (s->regions.task)
-        region_admin_task_cancel_callback(n, s->regions.task);
+        region_admin_task_detach_done_callback(n, s->regions.task);
     s->regions.task = NULL;
 }
 

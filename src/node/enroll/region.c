@@ -102,7 +102,7 @@ bool enroll_is_region_add_pending(const struct node *n, struct span peer_address
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_table *next = regions_proposed_table(n->machine.regions);
-    if (!t || !next || !regions_yet_to_ack_proposed_table_mask(n->machine.regions))
+    if (!t || !next || !regions_get_missing_acks_for_proposed_table(n->machine.regions))
         return false;
     for (const struct region_info *x = next->regions; x < next->regions + next->n_regions; x++)
         if (lists_address(x, peer_address) && region_find_index_by_name(t, x->name) < 0)
@@ -147,7 +147,7 @@ static void advance_pending_join(struct node *n, const struct kv_version *v,
     if (s->task || loop_now_ms(n->loop) < s->retry_ms)
         return;
     if (next && region_find_index_by_name(next, a->region) >= 0 &&
-        regions_yet_to_ack_proposed_table_mask(n->machine.regions))
+        regions_get_missing_acks_for_proposed_table(n->machine.regions))
         start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
     else if (answers && !t)
         start_change(n, (struct region_change){ REGION_CHANGE_FOUND, .name = a->founder });

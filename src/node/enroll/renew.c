@@ -292,7 +292,7 @@ static void update_currency(struct node *n)
     s->current =
         read_barrier_is_unnecessary(n) || (s->barrier && read_barrier_has_passed(n, s->barrier));
     if (!s->current) {
-        uint64_t barrier = read_barrier_request(n);
+        uint64_t barrier = read_barrier_begin(n);
         s->barrier = s->barrier ? s->barrier : barrier;
     }
 }

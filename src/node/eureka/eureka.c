@@ -14,7 +14,7 @@ void eureka_refuse(struct eureka_query *q, enum err e, const char *detail)
 
 void eureka_respond_not_found(struct eureka_query *q)
 {
-    if (call_read_barrier(&q->request, CALL_AVAILABLE))
+    if (call_pass_or_await_read_barrier(&q->request, CALL_AVAILABLE))
         eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, NULL);
 }
 
@@ -183,7 +183,8 @@ static void store_list(struct node *n, void *context, const struct encoded *resu
     x->zipped = buf_all(&x->response->zipped);
     if (result->err != ERR_OK || x->api->encoding_is_outdated)
         return;
-    response_cache_adopt_worker_response(&x->api->shares, &n->alloc, x->key, x->state, x->response);
+    response_cache_store_response_from_worker(&x->api->shares, &n->alloc, x->key, x->state,
+                                              x->response);
     freeze_list_revision(n, x->began_us);
 }
 
@@ -263,7 +264,7 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                                          : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
-    state[1] ^= catalog_provisional_blocking_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
+    state[1] ^= catalog_blocking_query_index_if_provisional(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
     struct response_cache_entry *s = response_cache_find_or_create_entry(
@@ -298,8 +299,8 @@ static void run(struct call_request *request)
 }
 
 /* Decodes and submits a Eureka request. A write is authorized before its instance is looked up, so
- * a refusal does not reveal whether the instance exists. registry_write applies the rate
- * limits and, for a heartbeat, waits for the read index. */
+ * a refusal does not reveal whether the instance exists. registry_submit_catalog_write applies the
+ * rate limits and, for a heartbeat, waits for the read index. */
 static void decode(struct call *call)
 {
     static const struct call_ops ops = { .run = run, .refused = refused };

@@ -110,9 +110,9 @@ static void on_registered(struct call *call, enum err e)
                                  .service = q->call.app };
     if (e == ERR_OK && !call->provisional && lost_claim(q)) {
         ask.agent = q->agent;
-        registry_write(call, &ask, on_claim_withdrawn);
+        registry_submit_catalog_write(call, &ask, on_claim_withdrawn);
     } else if (e == ERR_OK && q->moved.len) {
-        registry_write(call, &ask, on_old_removed);
+        registry_submit_catalog_write(call, &ask, on_old_removed);
     } else {
         finish(call, e);
     }
@@ -275,7 +275,7 @@ static void begin_register(struct eureka_query *q)
  * another member. */
 static void refuse_renewal(struct eureka_query *q, const char *why)
 {
-    if (call_read_barrier(&q->request, CALL_AVAILABLE))
+    if (call_pass_or_await_read_barrier(&q->request, CALL_AVAILABLE))
         eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, why);
 }
 
@@ -291,7 +291,7 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
                                                 &ask.check_id))
         refuse_renewal(q, "the client has changed it: register it again");
     else if (ask.check_id.len)
-        registry_write(q->owner, &ask, finish);
+        registry_submit_catalog_write(q->owner, &ask, finish);
     else
         finish(q->owner, ERR_OK); /* the instance has no TTL check */
 }
@@ -359,7 +359,7 @@ static void override(struct eureka_query *q, const struct catalog_instance *i)
     ask.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
     if (ask.on)
         ask.text = span_text(eureka_status_text(q->call.status));
-    registry_write(q->owner, &ask, ask.on ? finish : override_up);
+    registry_submit_catalog_write(q->owner, &ask, ask.on ? finish : override_up);
 }
 
 static enum err merge_metadata(struct call *call, const struct catalog_instance *stored,
@@ -387,7 +387,7 @@ void eureka_handle_write(struct eureka_query *q)
     } else if (q->call.op == EUREKA_CANCEL) {
         struct catalog_write ask = make_write(q, i);
         ask.op = CATALOG_DEREGISTER;
-        registry_write(q->owner, &ask, finish);
+        registry_submit_catalog_write(q->owner, &ask, finish);
     } else if (q->call.op == EUREKA_METADATA) {
         modify(q, i, false, merge_metadata);
     } else {

@@ -26,7 +26,7 @@ static void explain_account(struct can_i_evaluation *x)
 static enum err explain_action(struct can_i_evaluation *x, const char **detail)
 {
     const struct can_i_query *q = x->query;
-    enum err e = can_i_build_action(x, detail);
+    enum err e = can_i_translate_query_to_action(x, detail);
     if (e != ERR_OK)
         return e;
     if (auth_enabled(x->node->machine.auth))

@@ -51,7 +51,7 @@ static void check_raw(struct can_i_evaluation *x, struct request r, struct arena
     struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, scratch);
     if (!auth_enabled(x->node->machine.auth))
         user.permits = NULL; /* While authentication is disabled, nobody can override a guard. */
-    bool guarded = guard_raw_write_needs_check(user.links, kv, &r);
+    bool guarded = guards_must_check_raw_kv_write(user.links, kv, &r);
     if (guarded && puts_below(&r, KEYS_FLAGSET))
         r.put.value = links_define_referenced_rules(user.links, scratch);
     enum guard_raw_verdict verdict =
@@ -96,7 +96,7 @@ static void check_approval(struct can_i_evaluation *x)
         return;
     struct config_callbacks user = *config_make_user_callbacks(x->node, x->query->user, x->arena);
     const struct kv *kv = x->node->machine.kv;
-    bool drafts = draft_caller_approval_would_count_for_key(&user, kv, x->action.key, x->arena);
+    bool drafts = draft_caller_is_valid_approver_of_key(&user, kv, x->action.key, x->arena);
     enum wave_approval waves =
         rollout_check_caller_may_approve_waves(&user, kv, x->action.key, x->arena);
     if (drafts && waves == WAVES_REFUSED)

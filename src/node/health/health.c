@@ -28,7 +28,7 @@ static bool may_keep_house(const struct node *n)
 static void tick(struct node *n)
 {
     heartbeat_request_last_seen_from_peers(n);
-    registry_align_members_blocking_indexes(n);
+    registry_sync_consul_indexes_across_members(n);
     if (may_keep_house(n))
         registry_purge_expired_instances_step(n);
 }
@@ -46,7 +46,7 @@ static bool turn(struct node *n)
 
 static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
-    return heartbeat_on_peer_frame(n, from, f) || probers_on_peer_frame(n, from, f);
+    return heartbeat_on_peer_frame(n, from, f) || probers_receive_results_from_peer(n, from, f);
 }
 
 static bool open(struct node *n)
@@ -54,7 +54,7 @@ static bool open(struct node *n)
     struct health_checks *d = n->state.health = mem_zero(&n->alloc, sizeof(*d));
     char why[NETWORKS_WHY_MAX];
     d->catalog = registry_mutable_catalog(n);
-    heartbeat_open(n);
+    heartbeat_init_ttl_tracking(n);
     probers_open(n);
     if (networks_parse_cidr_list(n->params.probe_allow, &d->probed, why))
         return true;
@@ -72,7 +72,7 @@ static void close(struct node *n)
 {
     struct health_checks *d = n->state.health;
     CHECK(!d->probes && !d->n_probes);
-    heartbeat_close(n);
+    heartbeat_free_ttl_tracking(n);
     probers_close(n);
     mem_free(&n->alloc, d, sizeof(*d));
 }

@@ -43,16 +43,16 @@ struct heartbeats {
     struct loop_timer timer;
 };
 
-void heartbeat_open(struct node *n);
-void heartbeat_close(struct node *n);
+void heartbeat_init_ttl_tracking(struct node *n);
+void heartbeat_free_ttl_tracking(struct node *n);
 void heartbeat_restart_ttl_tracking(struct node *n); /* called when the catalog is rebuilt */
 bool heartbeat_expire_ttl_checks_step(struct node *n);
 void heartbeat_request_last_seen_from_peers(struct node *n);
 bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Handles the result of probing the port of an instance whose TTL has expired. t is NULL if
  * the check no longer exists. */
-void heartbeat_on_port_probe_after_ttl_expiry(struct node *n, struct catalog_check_timer *t,
-                                              enum catalog_status status);
+void heartbeat_extend_or_expire_ttl_after_probe(struct node *n, struct catalog_check_timer *t,
+                                                enum catalog_status status);
 
 /* ---- probe.c: running one health check on this member ---- */
 
@@ -61,9 +61,10 @@ enum { PROBES_MAX = 1000 }; /* concurrent probes */
 struct probe;
 struct tls_context;
 /* Starts the check at index `check_index` of an instance. With port_only, only tests whether the
- * instance's port accepts connections. probers_on_result receives the outcome, possibly before this
- * returns. Must not be called while PROBES_MAX probes are running. Returns false, with no outcome,
- * while the first DNS lookup of the target's host name is running; port_only needs no lookup. */
+ * instance's port accepts connections. probers_report_result_if_needed receives the outcome,
+ * possibly before this returns. Must not be called while PROBES_MAX probes are running. Returns
+ * false, with no outcome, while the first DNS lookup of the target's host name is running;
+ * port_only needs no lookup. */
 bool probe_begin(struct node *n, const struct catalog_instance *i, size_t check_index,
                  bool port_only);
 void probe_cancel_all(struct node *n);
@@ -92,8 +93,8 @@ struct probers {
 void probers_open(struct node *n);
 void probers_close(struct node *n);
 bool probers_run_due_checks_step(struct node *n);
-bool probers_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
-void probers_on_result(struct node *n, struct catalog_probe_report *report);
+bool probers_receive_results_from_peer(struct node *n, uint64_t from, const struct peer_frame *f);
+void probers_report_result_if_needed(struct node *n, struct catalog_probe_report *report);
 
 /* ---- the subsystem's state ---- */
 

@@ -157,7 +157,7 @@ void probe_finish(struct probe *p, enum catalog_status status, bool silent, stru
     p->found.silent = silent && status == CATALOG_CRITICAL;
     p->found.output = buf_all(&b);
     (void)follow_registration(p);
-    probers_on_result(n, &p->found);
+    probers_report_result_if_needed(n, &p->found);
     buf_close(&b);
     close_probe(p);
 }

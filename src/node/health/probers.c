@@ -138,8 +138,8 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
         return c->second;
-    if (catalog_mass_failure_guard_admit_timeout(d->guard, i, registry_clock_excluding_stalls_ms(n),
-                                                 loop_wall_ms(n->loop)))
+    if (catalog_mass_failure_guard_try_admit_failure(
+            d->guard, i, registry_clock_excluding_stalls_ms(n), loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
     return catalog_pick_prober_to_confirm_timeout(d->catalog, i, from);
@@ -192,7 +192,7 @@ static void flush_results(struct node *n)
     buf_shrink(&d->probers.found, PROBERS_BYTES);
 }
 
-void probers_on_result(struct node *n, struct catalog_probe_report *report)
+void probers_report_result_if_needed(struct node *n, struct catalog_probe_report *report)
 {
     struct health_checks *d = n->state.health;
     struct catalog_key_parts place;
@@ -202,7 +202,7 @@ void probers_on_result(struct node *n, struct catalog_probe_report *report)
         registry_catalog(n) ? catalog_find_instance_by_key(d->catalog, &place) : NULL;
     struct catalog_check_timer *t = catalog_find_check_timer(i, report->at);
     if (report->look && !registry_is_in_provisional_write_mode(n)) {
-        heartbeat_on_port_probe_after_ttl_expiry(n, t, report->status);
+        heartbeat_extend_or_expire_ttl_after_probe(n, t, report->status);
         return;
     }
     if (t)
@@ -231,7 +231,8 @@ void probers_on_result(struct node *n, struct catalog_probe_report *report)
         flush_results(n);
 }
 
-bool probers_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *frame)
+bool probers_receive_results_from_peer(struct node *n, uint64_t from,
+                                       const struct peer_frame *frame)
 {
     struct catalog_probe_report f;
     struct span in = frame->probed.found;

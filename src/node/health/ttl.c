@@ -240,9 +240,9 @@ static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
     const struct catalog_instance *i = t->instance;
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
-           (alone || catalog_mass_failure_guard_admit_timeout(d->guard, i,
-                                                              registry_clock_excluding_stalls_ms(n),
-                                                              loop_wall_ms(n->loop)));
+           (alone ||
+            catalog_mass_failure_guard_try_admit_failure(
+                d->guard, i, registry_clock_excluding_stalls_ms(n), loop_wall_ms(n->loop)));
 }
 
 /* Returns how long the check's expiry has been postponed, or 0 if it is not postponed. The start
@@ -304,8 +304,8 @@ static void handle_overdue(struct node *n, struct catalog_check_timer *t)
     }
 }
 
-void heartbeat_on_port_probe_after_ttl_expiry(struct node *n, struct catalog_check_timer *t,
-                                              enum catalog_status status)
+void heartbeat_extend_or_expire_ttl_after_probe(struct node *n, struct catalog_check_timer *t,
+                                                enum catalog_status status)
 {
     struct health_checks *d = n->state.health;
     const struct catalog_instance *i = t ? t->instance : NULL;
@@ -417,14 +417,14 @@ void heartbeat_request_last_seen_from_peers(struct node *n)
         request_all_ages(n);
 }
 
-void heartbeat_open(struct node *n)
+void heartbeat_init_ttl_tracking(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
     h->timer = (struct loop_timer){ .callback = health_wake_event_loop };
     buf_open(&h->told, &n->alloc);
 }
 
-void heartbeat_close(struct node *n)
+void heartbeat_free_ttl_tracking(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
     loop_timer_clear(n->loop, &h->timer);

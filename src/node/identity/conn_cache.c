@@ -28,7 +28,7 @@ void login_cache_credential_on_conn(struct call *call, struct span credential, i
     p->until_ms = until_ms < trust ? until_ms : trust;
 }
 
-bool login_use_conn_cache(struct call *call, struct span credential)
+bool login_authenticate_from_conn_cache(struct call *call, struct span credential)
 {
     const struct proven *p = &call->from->proven;
     struct node *n = call->node;

@@ -201,7 +201,7 @@ static int64_t vault_token_end_ms(struct node *n, struct span key)
 /* Encodes a struct bearer_origin that identifies the caller's credential, so that it can later be
  * checked for revocation. Its ends_ms is the time after which that check no longer works, because
  * the cluster forgets or refuses an expired credential. */
-struct span credential_encode_secret_free_reference(struct call *call)
+struct span credential_encode_non_secret_reference(struct call *call)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;

@@ -78,7 +78,7 @@ static void close(struct node *n)
 
 static void authorized(struct node *n, const struct reply *reply)
 {
-    deleted_users_on_auth_applied(n, reply);
+    deleted_users_record_delete_or_recreate(n, reply);
     login_on_auth_applied(n, reply);
 }
 
@@ -98,7 +98,7 @@ static void on_keys_changed(struct node *n, const struct machine_done *d)
 static bool on_iteration(struct node *n)
 {
     if (!n->state.identity->logins.caught_up_ms)
-        token_update_caught_up_time(n);
+        login_record_when_replica_was_caught_up(n);
     initial_root_user_setup_step(n);
     return login_resume_waiting_calls(n);
 }
@@ -106,7 +106,7 @@ static bool on_iteration(struct node *n)
 static void on_tick(struct node *n)
 {
     n->state.identity->initial_root.paused = false;
-    token_update_caught_up_time(n);
+    login_record_when_replica_was_caught_up(n);
     login_tick(n);
     revocations_tick(n);
     client_tokens_delete_expired(n);
@@ -131,7 +131,7 @@ const struct subsystem identity_subsystem = { .name = "identity",
                                               .installed = installed,
                                               .iteration = on_iteration,
                                               .tick = on_tick,
-                                              .frame = token_use_on_frame,
+                                              .frame = token_extend_ttl_when_used_on_peer,
                                               .measure = measure };
 
 int64_t login_token_ttl_ms(const struct node *n)

@@ -252,7 +252,7 @@ struct bearer_origin credential_make_token_origin_from_password(struct node *n, 
 int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t);
 /* Returns bytes that identify the call's credential but contain no secret, allocated in the call's
  * arena. They are empty if the call has no credential that this cluster could revoke. */
-struct span credential_encode_secret_free_reference(struct call *call);
+struct span credential_encode_non_secret_reference(struct call *call);
 /* True if the credential that `reference` identifies has been revoked, or had already expired when
  * `user` presented it at presented_at_ms (Unix milliseconds). A later expiry is not a
  * revocation. */

@@ -63,7 +63,7 @@ static void catch_up(struct call *call, int64_t wait_ms)
 {
     if (call->caller.fence || replica_cluster(call->node)->alone)
         return;
-    call->caller.fence = read_barrier_request(call->node);
+    call->caller.fence = read_barrier_begin(call->node);
     wait_at_most(call, wait_ms);
 }
 
@@ -364,7 +364,7 @@ static enum err authenticate(struct call *call, struct span said, bool may_wait)
     bool ours = call->node->state.identity->logins.key != NULL;
     if (!c->basic && span_starts(said, SPAN(BEARER_PREFIX)))
         return authenticate_vault_token(call, said);
-    if (!c->exchanged && login_use_conn_cache(call, said))
+    if (!c->exchanged && login_authenticate_from_conn_cache(call, said))
         return ERR_OK;
     if (c->basic)
         return authenticate_basic(call, said);
@@ -762,7 +762,7 @@ void login_on_auth_applied(struct node *n, const struct reply *reply)
 {
     struct logins *l = &n->state.identity->logins;
     if (reply->type == REQUEST_AUTHENTICATE) {
-        token_on_issued(n, reply);
+        login_cache_newly_issued_token(n, reply);
         return;
     }
     l->generation++;

@@ -120,12 +120,12 @@ bool login_resume_waiting_calls(struct node *n);
 void login_tick(struct node *n);
 
 /* Adds the simple token of an applied login, unless it has already expired. */
-void token_on_issued(struct node *n, const struct reply *reply);
+void login_cache_newly_issued_token(struct node *n, const struct reply *reply);
 /* Updates caught_up_ms. It must not be called while an entry is being applied. */
-void token_update_caught_up_time(struct node *n);
+void login_record_when_replica_was_caught_up(struct node *n);
 /* Restarts a simple token's idle time, here and at the other members. */
 void token_record_use(struct node *n, struct proof *p);
-bool token_use_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+bool token_extend_ttl_when_used_on_peer(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* Returns in *user the owner of the Vault token string, or ERR_AUTH_TOKEN if the token is not
  * valid. */
@@ -151,7 +151,7 @@ uint64_t login_issuer_id(const struct node *n);
 uint64_t credential_password_id(const struct node *n, struct span user);
 
 /* Authenticates the call if the credential is cached on its connection, and then returns true. */
-bool login_use_conn_cache(struct call *call, struct span credential);
+bool login_authenticate_from_conn_cache(struct call *call, struct span credential);
 /* login_cache_credential_on_conn caches a valid credential on the call's connection.
  * login_hash_credential computes the salted hash under which the node caches a verified
  * credential. */

@@ -37,7 +37,7 @@ struct login {
     char hash[AUTH_HASH_MAX + 1]; /* output for LOGIN_HASH, otherwise input */
     uint64_t revision;            /* auth revision at which hash was looked up */
     struct login_guess guess;
-    bool slow_path; /* see login_throttle_charge_guess */
+    bool slow_path; /* see login_throttle_count_password_attempt */
     int64_t wall_ms;
     const struct key *key; /* if set, signs a token when the password is correct */
     int64_t ttl_ms;
@@ -375,9 +375,9 @@ static struct login_guess make_guess(struct call *call, struct span user, struct
 
 static bool charge_guess(struct node *n, struct login_guess g)
 {
-    return login_throttle_charge_guess(&n->state.identity->logins.tries, g,
-                                       (uint32_t)n->params.login_failures_max,
-                                       loop_now_ms(n->loop));
+    return login_throttle_count_password_attempt(&n->state.identity->logins.tries, g,
+                                                 (uint32_t)n->params.login_failures_max,
+                                                 loop_now_ms(n->loop));
 }
 
 /* Returns ERR_LOGIN_TRIES if this user or address has failed too often to try now. */
@@ -420,7 +420,7 @@ enum err login_throttle_basic_credential(struct call *call, struct span user, st
         *use_cache = false;
     if (!*use_cache || !g.who)
         return e;
-    login_throttle_refund_guess(tries, g, now);
+    login_throttle_refund_password_attempt(tries, g, now);
     /* A success also resets the count of failures, so a busy client must not record every one. */
     if (!login_throttle_has_recent_success(tries, g.who, now))
         login_throttle_record_success(tries, g.who, now);
@@ -434,7 +434,7 @@ static void record_attempt(struct login *l, enum err e)
     if (!l->guess.who)
         return;
     if (e == ERR_OK) {
-        login_throttle_refund_guess(tries, l->guess, now);
+        login_throttle_refund_password_attempt(tries, l->guess, now);
         /* On the slow path, each request of a busy client would reset the count of failures. */
         if (!l->slow_path || !login_throttle_has_recent_success(tries, l->guess.who, now))
             login_throttle_record_success(tries, l->guess.who, now);

@@ -72,8 +72,8 @@ static uint32_t count_guesses(const struct login_throttle *t, uint64_t key, int6
     return p && now_ms - p->since_ms < THROTTLE_WINDOW_MS ? p->wrong : 0;
 }
 
-bool login_throttle_charge_guess(struct login_throttle *t, struct login_guess g, uint32_t max,
-                                 int64_t now_ms)
+bool login_throttle_count_password_attempt(struct login_throttle *t, struct login_guess g,
+                                           uint32_t max, int64_t now_ms)
 {
     if (!max)
         return true;
@@ -95,7 +95,8 @@ bool login_throttle_charge_guess(struct login_throttle *t, struct login_guess g,
     return true;
 }
 
-void login_throttle_refund_guess(struct login_throttle *t, struct login_guess g, int64_t now_ms)
+void login_throttle_refund_password_attempt(struct login_throttle *t, struct login_guess g,
+                                            int64_t now_ms)
 {
     const uint64_t keys[] = { g.what, g.who, g.where };
     if (!count_guesses(t, g.what, now_ms))

@@ -49,7 +49,9 @@ bool login_throttle_has_recent_success(const struct login_throttle *t, uint64_t 
  *
  * A caller who gets no fast answer knows that the guess is wrong, and can disconnect before it
  * counts as a failure. So a guess is counted here on arrival, with the same limits as failures.
- * Repeating it costs nothing, and login_throttle_refund_guess takes it back if it proves right. */
-bool login_throttle_charge_guess(struct login_throttle *t, struct login_guess g, uint32_t max,
-                                 int64_t now_ms);
-void login_throttle_refund_guess(struct login_throttle *t, struct login_guess g, int64_t now_ms);
+ * Repeating it costs nothing, and login_throttle_refund_password_attempt takes it back if it proves
+ * right. */
+bool login_throttle_count_password_attempt(struct login_throttle *t, struct login_guess g,
+                                           uint32_t max, int64_t now_ms);
+void login_throttle_refund_password_attempt(struct login_throttle *t, struct login_guess g,
+                                            int64_t now_ms);

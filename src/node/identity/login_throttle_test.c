@@ -50,15 +50,16 @@ TEST(tries_on_the_fast_path_are_limited_per_user)
     const struct login_guess right = { 1, 2, 3 };
     for (uint64_t wrong = 10; wrong < 13; wrong++) {
         for (int i = 0; i < 1000; i++)
-            EXPECT(login_throttle_charge_guess(&t, right, 3, 1));
+            EXPECT(login_throttle_count_password_attempt(&t, right, 3, 1));
         for (int i = 0; i < 1000; i++)
-            login_throttle_refund_guess(&t, right, 1);
-        EXPECT(login_throttle_charge_guess(&t, (struct login_guess){ 1, 2, wrong }, 3, 1));
+            login_throttle_refund_password_attempt(&t, right, 1);
+        EXPECT(
+            login_throttle_count_password_attempt(&t, (struct login_guess){ 1, 2, wrong }, 3, 1));
     }
-    EXPECT(!login_throttle_charge_guess(&t, right, 3, 1));
-    login_throttle_refund_guess(&t, right, 1);
-    EXPECT(!login_throttle_charge_guess(&t, right, 3, 1));
-    EXPECT(login_throttle_charge_guess(&t, right, 3, 1 + THROTTLE_WINDOW_MS));
+    EXPECT(!login_throttle_count_password_attempt(&t, right, 3, 1));
+    login_throttle_refund_password_attempt(&t, right, 1);
+    EXPECT(!login_throttle_count_password_attempt(&t, right, 3, 1));
+    EXPECT(login_throttle_count_password_attempt(&t, right, 3, 1 + THROTTLE_WINDOW_MS));
 }
 
 TEST(tries_on_the_fast_path_are_limited_per_address)
@@ -67,7 +68,7 @@ TEST(tries_on_the_fast_path_are_limited_per_address)
     login_throttle_record_success(&t, 2, 1);
     for (uint64_t i = 0; i < 100; i++) {
         struct login_guess g = { 1, 100 + i, 200 + i };
-        EXPECT(login_throttle_charge_guess(&t, g, 1, 1) == (i < THROTTLE_ADDRESS_FACTOR));
+        EXPECT(login_throttle_count_password_attempt(&t, g, 1, 1) == (i < THROTTLE_ADDRESS_FACTOR));
     }
-    EXPECT(login_throttle_charge_guess(&t, (struct login_guess){ 1, 2, 3 }, 1, 1));
+    EXPECT(login_throttle_count_password_attempt(&t, (struct login_guess){ 1, 2, 3 }, 1, 1));
 }

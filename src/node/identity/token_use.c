@@ -6,7 +6,7 @@
  * traffic. They may therefore expire the token up to a tenth of its TTL early. */
 enum { REPORTS_PER_TTL = 10 };
 
-void token_update_caught_up_time(struct node *n)
+void login_record_when_replica_was_caught_up(struct node *n)
 {
     if (replica_has_caught_up_once(n))
         n->state.identity->logins.caught_up_ms = loop_lasting_ms() - replica_staleness_ms(n);
@@ -17,7 +17,7 @@ void token_update_caught_up_time(struct node *n)
  *
  * The age is computed from the wall clocks of two members, so clock skew can inflate it. It is
  * therefore capped at this member's replication lag, if the lag is known. */
-void token_on_issued(struct node *n, const struct reply *reply)
+void login_cache_newly_issued_token(struct node *n, const struct reply *reply)
 {
     struct logins *l = &n->state.identity->logins;
     int64_t age_ms = loop_wall_ms(n->loop) - reply->login.made_ms;
@@ -49,7 +49,7 @@ void token_record_use(struct node *n, struct proof *p)
 
 /* Restarts a token's idle timeout when another member reports that the token was used. Unknown
  * tokens are ignored, so a delayed report cannot bring back a revoked token. */
-bool token_use_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+bool token_extend_ttl_when_used_on_peer(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     (void)from;
     if (f->type != PEER_TOKEN_USED)

@@ -45,7 +45,7 @@ struct mesh {
     struct arena memory;
     int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* next due time of each periodic task */
 
-    /* The value of xds_session_status_change_counter when the summary of this member's xDS clients
+    /* The value of xds_count_session_status_changes when the summary of this member's xDS clients
      * was last stored. */
     uint64_t seen_version;
     int64_t seen_ms;
@@ -116,7 +116,7 @@ void mesh_commit_and_respond(struct mesh_call *c, const struct txn *t);
 
 /* ---- overview.c ---- */
 
-enum err mesh_handle_overview(struct mesh_call *c);
+enum err mesh_write_overview_json(struct mesh_call *c);
 enum err mesh_explain_whether_caller_is_allowed(struct mesh_call *c);
 
 /* ---- authority.c ---- */

@@ -43,7 +43,7 @@ static void write_config(struct mesh_call *c, const struct kv_version *v)
     jsonw_object(&c->w);
     jsonw_put_text(&c->w, "config", key);
     jsonw_put_text(&c->w, "service", mesh_format_name("", name, &c->arena));
-    jsonw_put_number(&c->w, "version", kv_cumulative_version(v));
+    jsonw_put_number(&c->w, "version", kv_version_counted_across_deletes(v));
     jsonw_put_text_if_set(&c->w, "invalid", fault);
     if (kind == MESH_IS_TRAFFIC) {
         xds_load_traffic_config(c->node->machine.kv, name, &c->arena, &t, &source);
@@ -57,7 +57,7 @@ static void write_config(struct mesh_call *c, const struct kv_version *v)
     arena_reset(&c->arena);
 }
 
-enum err mesh_handle_overview(struct mesh_call *c)
+enum err mesh_write_overview_json(struct mesh_call *c)
 {
     struct kv_range_result found;
     if (c->node->state.mesh->has_authority)

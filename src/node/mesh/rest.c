@@ -39,7 +39,7 @@ static bool dates_the_ca(enum mesh_verb verb)
 static void run(struct call_request *request)
 {
     static enum err (*const verbs[])(struct mesh_call *) = {
-        [MESH_OVERVIEW] = mesh_handle_overview,
+        [MESH_OVERVIEW] = mesh_write_overview_json,
         [MESH_EXPLAIN] = mesh_explain_whether_caller_is_allowed,
         [MESH_TRUST] = mesh_get_trust_bundle,
         [MESH_CERTIFICATE] = mesh_issue_certificate,

@@ -265,7 +265,7 @@ static void on_open(void *context, struct runner *runner, struct loop *loop)
 
 static enum runner_next on_iteration(void *context)
 {
-    return io_thread_iterate(((struct net_thread *)context)->far);
+    return io_thread_run_loop_iteration(((struct net_thread *)context)->far);
 }
 
 void net_thread_start(struct net_thread *t, struct net *net, int handshakers)

@@ -236,7 +236,7 @@ static bool exchange(struct io_thread *f)
     return more;
 }
 
-enum runner_next io_thread_iterate(struct io_thread *thread)
+enum runner_next io_thread_run_loop_iteration(struct io_thread *thread)
 {
     bool more = exchange(thread);
     while (!thread->ending && thread->unheard > NET_BACKLOG_BYTES_MAX &&

@@ -39,8 +39,8 @@ bool heartbeat_flush_to_members(struct node *n)
     return true;
 }
 
-void heartbeat_record_from_client(struct node *n, const struct catalog_instance *i,
-                                  size_t check_index)
+void registry_record_client_heartbeat(struct node *n, const struct catalog_instance *i,
+                                      size_t check_index)
 {
     struct registry *d = n->state.registry;
     n->metrics.heartbeats++;

@@ -42,12 +42,12 @@ void registry_propose_service_list_hash_updates(struct node *n)
     d->lists_due = replica_propose_txn(n, &t) != ERR_OK;
 }
 
-void registry_align_members_blocking_indexes(struct node *n)
+void registry_sync_consul_indexes_across_members(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
     if (!registry_catalog(n) || !replica_leader_id(n))
         return;
-    catalog_build_txn_to_align_blocking_index(n->state.registry->catalog, &t);
+    catalog_build_txn_to_sync_consul_indexes(n->state.registry->catalog, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "cannot realign the indexes of queries", "count=%zu", t.n_ops);
 }

@@ -138,7 +138,7 @@ static void on_read_index(struct waiter *t, enum err e)
     request_ages(m->node);
 }
 
-void registry_journal_merge_tick(struct node *n)
+void registry_continue_merging_provisional_writes(struct node *n)
 {
     static const struct waiter_ops ops = { .read = on_read_index };
     struct merging *m = merging_of(n);
@@ -167,7 +167,7 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     struct provisional *writes = registry_get_provisional_writes(n);
     int64_t wall_ms = loop_wall_now_ms();
     buf_open(&ages, &n->alloc);
-    provisional_answer_peer_write_time_query(writes, a->versions, &ages);
+    provisional_encode_write_ages_for_peer(writes, a->versions, &ages);
     if (peers_protocol_version(n, to) >= peer_since(f.type)) {
         f.arrivals_dated = (struct peer_arrivals_dated){
             .asked_ms = a->asked_ms, .wall_ms = wall_ms, .behind = behind, .ages = buf_all(&ages)
@@ -204,12 +204,13 @@ static void receive_ages(struct node *n, uint64_t from, const struct peer_arriva
     struct partition_peer *p = registry_find_peer_merge_state(n, from);
     if (!p || (a->asked_ms && (uint64_t)loop_lasting_ms() - a->asked_ms > PARTITION_REPLY_MS))
         return;
-    provisional_apply_peer_write_times(registry_get_provisional_writes(n), a->ages, since_ms);
+    provisional_record_write_ages_from_peer(registry_get_provisional_writes(n), a->ages, since_ms);
     if (a->asked_ms && !a->behind)
         p->answered_ms = (int64_t)a->asked_ms;
 }
 
-bool registry_merge_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+bool registry_exchange_write_ages_with_peer(struct node *n, uint64_t from,
+                                            const struct peer_frame *f)
 {
     if (f->type == PEER_ARRIVALS_ASK) {
         send_ages(n, from, &f->arrivals_ask);

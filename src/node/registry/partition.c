@@ -53,7 +53,7 @@ struct provisional *registry_get_mutable_provisional_writes(struct node *n)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
     if (self)
-        provisional_set_own_member_list_position(state(n)->entries,
+        provisional_set_position_of_local_member(state(n)->entries,
                                                  (uint8_t)(self - replica_cluster(n)->members + 1));
     registry_advance_clock_excluding_stalls(n);
     catalog_set_replaying_log(n->state.registry->catalog, false);
@@ -181,7 +181,7 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     else if (f->type == PEER_JOURNAL)
         receive_entries(n, registry_find_peer_merge_state(n, from), &f->journal);
     else if (!has_delayed_ages(n, from, f))
-        return registry_merge_on_peer_frame(n, from, f);
+        return registry_exchange_write_ages_with_peer(n, from, f);
     return true;
 }
 
@@ -199,10 +199,11 @@ void registry_record_write_time_for_merge(struct node *n, const struct catalog_w
                                           const struct catalog_key_parts *key_parts,
                                           int64_t accepted_ms, bool write_was_noop)
 {
-    provisional_record_health_check_edit_time(registry_get_provisional_writes(n), w, key_parts,
-                                              accepted_ms);
-    provisional_record_write_accept_time(registry_get_provisional_writes(n), w->op, key_parts,
-                                         accepted_ms, write_was_noop ? &state(n)->ages : NULL);
+    provisional_record_when_check_was_edited(registry_get_provisional_writes(n), w, key_parts,
+                                             accepted_ms);
+    provisional_record_when_write_was_accepted(registry_get_provisional_writes(n), w->op, key_parts,
+                                               accepted_ms,
+                                               write_was_noop ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
@@ -227,8 +228,8 @@ void registry_record_ttl_update_time_for_merge(struct node *n, const struct cata
                                                int64_t accepted_ms)
 {
     bool shares = w->status != CATALOG_PASSING && lacks_a_member(n);
-    provisional_record_ttl_update_time(registry_get_provisional_writes(n), w, key_parts,
-                                       accepted_ms, shares ? &state(n)->ages : NULL);
+    provisional_record_when_ttl_check_was_updated(registry_get_provisional_writes(n), w, key_parts,
+                                                  accepted_ms, shares ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
@@ -256,7 +257,7 @@ void registry_record_heartbeat_for_merge(struct node *n, const struct catalog_in
 {
     state(n)->good += !replica_leader_id(n);
     if (!registry_has_no_provisional_writes(n))
-        provisional_on_heartbeat(registry_get_provisional_writes(n), i);
+        provisional_record_instance_heartbeat(registry_get_provisional_writes(n), i);
 }
 
 bool registry_try_handle_probe_result_locally(struct node *n, const struct catalog_instance *i,
@@ -266,7 +267,7 @@ bool registry_try_handle_probe_result_locally(struct node *n, const struct catal
     bool good = report->status != CATALOG_CRITICAL,
          uncommitted = kv_is_standalone_version(i->record);
     if (good && !report->look && uncommitted)
-        provisional_on_heartbeat(registry_get_provisional_writes(n), i);
+        provisional_record_instance_heartbeat(registry_get_provisional_writes(n), i);
     if (!registry_is_in_provisional_write_mode(n))
         return uncommitted;
     *(good ? &p->good : &p->bad) += 1;
@@ -296,7 +297,7 @@ static void tick(void *context)
     registry_journal_start_disk_write(n);
     if (replica_leader_id(n)) {
         p->good = p->bad = 0;
-        registry_journal_merge_tick(n);
+        registry_continue_merging_provisional_writes(n);
         return;
     }
     p->no_leader_ms = loop_lasting_ms();
@@ -323,8 +324,8 @@ static void changed(struct node *n, const struct machine_done *d)
     if (!registry_allows_provisional_writes(n) && registry_has_no_provisional_writes(n))
         return;
     bool fresh = replica_is_caught_up(n) && !may_be_delayed(n, state(n)->merging.since_ms);
-    provisional_on_kv_changes(registry_get_provisional_writes(n), d->own, d->n_own, fresh,
-                              &state(n)->ages);
+    provisional_update_writes_after_commit(registry_get_provisional_writes(n), d->own, d->n_own,
+                                           fresh, &state(n)->ages);
     send_ages(n);
     if (!registry_has_no_provisional_writes(n))
         arm_timer(n);
@@ -332,7 +333,7 @@ static void changed(struct node *n, const struct machine_done *d)
 
 static void rebuild(struct node *n)
 {
-    provisional_on_catalog_rebuild(state(n)->entries);
+    provisional_reset_overlay_for_catalog_rebuild(state(n)->entries);
 }
 
 static void measure(struct node *n, struct gauges *g)

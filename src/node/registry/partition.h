@@ -58,8 +58,9 @@ struct merging {
     size_t proposals; /* proposals in flight */
 };
 
-void registry_journal_merge_tick(struct node *n);
-bool registry_merge_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+void registry_continue_merging_provisional_writes(struct node *n);
+bool registry_exchange_write_ages_with_peer(struct node *n, uint64_t from,
+                                            const struct peer_frame *f);
 
 /* ---- partition.c ---- */
 

@@ -71,13 +71,14 @@ const char *registry_validate_checks(struct node *n, const struct catalog_record
  * catalog_build_write_txn, or the reason why the write or the caller was refused. Whatever `write`
  * points to must live as long as the call. */
 typedef void registry_done(struct call *call, enum err e);
-void registry_write(struct call *call, const struct catalog_write *write, registry_done *done);
+void registry_submit_catalog_write(struct call *call, const struct catalog_write *write,
+                                   registry_done *done);
 /* Returns a more specific text for the error of a write, or NULL. */
 const char *registry_explain_write_error(const struct call *call, enum err e);
 
-/* Like registry_write, for a write that is derived from the stored instance. Before each attempt,
- * `revise` derives it again from `stored`, which is NULL if the instance is not registered. It must
- * not change which instance the write names. An error ends the write. */
+/* Like registry_submit_catalog_write, for a write that is derived from the stored instance. Before
+ * each attempt, `revise` derives it again from `stored`, which is NULL if the instance is not
+ * registered. It must not change which instance the write names. An error ends the write. */
 typedef enum err registry_revise(struct call *call, const struct catalog_instance *stored,
                                  struct catalog_write *write);
 void registry_read_modify_write(struct call *call, const struct catalog_write *write,
@@ -121,7 +122,7 @@ bool registry_try_handle_probe_result_locally(struct node *n, const struct catal
 /* Proposes writes that make the blocking indexes (X-Consul-Index) equal on all members again.
  * Provisional writes can raise this member's indexes above those of the others. Call it every
  * second on each member. */
-void registry_align_members_blocking_indexes(struct node *n);
+void registry_sync_consul_indexes_across_members(struct node *n);
 /* Call these two functions only on the leader, once the catalog is ready. */
 void registry_propose_service_list_hash_updates(struct node *n);
 void registry_purge_expired_instances_step(struct node *n);

@@ -22,8 +22,8 @@ bool registry_is_loopback(const struct catalog_address *a);
 /* ---- heartbeat.c ---- */
 
 /* Records a client's heartbeat for the check at index `check_index`. */
-void heartbeat_record_from_client(struct node *n, const struct catalog_instance *i,
-                                  size_t check_index);
+void registry_record_client_heartbeat(struct node *n, const struct catalog_instance *i,
+                                      size_t check_index);
 /* true if it queued frames for the other members */
 bool heartbeat_flush_to_members(struct node *n);
 

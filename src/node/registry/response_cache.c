@@ -143,9 +143,9 @@ static void move_buffer(struct buf *from, struct buf *to)
     buf_open(from, from->alloc);
 }
 
-void response_cache_adopt_worker_response(struct response_cache *cache, struct alloc *alloc,
-                                          struct span key, const uint64_t data_version[2],
-                                          struct worker_response *r)
+void response_cache_store_response_from_worker(struct response_cache *cache, struct alloc *alloc,
+                                               struct span key, const uint64_t data_version[2],
+                                               struct worker_response *r)
 {
     bool miss;
     struct response_cache_entry *s =

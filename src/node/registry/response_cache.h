@@ -51,6 +51,6 @@ void worker_response_gzip(struct worker_response *r);
 void worker_response_close(struct worker_response *r);
 /* Moves the buffers of `r` into the cache, without copying their bytes. Spans of them stay valid
  * until the cache is changed again. */
-void response_cache_adopt_worker_response(struct response_cache *cache, struct alloc *alloc,
-                                          struct span key, const uint64_t data_version[2],
-                                          struct worker_response *r);
+void response_cache_store_response_from_worker(struct response_cache *cache, struct alloc *alloc,
+                                               struct span key, const uint64_t data_version[2],
+                                               struct worker_response *r);

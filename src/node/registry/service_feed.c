@@ -388,7 +388,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     s->n++;
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
     fall_behind(n, u);
-    if (call_iteration_time_share_is_spent(n))
+    if (call_event_loop_budget_is_spent(n))
         begin_pass(n);
     else
         try_to_catch_up(n, u);

@@ -150,7 +150,7 @@ static void reset_ttl_check(struct call *call, enum err e)
     if (e != ERR_OK)
         refuse_write(call, e);
     else
-        registry_write(call, &ask, on_registered);
+        registry_submit_catalog_write(call, &ask, on_registered);
 }
 
 static const struct catalog_instance *find_instance_with_ttl(struct call *call)
@@ -215,7 +215,7 @@ static void write_begin(struct call_request *request)
         const struct catalog_instance *i = find_instance_with_ttl(call);
         /* If the instance is unknown, wait for a read index and look again. It may just have been
          * registered through another member. */
-        if (!i && !call_read_barrier(request, CALL_AVAILABLE))
+        if (!i && !call_pass_or_await_read_barrier(request, CALL_AVAILABLE))
             return;
         ask.check_id = heartbeat_of(call, i);
     }
@@ -223,7 +223,7 @@ static void write_begin(struct call_request *request)
     if (s->verb == SERVICE_REGISTER)
         registry_read_modify_write(call, &ask, choose_replacement, reset_ttl_check);
     else
-        registry_write(call, &ask, on_written);
+        registry_submit_catalog_write(call, &ask, on_written);
 }
 
 /* ---- calls ---- */
@@ -245,8 +245,8 @@ static const char *complete_registration(struct call *call, struct service_reque
 }
 
 /* Handles a REST request for services. A write is authorized before its instance is looked up, so a
- * refusal does not reveal whether the instance exists. registry_write applies the rate
- * limits and, for a heartbeat, waits for the read index. */
+ * refusal does not reveal whether the instance exists. registry_submit_catalog_write applies the
+ * rate limits and, for a heartbeat, waits for the read index. */
 void services_handle_rest(struct call *call)
 {
     struct service_request *s = call->rest->service;

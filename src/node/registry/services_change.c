@@ -63,7 +63,7 @@ static enum err plan_register(struct node *n, const struct catalog_write_context
     }
     for (const struct catalog_check_timer *t = before && !dry_run ? before->ttl : NULL; t;
          t = t->next)
-        heartbeat_record_from_client(n, before, t->at);
+        registry_record_client_heartbeat(n, before, t->at);
     return catalog_build_overwrite_instance_txn(x, s->id, &r, out);
 }
 

@@ -103,7 +103,7 @@ static void record_heartbeat(struct node *n, const struct catalog_write *a)
         return;
     for (const struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (a->op != CATALOG_CHECK_UPDATE || t->at == at)
-            heartbeat_record_from_client(n, i, t->at);
+            registry_record_client_heartbeat(n, i, t->at);
 }
 
 static void cancel_waits(struct call_request *request)
@@ -166,7 +166,7 @@ static void add_to_journal(struct registry_work *w)
                                          .stamp = w->stamp,
                                          .extended = n->machine.level >= MACHINE_LEVEL_CALLERS,
                                          .credential =
-                                             credential_encode_secret_free_reference(w->call) };
+                                             credential_encode_non_secret_reference(w->call) };
     /* Record the time at which a write found no quorum. This may be the only sign of a short
      * partition, which can heal before this member notices that it has lost its leader. Skip this
      * if the quorum works, and the write only has to queue behind earlier provisional writes of the
@@ -425,7 +425,7 @@ static bool heartbeat_is_current(struct registry_work *w)
         return true;
     if (authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)
         record_heartbeat(n, &w->ask);
-    return call_read_barrier(&w->commit, CALL_AVAILABLE);
+    return call_pass_or_await_read_barrier(&w->commit, CALL_AVAILABLE);
 }
 
 /* Plans a write of the new check output that a heartbeat reports. Returns false if no write was
@@ -480,8 +480,8 @@ static void run(struct call_request *request)
     }
     /* There is nothing to write, but that conclusion may rest on stale state. No transaction will
      * check it with compares, so pass a read barrier before responding. */
-    if (!heartbeat &&
-        !call_read_barrier(request, may_be_provisional(w) ? CALL_AVAILABLE : CALL_STRICT))
+    if (!heartbeat && !call_pass_or_await_read_barrier(
+                          request, may_be_provisional(w) ? CALL_AVAILABLE : CALL_STRICT))
         return;
     if (e != ERR_OK)
         finish(w, e);
@@ -522,7 +522,8 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *a
     submit(w, &w->commit, &ops, consistency_of(w));
 }
 
-void registry_write(struct call *call, const struct catalog_write *ask, registry_done *done)
+void registry_submit_catalog_write(struct call *call, const struct catalog_write *ask,
+                                   registry_done *done)
 {
     registry_read_modify_write(call, ask, NULL, done);
 }

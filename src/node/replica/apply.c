@@ -208,7 +208,7 @@ void large_delete_abort(struct node *n, enum err e)
     n->state.replica->long_done = NULL;
 }
 
-void large_delete_fail_caller_if_timed_out(struct node *n, int64_t wait_began_before_ms)
+void large_delete_send_timeout_error_if_overdue(struct node *n, int64_t wait_began_before_ms)
 {
     if (n->state.replica->long_proposal.since_ms < wait_began_before_ms)
         proposal_time_out(n, &n->state.replica->long_proposal);

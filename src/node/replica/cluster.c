@@ -257,7 +257,7 @@ void cluster_propose_member_details(struct node *n)
         news = merge_report(n, &m) || news;
         membership_builder_add(&w, m.id, m.votes, &m.info);
     }
-    membership_builder_link_member_infos(&w);
+    membership_builder_set_info_pointers(&w);
     enum err e = ERR_OK;
     if (news)
         e = cluster_propose_members(n, raft_members_digest(n->state.replica->raft), w.members, w.n,
@@ -285,7 +285,7 @@ void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     } else if (f->type == PEER_ABOUT) {
         record_report(n, from, &f->about);
     } else if (f->type == PEER_VITALS_ASK || f->type == PEER_VITALS) {
-        member_health_on_frame(n, from, f);
+        member_health_receive_query_or_report(n, from, f);
     } else if (f->type == PEER_PRIORITY) {
         leader_priority_set_for_member(n, from, f->priority.value);
     } else if (f->type == PEER_OFFER || f->type == PEER_WANT || f->type == PEER_CHUNK ||
@@ -378,7 +378,7 @@ void cluster_tick(struct node *n)
     report_self(n);
     replica_check_for_stall(n);
     member_health_tick(n);
-    leader_priority_tick(n);
+    leader_priority_report_or_transfer_leadership(n);
     cluster_record_restore_event(n);
 }
 

@@ -15,7 +15,7 @@ static void on_read_index(struct waiter *t, enum err e)
     node_request_loop_iteration(f->node);
 }
 
-uint64_t read_barrier_request(struct node *n)
+uint64_t read_barrier_begin(struct node *n)
 {
     struct fences *f = &n->state.replica->fences;
     f->wanted = f->asked + 1;

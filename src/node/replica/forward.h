@@ -39,7 +39,7 @@ struct proposal {
     uint64_t peer, id; /* forwarding member and its request id; 0 if local */
     int64_t since_ms;
     struct proposal_observer *note; /* callback that is told the outcome; may be NULL */
-    /* Number of the read barrier (read_barrier_request) after which the client's credential must be
+    /* Number of the read barrier (read_barrier_begin) after which the client's credential must be
      * checked again; 0 if no check is needed. */
     uint64_t fence;
     /* The Raft term in which this member, as leader, checked the credential again without a read

@@ -163,11 +163,11 @@ static enum err propose(struct node *n, const struct request *r, struct proposal
         t->waiting++;
         p.note = t->ops->note ? t->ops->note(t, r) : NULL;
     }
-    if (p.planned && write_turn_hold_write_if_it_must_wait(
+    if (p.planned && write_scheduler_queue_write_if_out_of_turn(
                          n, span_from(buf_all(&n->state.replica->commands), start), &p)) {
         n->state.replica->commands.len = start;
     } else {
-        store_space_charge_write_to_reserve(n, r);
+        store_space_count_write_against_reserve(n, r);
         push_proposal(n, p);
     }
     n->state.replica->has_new_work = true;
@@ -247,7 +247,7 @@ static enum err add_command(struct node *n, struct span command, struct proposal
     e = check_command_size(n->state.replica, start);
     if (e != ERR_OK)
         return e;
-    store_space_charge_write_to_reserve(n, &r);
+    store_space_count_write_against_reserve(n, &r);
     push_proposal(n, p);
     return ERR_OK;
 }
@@ -258,8 +258,8 @@ enum err proposer_add_forwarded(struct node *n, struct span command, struct prop
         return ERR_NO_LEADER;
     if (replica_is_overloaded(n, false))
         return ERR_TOO_MANY_REQUESTS;
-    return write_turn_hold_write_if_it_must_wait(n, command, &p) ? ERR_OK
-                                                                 : add_command(n, command, p);
+    return write_scheduler_queue_write_if_out_of_turn(n, command, &p) ? ERR_OK
+                                                                      : add_command(n, command, p);
 }
 
 enum err proposer_add_released(struct node *n, struct span command, struct proposal p)
@@ -450,7 +450,7 @@ static void submitted_fail(struct node *n, size_t count, enum err e)
 void proposer_fail_all(struct node *n)
 {
     struct awaited *first;
-    write_turn_fail_all_held_writes(n);
+    write_scheduler_fail_all_queued_writes(n);
     large_delete_abort(n, ERR_TIMEOUT);
     submitted_fail(n, n->state.replica->submitted.n, ERR_STOPPED);
     while ((first = proposal_queue_peek(&n->state.replica->awaited)) != NULL) {
@@ -605,9 +605,9 @@ static void request_fences(struct node *n)
         if (is_confirmed(n, p))
             continue;
         if (p->fence == FENCE_DUE)
-            p->fence = read_barrier_request(n);
+            p->fence = read_barrier_begin(n);
         else if (!r->fences.waiter.waiting)
-            read_barrier_request(n);
+            read_barrier_begin(n);
     }
     read_barrier_send_read_index_request(n);
 }
@@ -646,7 +646,7 @@ static void disk_done(struct job *job)
     }
     n->metrics.batches++;
     n->metrics.log_bytes += d->records.len;
-    store_space_on_log_appended(n, d->records.len);
+    store_space_count_log_bytes_and_check_disk(n, d->records.len);
     histogram_add(&n->metrics.sync_seconds, d->took_us);
     histogram_add(&n->metrics.fine_sync_seconds, d->took_us);
     if (!d->number) /* only a commit record: Raft has stored nothing since startup */
@@ -719,9 +719,9 @@ void proposer_process_pending(struct node *n)
     exclude_startup_from_leaderless_time(n);
     schedule_commit_record(n);
     leasing_retry_renewals(n);
-    write_turn_rotate_and_release_held_writes(n);
+    write_scheduler_start_next_turn_if_due(n);
     submit(n);
-    write_turn_announce_start_or_end(n);
+    write_scheduler_announce_turn_start_or_end(n);
     start_disk_write(n);
     request_fences(n);
     n->state.replica->has_new_work = false;
@@ -752,7 +752,7 @@ void proposer_expire_requests(struct node *n)
         n->metrics.proposals_failed++;
         proposal_time_out(n, p);
     }
-    large_delete_fail_caller_if_timed_out(n, before);
+    large_delete_send_timeout_error_if_overdue(n, before);
     forward_expire_requests(n);
 }
 

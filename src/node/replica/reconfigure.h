@@ -27,7 +27,7 @@ struct membership_builder {
 };
 void membership_builder_add(struct membership_builder *builder, uint64_t id, unsigned votes,
                             const struct peer_info *info);
-void membership_builder_link_member_infos(
+void membership_builder_set_info_pointers(
     struct membership_builder *builder); /* call after the last add; makes members[].info valid */
 
 /* The result of a membership request. `why` is a detailed error message or NULL, and `member` is
@@ -45,7 +45,7 @@ typedef void reconfigure_done(void *context, const struct reconfigured *r);
 struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
                                       reconfigure_done *done, void *context);
 /* The request's completion callback will not be called. */
-void reconfigure_cancel_callback(struct reconfigure *change);
+void reconfigure_detach_done_callback(struct reconfigure *change);
 /* Validates a membership change or leadership transfer as far as this member can, without
  * performing it. */
 enum err reconfigure_validate_request(struct node *n, const struct request *r) MUST_CHECK;
@@ -54,7 +54,7 @@ enum err reconfigure_validate_request(struct node *n, const struct request *r) M
 const char *reconfigure_explain_refusal(const struct node *n, const struct request *r, enum err e,
                                         struct arena *arena);
 void reconfigure_advance_pending_changes(struct node *n);
-void reconfigure_on_timer(void *context); /* only wakes up the event loop */
+void reconfigure_wake_event_loop(void *context); /* only wakes up the event loop */
 void reconfigure_close(struct node *n);   /* frees all requests without answering them */
 
 /* Checks that the members that this node sees as alive would form a quorum of the new membership. A

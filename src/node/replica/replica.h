@@ -108,7 +108,7 @@ void leasing_renew_lease(struct node *n, struct waiter *t, int64_t lease);
  * read_barrier_has_passed. The barrier has passed once this member has applied everything that was
  * committed before this call. Without a quorum, that may never happen. Many callers share one read
  * index request. */
-uint64_t read_barrier_request(struct node *n);
+uint64_t read_barrier_begin(struct node *n);
 bool read_barrier_has_passed(const struct node *n, uint64_t barrier);
 /* True if this member is the leader and has applied everything that it knows to be committed. A
  * write then needs no read barrier. That is safe even if the member was deposed without knowing it,

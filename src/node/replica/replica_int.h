@@ -306,7 +306,7 @@ void store_space_check_size_limit(struct node *n); /* called after entries were 
 void store_space_update_usage(struct node *n, bool segment_alloc_failed);
 /* Counts appended log bytes, and checks free disk space after every SPACE_CHECK_BYTES. Call it
  * after each append to the log. */
-void store_space_on_log_appended(struct node *n, size_t bytes);
+void store_space_count_log_bytes_and_check_disk(struct node *n, size_t bytes);
 /* True if writes are refused for any space-related reason, including the NOSPACE alarm. */
 bool store_space_is_exhausted(const struct node *n);
 /* True if the store exceeds its limit largely because of tombstones that only a later compaction
@@ -320,13 +320,14 @@ struct request_reserve store_space_classify_write_for_reserve(struct node *n,
 enum err store_space_admit_write(struct node *n, const struct request *r) MUST_CHECK;
 /* Counts a write against the space reserve if it uses the reserve. Call it after the write is
  * proposed. */
-void store_space_charge_write_to_reserve(struct node *n, const struct request *r);
+void store_space_count_write_against_reserve(struct node *n, const struct request *r);
 
 /* ---- vitals.c ---- */
 
 void member_health_tick(struct node *n);
-void member_health_on_iteration(struct node *n);
-void member_health_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+void member_health_check_clock_if_unverified(struct node *n);
+void member_health_receive_query_or_report(struct node *n, uint64_t from,
+                                           const struct peer_frame *f);
 bool member_health_clock_is_suspect(const struct node *n);
 bool member_health_is_fit_to_lead(const struct node *n);
 /* Returns why member `id` is less fit to lead than this member, such as "its disk is full", or NULL
@@ -343,7 +344,7 @@ void apply_committed_entries(struct node *n);
 void large_delete_abort(struct node *n, enum err e);
 /* Sends ERR_TIMEOUT to the client of the running large delete, if its wait began earlier than
  * `wait_began_before_ms`. */
-void large_delete_fail_caller_if_timed_out(struct node *n, int64_t wait_began_before_ms);
+void large_delete_send_timeout_error_if_overdue(struct node *n, int64_t wait_began_before_ms);
 void replica_record_txn_metrics(struct metrics *m, const struct kv_txn_result *t);
 
 /* ---- leasing.c ---- */

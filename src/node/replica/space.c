@@ -125,7 +125,7 @@ static void refill_reserve(struct node *n)
         s->reserve_used_bytes = used - s->floor_bytes;
 }
 
-void store_space_charge_write_to_reserve(struct node *n, const struct request *r)
+void store_space_count_write_against_reserve(struct node *n, const struct request *r)
 {
     int64_t cost = request_cost(r);
     if (!cost || !needs_reserve(n, cost) || !store_space_classify_write_for_reserve(n, r).class)
@@ -143,7 +143,7 @@ void store_space_charge_write_to_reserve(struct node *n, const struct request *r
 /* Checks free disk space after every SPACE_CHECK_BYTES of log. Between two periodic checks, a fast
  * writer could otherwise use up the preallocated log space that deletes and emergency writes
  * need. */
-void store_space_on_log_appended(struct node *n, size_t bytes)
+void store_space_count_log_bytes_and_check_disk(struct node *n, size_t bytes)
 {
     struct space *s = space_of(n);
     s->unchecked_bytes += bytes;

@@ -561,7 +561,7 @@ void upkeep_open(struct node *n)
     init_timer(n, &n->state.replica->raft_timer, proposer_on_raft_timer, -1);
     init_timer(n, &n->state.replica->commit_timer, proposer_on_commit_timer, -1);
     init_timer(n, &n->state.replica->space_timer, on_space_timer, SPACE_CHECK_MS);
-    init_timer(n, &n->state.replica->reconfigure_timer, reconfigure_on_timer, -1);
+    init_timer(n, &n->state.replica->reconfigure_timer, reconfigure_wake_event_loop, -1);
 }
 
 void upkeep_close(struct node *n)

@@ -281,7 +281,8 @@ static void record(struct node *n, uint64_t from, const struct peer_vitals *f)
     vote_on_clock(n);
 }
 
-void member_health_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+void member_health_receive_query_or_report(struct node *n, uint64_t from,
+                                           const struct peer_frame *f)
 {
     if (f->type == PEER_VITALS_ASK)
         answer(n, from, f->vitals_ask.asked_ms);
@@ -307,7 +308,7 @@ void member_health_tick(struct node *n)
 
 /* Compares clocks with the other members at once, instead of at the next tick, if we do not yet
  * know whether our clock can be trusted. That is the case after startup. */
-void member_health_on_iteration(struct node *n)
+void member_health_check_clock_if_unverified(struct node *n)
 {
     if (replica_clock_state(n) != CLOCK_UNKNOWN || !replica_leader_id(n) ||
         loop_now_ms(n->loop) - vitals_of(n)->asked_ms < ASK_AGAIN_MS)

@@ -10,12 +10,12 @@ static void on_timer(void *context)
     node_request_loop_iteration(context);
 }
 
-void write_turn_open(struct node *n)
+void write_scheduler_open(struct node *n)
 {
     n->state.replica->turns.timer = (struct loop_timer){ .callback = on_timer, .context = n };
 }
 
-void write_turn_close(struct node *n)
+void write_scheduler_close(struct node *n)
 {
     struct write_turns *t = &n->state.replica->turns;
     for (size_t i = 0; i < t->held.n; i++)
@@ -43,8 +43,8 @@ static bool must_wait(const struct node *n, const struct proposal *p)
            replica_is_leader(n);
 }
 
-bool write_turn_hold_write_if_it_must_wait(struct node *n, struct span command,
-                                           const struct proposal *p)
+bool write_scheduler_queue_write_if_out_of_turn(struct node *n, struct span command,
+                                                const struct proposal *p)
 {
     struct write_turns *t = &n->state.replica->turns;
     if (!must_wait(n, p) || (p->peer && !peers_connected(n, p->peer)))
@@ -168,7 +168,7 @@ static bool is_turn_over(const struct node *n)
            (t->member == n->header.member_id && t->index && n->machine.applied_index >= t->index);
 }
 
-void write_turn_rotate_and_release_held_writes(struct node *n)
+void write_scheduler_start_next_turn_if_due(struct node *n)
 {
     const struct write_turns *t = &n->state.replica->turns;
     if (t->member && is_turn_over(n))
@@ -191,7 +191,7 @@ static bool has_pending_contended_write(const struct replica *r)
     return false;
 }
 
-void write_turn_announce_start_or_end(struct node *n)
+void write_scheduler_announce_turn_start_or_end(struct node *n)
 {
     struct replica *r = n->state.replica;
     struct write_turns *t = &r->turns;
@@ -200,7 +200,7 @@ void write_turn_announce_start_or_end(struct node *n)
         struct peer_frame f = { .type = PEER_TURN, .turn = { t->index } };
         if (t->member == n->header.member_id)
             /* It is the leader's own turn to retry its writes, so there is no frame to send. Run
-             * the loop again, because write_turn_rotate_and_release_held_writes may already be able
+             * the loop again, because write_scheduler_start_next_turn_if_due may already be able
              * to end the turn. */
             node_request_loop_iteration(n);
         else if (peers_protocol_version(n, t->member) >= peer_since(PEER_TURN))
@@ -215,7 +215,8 @@ void write_turn_announce_start_or_end(struct node *n)
     }
 }
 
-void write_turn_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+void write_scheduler_receive_turn_start_or_end(struct node *n, uint64_t from,
+                                               const struct peer_frame *f)
 {
     struct write_turns *t = &n->state.replica->turns;
     if (f->type == PEER_TURN) {
@@ -226,7 +227,7 @@ void write_turn_on_frame(struct node *n, uint64_t from, const struct peer_frame 
     }
 }
 
-void write_turn_on_peer_lost(struct node *n, uint64_t peer)
+void write_scheduler_drop_writes_of_lost_peer(struct node *n, uint64_t peer)
 {
     struct write_turns *t = &n->state.replica->turns;
     for (size_t i = 0; i < t->held.n; i++)
@@ -239,7 +240,7 @@ void write_turn_on_peer_lost(struct node *n, uint64_t peer)
     node_request_loop_iteration(n);
 }
 
-void write_turn_fail_all_held_writes(struct node *n)
+void write_scheduler_fail_all_queued_writes(struct node *n)
 {
     struct write_turns *t = &n->state.replica->turns;
     t->member = t->index = 0;

@@ -55,22 +55,23 @@ struct write_turns {
     uint64_t granted_by, granted_index;
 };
 
-void write_turn_open(struct node *n);
-void write_turn_close(struct node *n);
+void write_scheduler_open(struct node *n);
+void write_scheduler_close(struct node *n);
 /* On the leader, delays a conditional write (replica_propose_planned) in two cases. Either some
  * member is having its turn to retry conflicting writes, or this write has conflicted so often that
  * it needs such a turn. Returns true if the write is delayed; the proposal and a copy of the
  * command are then saved. */
-bool write_turn_hold_write_if_it_must_wait(struct node *n, struct span command,
-                                           const struct proposal *p);
+bool write_scheduler_queue_write_if_out_of_turn(struct node *n, struct span command,
+                                                const struct proposal *p);
 /* Ends the current member's turn to retry its conflicting writes, if the turn is over, and starts
  * the next member's. Proposes the delayed writes that need not wait any longer. */
-void write_turn_rotate_and_release_held_writes(struct node *n);
+void write_scheduler_start_next_turn_if_due(struct node *n);
 /* On the leader, sends TURN when a follower may retry its conflicting writes. On that follower,
  * sends TURN_END when it has done so. Call this after the pending proposals were submitted. */
-void write_turn_announce_start_or_end(struct node *n);
-void write_turn_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+void write_scheduler_announce_turn_start_or_end(struct node *n);
+void write_scheduler_receive_turn_start_or_end(struct node *n, uint64_t from,
+                                               const struct peer_frame *f);
 /* Drops the delayed writes of a disconnected peer, and ends its turn to retry them if it has one.
  * The writes cannot be answered later, because a restarted peer reuses its request ids. */
-void write_turn_on_peer_lost(struct node *n, uint64_t peer);
-void write_turn_fail_all_held_writes(struct node *n); /* at shutdown */
+void write_scheduler_drop_writes_of_lost_peer(struct node *n, uint64_t peer);
+void write_scheduler_fail_all_queued_writes(struct node *n); /* at shutdown */

@@ -254,7 +254,7 @@ static void check_flag_overrides(struct replication *r)
 static void check_proposal(struct replication *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_yet_to_ack_proposed_table_mask(r->n->machine.regions);
+    uint32_t awaited = regions_get_missing_acks_for_proposed_table(r->n->machine.regions);
     const struct region_prefix_rule *target = &region_active_table(r)->target;
     if ((!awaited && !target->prefix.len) || !r->alarms.proposed_ms)
         r->alarms.proposed_ms = region_now_ms(r);

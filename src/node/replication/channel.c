@@ -212,7 +212,7 @@ static bool dispatch_outbound(struct replication *r, struct remote_region *x,
         stream_receiver_on_batch(r, x, &f->batch);
         return true;
     case REGION_FRAME_GONE:
-        stream_receiver_on_source_lacks_records(r, x, f->gone.id);
+        stream_receiver_drop_source_that_lacks_records(r, x, f->gone.id);
         return true;
     case REGION_FRAME_ANSWER:
         region_on_forwarded_response(r, x->channel.id, &f->answer);
@@ -221,7 +221,7 @@ static bool dispatch_outbound(struct replication *r, struct remote_region *x,
         global_quorum_on_vote_frame(r, x, &f->vote);
         return true;
     case REGION_FRAME_REPLY:
-        region_sync_on_reply(r->sync, x->name, f->reply.bytes);
+        region_sync_store_reply_from_peer(r->sync, x->name, f->reply.bytes);
         r->sync_due = true;
         return true;
     default:
@@ -236,7 +236,7 @@ static bool dispatch_inbound(struct replication *r, struct region_channel *c,
     case REGION_FRAME_SUBSCRIBE:
     case REGION_FRAME_CREDIT:
     case REGION_FRAME_QUESTION:
-        stream_sender_on_frame(r, c, f);
+        stream_sender_dispatch_peer_request(r, c, f);
         return true;
     case REGION_FRAME_POLL:
         global_quorum_on_vote_request_frame(r, c, &f->poll);
@@ -271,10 +271,10 @@ static bool dispatch(struct replication *r, struct region_channel *c, const stru
         region_on_replication_progress_frame(r, c, &f->progress);
         return true;
     case REGION_FRAME_LEASE:
-        home_lease_on_request(r, c, &f->lease);
+        home_lease_grant_if_request_is_valid(r, c, &f->lease);
         return true;
     case REGION_FRAME_GRANT:
-        home_lease_on_grant(r, c, &f->grant);
+        home_lease_record_grant_from_region(r, c, &f->grant);
         return true;
     case REGION_FRAME_TABLE:
         buf_reset(&c->word);
@@ -295,11 +295,11 @@ static void on_frame(struct node *n, struct region_conn *l, struct span bytes)
     if (region_frame_decode(bytes, &f) != ERR_OK)
         region_conn_disconnect(l, "it sent a frame that cannot be read");
     else if (probe)
-        region_ping_on_frame(r, probe, &f);
+        region_ping_record_reply_and_disconnect(r, probe, &f);
     else if (!l->owner && f.type == REGION_FRAME_HELLO)
         on_hello(r, l, &f.hello);
     else if (l->owner && ((struct region_channel *)l->owner)->is_fallback)
-        forward_fallback_conn_on_frame(r, l->owner, &f);
+        region_fallback_conn_receive_frame(r, l->owner, &f);
     else if (!l->owner || !dispatch(r, l->owner, &f))
         region_conn_disconnect(l, "it sent a frame out of place");
     region_schedule_replication_timer(r, 0);
@@ -313,7 +313,7 @@ static void on_down(struct node *n, struct region_conn *l, const char *why)
     if (probe) {
         region_ping_on_disconnect(probe, why);
     } else if (c && c->is_fallback) {
-        forward_fallback_conn_on_disconnect(r, c);
+        region_fallback_conn_mark_disconnected(r, c);
     } else if (c && c->remote) {
         channel_down(r, c);
         remote_region_on_disconnect(r, c->remote, why);

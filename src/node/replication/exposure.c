@@ -24,8 +24,8 @@ static uint64_t highest_elsewhere(const struct replication *r, struct span lost,
                                   uint64_t origin)
 {
     const struct region_table *t = region_active_table(r);
-    uint64_t stable = region_vector_get(region_stable_version_vector(r->n->machine.region, group),
-                                        origin),
+    uint64_t stable = region_vector_get(
+                 region_get_fully_replicated_positions(r->n->machine.region, group), origin),
              most = 0;
     for (size_t i = 0; i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
@@ -96,7 +96,7 @@ unreplicated_writes_query_start(struct node *n, struct span region, size_t write
     return q;
 }
 
-void unreplicated_writes_query_cancel(struct node *n, struct unreplicated_writes_query *q)
+void unreplicated_writes_cancel_query(struct node *n, struct unreplicated_writes_query *q)
 {
     q->done = NULL;
     region_schedule_replication_timer(n->state.region, 0);
@@ -171,7 +171,7 @@ static void inquiry_free(struct replication *r, struct unreplicated_writes_query
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 
-void unreplicated_writes_queries_step(struct replication *r)
+void unreplicated_writes_continue_queries(struct replication *r)
 {
     for (size_t i = r->inquiries.n; i-- > 0;) {
         struct unreplicated_writes_query *q = r->inquiries.items[i];
@@ -188,7 +188,7 @@ void unreplicated_writes_queries_step(struct replication *r)
     }
 }
 
-void unreplicated_writes_queries_close(struct replication *r)
+void unreplicated_writes_close_queries(struct replication *r)
 {
     for (size_t i = 0; i < r->inquiries.n; i++)
         inquiry_free(r, r->inquiries.items[i]);

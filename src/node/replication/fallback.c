@@ -29,11 +29,11 @@ static struct fallback *find_or_open(struct replication *r, struct span region, 
     return b;
 }
 
-struct region_channel *forward_fallback_conn_pick_untried_member(struct replication *r,
-                                                                 const struct region_info *region,
-                                                                 uint32_t *tried_mask,
-                                                                 int64_t deadline_ms,
-                                                                 bool *connecting)
+struct region_channel *region_fallback_conn_pick_untried_member(struct replication *r,
+                                                                const struct region_info *region,
+                                                                uint32_t *tried_mask,
+                                                                int64_t deadline_ms,
+                                                                bool *connecting)
 {
     *connecting = false;
     for (size_t i = 0; i < region->n_urls; i++) {
@@ -68,8 +68,8 @@ static void send_heartbeat(struct replication *r, struct fallback *b)
                               &(struct region_frame){ REGION_FRAME_HEARTBEAT, .heartbeat = h });
 }
 
-void forward_fallback_conn_on_frame(struct replication *r, struct region_channel *c,
-                                    const struct region_frame *f)
+void region_fallback_conn_receive_frame(struct replication *r, struct region_channel *c,
+                                        const struct region_frame *f)
 {
     CHECK(c->is_fallback);
     struct fallback *b = (struct fallback *)c;
@@ -93,7 +93,7 @@ void forward_fallback_conn_on_frame(struct replication *r, struct region_channel
     }
 }
 
-void forward_fallback_conn_on_disconnect(struct replication *r, struct region_channel *c)
+void region_fallback_conn_mark_disconnected(struct replication *r, struct region_channel *c)
 {
     CHECK(c->is_fallback);
     c->up = c->current = ((struct fallback *)c)->connecting = false;
@@ -104,13 +104,13 @@ static void close_at(struct replication *r, size_t at)
 {
     struct fallback *b = r->fallbacks.items[at];
     r->fallbacks.items[at] = r->fallbacks.items[--r->fallbacks.n];
-    forward_fallback_conn_on_disconnect(r, &b->channel);
+    region_fallback_conn_mark_disconnected(r, &b->channel);
     if (b->channel.line)
         region_conn_close(b->channel.line);
     mem_free(&r->n->alloc, b, sizeof(*b));
 }
 
-void forward_fallback_conns_tick(struct replication *r)
+void region_fallback_conns_keep_alive_or_expire(struct replication *r)
 {
     int64_t now = region_now_ms(r);
     for (size_t i = r->fallbacks.n; i-- > 0;) {
@@ -128,7 +128,7 @@ void forward_fallback_conns_tick(struct replication *r)
     }
 }
 
-void forward_fallback_conns_close(struct replication *r)
+void region_fallback_conns_close(struct replication *r)
 {
     while (r->fallbacks.n)
         close_at(r, 0);

@@ -21,7 +21,7 @@ bool region_partition_drill_is_active(const struct replication *r)
 
 /* ---- sending ---- */
 
-uint64_t region_this_member_staleness_ms(struct node *n)
+uint64_t region_get_local_member_staleness_ms(struct node *n)
 {
     bool replaying = n->machine.applied_index < replica_last_index_at_startup(n);
     return (uint64_t)(replaying ? REGION_NEVER_MS : replica_staleness_ms(n));
@@ -51,7 +51,7 @@ static enum region_reported_state own_state(const struct replication *r)
         return REGION_REPORTED_JOINING;
     if (regions_local_region_removal_reason(m->regions))
         return REGION_REPORTED_OUT;
-    if (regions_writer_id_change_reason(m->regions) || standby_mode_is_on(r))
+    if (regions_get_reason_for_new_writer_id(m->regions) || standby_mode_is_on(r))
         return REGION_REPORTED_RECOVERING;
     if (regions_local_region_is_drained(m->regions))
         return REGION_REPORTED_DRAINED;
@@ -79,7 +79,7 @@ static void send_vectors(struct replication *r, struct region_channel *c)
         buf_reset(&r->scratch);
         region_vector_encode(region_applied_version_vector(r->n->machine.region, group),
                              &r->scratch);
-        struct region_frame_vector v = { group, region_this_member_staleness_ms(r->n),
+        struct region_frame_vector v = { group, region_get_local_member_staleness_ms(r->n),
                                          buf_all(&r->scratch) };
         region_channel_send_frame(r, c, &(struct region_frame){ REGION_FRAME_VECTOR, .vector = v });
     }
@@ -111,9 +111,9 @@ static void send_progress_of_others(struct replication *r, struct region_channel
 static void send_gossip(struct replication *r, struct region_channel *c)
 {
     const struct regions *table = r->n->machine.regions;
-    if (!regions_local_writer_id(table) || c->word_sent == regions_change_counter(table) + 1)
+    if (!regions_local_writer_id(table) || c->word_sent == regions_get_change_count(table) + 1)
         return;
-    c->word_sent = regions_change_counter(table) + 1;
+    c->word_sent = regions_get_change_count(table) + 1;
     buf_reset(&r->scratch);
     regions_gossip_encode(table, span_text(c->name), &r->scratch);
     region_channel_send_frame(
@@ -134,7 +134,7 @@ void region_heartbeat_send(struct replication *r, struct region_channel *c)
         .clock_ms = loop_wall_ms(n->loop),
         .sent_ms = (uint64_t)region_now_ms(r),
         .echo_ms = c->sent_ms ? c->sent_ms + (uint64_t)(region_now_ms(r) - c->heard_ms) : 0,
-        .age_ms = region_this_member_staleness_ms(n),
+        .age_ms = region_get_local_member_staleness_ms(n),
         .epoch = t ? t->epoch : 0,
         .origin = regions_local_writer_id(n->machine.regions),
         .state = r->state,
@@ -165,7 +165,7 @@ void region_heartbeat_send(struct replication *r, struct region_channel *c)
         return;
     send_vectors(r, c);
     send_progress_of_others(r, c);
-    home_lease_request(r, c);
+    home_lease_send_request_to_region(r, c);
 }
 
 /* ---- receiving ---- */
@@ -282,7 +282,7 @@ void region_heartbeat_on_frame(struct replication *r, struct region_channel *c,
     c->origin = h->origin;
     c->fault = h->fault;
     c->recovering = h->state == REGION_REPORTED_RECOVERING;
-    standby_on_heartbeat(r, c, h);
+    standby_detect_rival_cluster_from_heartbeat(r, c, h);
     c->unheard = unheard_regions(t, h);
     c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
     c->current =
@@ -300,8 +300,8 @@ void region_heartbeat_on_frame(struct replication *r, struct region_channel *c,
     } else if (x) {
         on_region_heartbeat(r, c, x, h);
         if (timed && c->current && h->beat.len)
-            region_sync_set_peer_heartbeat_freshness(
-                r->sync, x->name, region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
+            region_sync_set_time_of_peer_state(r->sync, x->name,
+                                               region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
     }
 }
 
@@ -387,7 +387,7 @@ static void evaluate_gossip(struct replication *r, struct region_channel *c)
         regions_gossip_validate(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &news);
     if (c->word_err != ERR_OK || !news)
         return;
-    standby_on_gossip(r, c);
+    standby_detect_replacement_from_gossip(r, c);
     if (!replica_leader_id(r->n))
         return;
     struct region_command word = { .kind = REGION_DO_GOSSIP, .bytes = buf_all(&c->word) };

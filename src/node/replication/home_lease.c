@@ -118,7 +118,7 @@ static bool awaits_rollback_check(struct replication *r)
      * the wait if the cluster is on standby or needs a new writer id, because writes are then
      * refused anyway, with a more specific error. */
     return (awaits || !r->first_tick_ms) && !standby_mode_is_on(r) &&
-           !regions_writer_id_change_reason(r->n->machine.regions) &&
+           !regions_get_reason_for_new_writer_id(r->n->machine.regions) &&
            hash_homes(r, region_own_name(r), region_own_name(r));
 }
 
@@ -135,7 +135,7 @@ static bool can_be_fenced(const struct replication *r)
 static void follow_homes(struct replication *r)
 {
     struct home_lease *l = &r->home_lease;
-    uint64_t version = regions_change_counter(r->n->machine.regions) + 1;
+    uint64_t version = regions_get_change_count(r->n->machine.regions) + 1;
     if (l->version == version)
         return;
     uint64_t homes = can_be_fenced(r) ? hash_homes(r, region_own_name(r), region_own_name(r)) : 0;
@@ -202,7 +202,7 @@ bool home_lease_lacks_quorum(const struct replication *r)
     return heard <= t->n_regions / 2 && home_lease_is_required(r);
 }
 
-void home_lease_tick(struct replication *r)
+void home_lease_poll_and_wake_waiting_writes(struct replication *r)
 {
     if (!r->first_tick_ms && region_active_table(r))
         r->first_tick_ms = region_now_ms(r);
@@ -216,7 +216,7 @@ void home_lease_tick(struct replication *r)
 
 /* ---- frames ---- */
 
-void home_lease_request(struct replication *r, struct region_channel *c)
+void home_lease_send_request_to_region(struct replication *r, struct region_channel *c)
 {
     follow_homes(r);
     if (!r->home_lease.homes)
@@ -226,18 +226,18 @@ void home_lease_request(struct replication *r, struct region_channel *c)
     region_channel_send_frame(r, c, &(struct region_frame){ REGION_FRAME_LEASE, .lease = f });
 }
 
-void home_lease_on_request(struct replication *r, struct region_channel *c,
-                           const struct region_frame_lease *f)
+void home_lease_grant_if_request_is_valid(struct replication *r, struct region_channel *c,
+                                          const struct region_frame_lease *f)
 {
-    struct region_frame_grant g = { f->sent_ms, region_this_member_staleness_ms(r->n) };
+    struct region_frame_grant g = { f->sent_ms, region_get_local_member_staleness_ms(r->n) };
     if (!c->member && region_channel_is_trusted(r, c) && !region_partition_drill_is_active(r) &&
         !regions_local_region_removal_reason(r->n->machine.regions) && g.age_ms < HOME_LEASE_MS &&
         f->homes == hash_homes(r, span_text(c->name), region_own_name(r)))
         region_channel_send_frame(r, c, &(struct region_frame){ REGION_FRAME_GRANT, .grant = g });
 }
 
-void home_lease_on_grant(struct replication *r, const struct region_channel *c,
-                         const struct region_frame_grant *g)
+void home_lease_record_grant_from_region(struct replication *r, const struct region_channel *c,
+                                         const struct region_frame_grant *g)
 {
     struct home_lease *l = &r->home_lease;
     struct remote_region *x = c->member ? NULL : remote_region_find(r, span_text(c->name));

@@ -77,7 +77,7 @@ void data_loss_queue_alarm(struct replication *r, enum data_loss_kind loss, stru
 void data_loss_detect_and_queue_alarms(struct replication *r)
 {
     bool forked =
-        r->term && regions_writer_id_change_reason(r->n->machine.regions) == REGION_END_FORKED;
+        r->term && regions_get_reason_for_new_writer_id(r->n->machine.regions) == REGION_END_FORKED;
     if (forked && !r->alarms.forked && !standby_awaits_writer_id_after_takeover(r))
         data_loss_queue_alarm(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     r->alarms.forked = forked;

@@ -116,7 +116,7 @@ void outbox_append(struct outbox *o, const struct region_applied_record *record,
     spool_append(s->chains, record->number, span_of(chain, sizeof(chain)), wall_ms);
 }
 
-void outbox_truncate_to_applied(struct outbox *o, const struct region_state *state)
+void outbox_drop_unapplied_records(struct outbox *o, const struct region_state *state)
 {
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
@@ -175,8 +175,9 @@ void outbox_trim(struct outbox *o, const struct region_state *state, const struc
 {
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
-        trim_stream(s, region_vector_get(region_stable_version_vector(state, s->group), s->origin),
-                    b);
+        trim_stream(
+            s, region_vector_get(region_get_fully_replicated_positions(state, s->group), s->origin),
+            b);
     }
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];

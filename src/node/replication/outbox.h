@@ -34,7 +34,7 @@ void outbox_close(struct outbox *o); /* syncs, and waits for the worker */
 void outbox_append(struct outbox *o, const struct region_applied_record *record, int64_t wall_ms);
 /* Drops the records that are newer than the version vectors of `state`. Drops all records if
  * `state` is NULL. */
-void outbox_truncate_to_applied(struct outbox *o, const struct region_state *state);
+void outbox_drop_unapplied_records(struct outbox *o, const struct region_state *state);
 void outbox_sync(struct outbox *o);
 
 struct outbox_limits {

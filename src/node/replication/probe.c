@@ -53,8 +53,8 @@ struct region_frame_hello region_ping_build_hello_frame(void)
                                         .wanted = SPAN("probe") };
 }
 
-void region_ping_on_frame(struct replication *r, struct region_ping *p,
-                          const struct region_frame *f)
+void region_ping_record_reply_and_disconnect(struct replication *r, struct region_ping *p,
+                                             const struct region_frame *f)
 {
     p->answered = f->type == REGION_FRAME_REFUSE && f->refuse.reason == REGION_REFUSED_FEDERATION;
     if (p->answered)
@@ -75,7 +75,7 @@ void region_ping_on_disconnect(struct region_ping *p, const char *why)
     snprintf(p->error, sizeof(p->error), "%s", why);
 }
 
-void region_ping_close_unused(struct replication *r)
+void region_ping_close_idle_conns(struct replication *r)
 {
     for (size_t i = r->probes.n; i-- > 0;) {
         struct region_ping *p = r->probes.items[i];

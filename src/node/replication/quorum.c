@@ -56,11 +56,11 @@ global_quorum_request_open(struct node *n, uint32_t group,
     return q;
 }
 
-void global_quorum_request_on_executed(struct node *n, struct global_quorum_request *q)
+void global_quorum_request_mark_executed(struct node *n, struct global_quorum_request *q)
 {
     CHECK(q->next); /* The request is still open. */
-    region_global_quorum_on_request_executed(q->quorum, !transfer_is_loading_snapshot(n),
-                                             region_now_ms(n->state.region));
+    region_global_quorum_mark_request_executed(q->quorum, !transfer_is_loading_snapshot(n),
+                                               region_now_ms(n->state.region));
     region_schedule_replication_timer(n->state.region, 0);
 }
 
@@ -71,7 +71,7 @@ void global_quorum_request_close(struct node *n, struct global_quorum_request *q
     region_schedule_replication_timer(n->state.region, 0);
 }
 
-bool region_may_lack_previous_home_writes(const struct node *n, struct span key)
+bool region_may_lack_writes_after_failover(const struct node *n, struct span key)
 {
     if (!n->machine.region || !regions_current_table(n->machine.regions))
         return false;
@@ -88,7 +88,8 @@ void global_quorum_on_vote_frame(struct replication *r, const struct remote_regi
 
 static void step_request(struct replication *r, struct global_quorum_request *q)
 {
-    enum global_quorum_step next = region_global_quorum_step(q->quorum, region_now_ms(r));
+    enum global_quorum_step next =
+        region_global_quorum_advance_request(q->quorum, region_now_ms(r));
     bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
     r->n->metrics.region_quorums_failed += failed;
     r->n->metrics.region_quorums_early +=
@@ -166,7 +167,7 @@ static void quorum_free(struct replication *r, size_t at)
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 
-void global_quorum_requests_step(struct replication *r)
+void global_quorum_advance_pending_requests(struct replication *r)
 {
     for (size_t i = r->polls.n; i-- > 0;)
         if (!r->polls.items[i]->reader.waiter.waiting &&

@@ -196,15 +196,16 @@ static struct stream_receiver *find_subscription(const struct replication *r,
     return NULL;
 }
 
-void stream_receiver_on_source_lacks_records(struct replication *r, struct remote_region *remote,
-                                             uint64_t subscription_id)
+void stream_receiver_drop_source_that_lacks_records(struct replication *r,
+                                                    struct remote_region *remote,
+                                                    uint64_t subscription_id)
 {
     struct stream_receiver *in = find_subscription(r, remote, subscription_id);
     if (!in)
         return;
     switch_source(r, in, NULL);
-    region_relay_on_records_unavailable(&in->relay, region_now_ms(r));
-    region_sync_on_records_unavailable(r->sync, remote->name, in->group);
+    region_relay_reset_and_back_off(&in->relay, region_now_ms(r));
+    region_sync_mark_peer_records_unavailable(r->sync, remote->name, in->group);
     r->sync_due = true;
 }
 
@@ -227,11 +228,11 @@ void stream_receiver_on_batch(struct replication *r, struct remote_region *remot
         slog(SLOG_WARN, "a received record is damaged or too large; catching up by comparison",
              "region=%s record=%llu", remote->channel.name, (unsigned long long)b->first);
     if (!usable || b->chain != in->chain) {
-        stream_receiver_on_source_lacks_records(r, remote, b->id);
+        stream_receiver_drop_source_that_lacks_records(r, remote, b->id);
         return;
     }
     in->granted -= (int64_t)records.len;
-    region_relay_on_records_received(&in->relay);
+    region_relay_reset_stall_timer(&in->relay);
     for (; region_batch_next_record(&records, &record); in->received++) {
         buf_u64(&in->queue, in->chain);
         region_batch_append_record(record, &in->queue);
@@ -335,10 +336,10 @@ static bool is_emergency(struct replication *r, const struct region_record *rec)
 {
     for (const struct region_op *op = rec->ops; op < rec->ops + rec->n_ops; op++)
         if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ||
-            (op->kind == REGION_OP_DELETE && space_reserve_delete_may_revoke_access(op->put.key)) ||
+            (op->kind == REGION_OP_DELETE && deleting_key_might_revoke_access(op->put.key)) ||
             (op->kind == REGION_OP_PUT &&
-             space_reserve_put_may_disable_or_revoke(r->n->machine.kv, op->put.key, op->put.value,
-                                                     &r->arena)))
+             writing_key_might_disable_or_revoke(r->n->machine.kv, op->put.key, op->put.value,
+                                                 &r->arena)))
             return true;
     return false;
 }
@@ -371,7 +372,7 @@ static bool propose_next(struct replication *r, struct stream_receiver *in)
         /* The next record is damaged. Fall back to anti-entropy, which compares data with the
          * source region and does not need the record. */
         if (in->source)
-            region_sync_on_records_unavailable(r->sync, in->source->name, in->group);
+            region_sync_mark_peer_records_unavailable(r->sync, in->source->name, in->group);
         return pause_for(in, TROUBLE_DAMAGED, 0);
     }
     if (!may_propose(r, in, c.chain, &rec) ||
@@ -475,7 +476,7 @@ size_t stream_receivers_queued_bytes(const struct replication *r)
     return bytes;
 }
 
-int64_t stream_receivers_newest_future_timestamp_ms(struct replication *r)
+int64_t stream_receivers_get_max_skewed_timestamp_ms(struct replication *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {

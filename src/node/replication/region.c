@@ -126,7 +126,8 @@ static void sync_work(struct replication *r)
             /* A data loss alarm must be stored before recovery continues. The next tick tries
              * again. */
             return;
-        r->sync_due = region_sync_step(r->sync, region_now_ms(r), loop_wall_ms(r->n->loop));
+        r->sync_due =
+            region_sync_run_leader_tasks(r->sync, region_now_ms(r), loop_wall_ms(r->n->loop));
         update_sync_metrics(r);
     } while (r->sync_due && loop_left(r->n->loop));
     if (r->sync_due)
@@ -177,12 +178,12 @@ static void tick(struct replication *r)
         region_sync_on_proposal_finished(r->sync);
     remote_regions_tick(r);
     data_loss_detect_and_queue_alarms(r);
-    region_ping_close_unused(r);
-    standby_tick(r);
+    region_ping_close_idle_conns(r);
+    standby_persist_state_and_try_takeover(r);
     forwarded_requests_tick(r);
     clock_skew_check(r);
-    home_lease_tick(r);
-    replicated_users_check_staleness_tick(r);
+    home_lease_poll_and_wake_waiting_writes(r);
+    replicated_users_recheck_staleness(r);
     region_health_tick(r);
     stream_receivers_tick(r);
     if (region_now_ms(r) >= r->second_ms) {
@@ -209,11 +210,11 @@ static void on_timer(void *context)
     for (size_t i = 0; i < r->channels.n; i++)
         stream_sender_send_due_batches(r, r->channels.items[i]);
     region_send_due_heartbeats(r);
-    global_quorum_requests_step(r);
+    global_quorum_advance_pending_requests(r);
     if (r->local_requests)
         forwarded_requests_tick(r);
     region_admin_tasks_step(r);
-    unreplicated_writes_queries_step(r);
+    unreplicated_writes_continue_queries(r);
     if (r->advanced && r->hooks && r->hooks->advanced)
         r->hooks->advanced(r->n);
     r->advanced = false;
@@ -311,11 +312,11 @@ static void follow_state(struct replication *r)
 {
     const struct machine *m = &r->n->machine;
     if (r->jumps == region_get_version_vector_reset_count(m->region) &&
-        r->version == regions_change_counter(m->regions))
+        r->version == regions_get_change_count(m->regions))
         return;
-    outbox_truncate_to_applied(&r->outbox, m->region);
+    outbox_drop_unapplied_records(&r->outbox, m->region);
     r->jumps = region_get_version_vector_reset_count(m->region);
-    r->version = regions_change_counter(m->regions);
+    r->version = regions_get_change_count(m->regions);
     r->intakes.stale = true;
     r->tick_ms = r->heartbeat_ms = 0;
     for (size_t i = 0; i < r->channels.n; i++)
@@ -436,7 +437,7 @@ static void disconnect_all(struct replication *r)
 static void dropped(struct node *n)
 {
     disconnect_all(n->state.region);
-    outbox_truncate_to_applied(&n->state.region->outbox, NULL);
+    outbox_drop_unapplied_records(&n->state.region->outbox, NULL);
 }
 
 static void end(struct node *n)
@@ -445,7 +446,7 @@ static void end(struct node *n)
     r->running = false;
     loop_timer_clear(n->loop, &r->timer);
     forwarded_requests_close(r);
-    region_ping_close_unused(r);
+    region_ping_close_idle_conns(r);
     disconnect_all(r);
     region_conn_set_callbacks(n, NULL);
     replica_set_region_hooks(n, NULL);
@@ -457,7 +458,7 @@ static void close_subsystem(struct node *n)
     struct replication *r = n->state.region;
     global_quorum_requests_close(r);
     region_admin_tasks_close(r);
-    unreplicated_writes_queries_close(r);
+    unreplicated_writes_close_queries(r);
     region_alarms_clear(r);
     region_sync_close(r->sync);
     VEC_CLOSE(&r->losses, &n->alloc);

@@ -52,8 +52,8 @@ static uint64_t count_unacked(const struct replication *r, struct span name, boo
     uint64_t origin = regions_local_writer_id(r->n->machine.regions), count = 0;
     for (size_t i = 0; t && i < t->n_groups; i++) {
         uint32_t group = t->groups[i].id;
-        uint64_t stable =
-            region_vector_get(region_stable_version_vector(r->n->machine.region, group), origin);
+        uint64_t stable = region_vector_get(
+            region_get_fully_replicated_positions(r->n->machine.region, group), origin);
         uint64_t has =
             remote_region_last_applied_record(remote_region_find(r, name), group, origin);
         uint64_t written = region_last_applied(r, group, origin),
@@ -223,7 +223,7 @@ static void check_connection(struct replication *r, struct region_channel *c)
 
 void remote_regions_tick(struct replication *r)
 {
-    forward_fallback_conns_tick(r);
+    region_fallback_conns_keep_alive_or_expire(r);
     dial_regions_of(r, region_active_table(r));
     dial_regions_of(r, regions_proposed_table(r->n->machine.regions));
     dial_leader(r, region_federation_id(r) ? replica_leader_id(r->n) : 0);
@@ -243,7 +243,7 @@ void remote_regions_tick(struct replication *r)
 void remote_regions_close(struct replication *r)
 {
     dial_leader(r, 0);
-    forward_fallback_conns_close(r);
+    region_fallback_conns_close(r);
     while (r->remotes.n)
         remote_close(r, r->remotes.items[--r->remotes.n]);
     VEC_CLOSE(&r->remotes, &r->n->alloc);

@@ -93,11 +93,11 @@ struct global_quorum_request *
 global_quorum_request_open(struct node *n, uint32_t group,
                            struct global_quorum_requirement requirement, const uint8_t *request_id,
                            global_quorum_callback *callback, void *context);
-void global_quorum_request_on_executed(struct node *n, struct global_quorum_request *q);
+void global_quorum_request_mark_executed(struct node *n, struct global_quorum_request *q);
 void global_quorum_request_close(struct node *n, struct global_quorum_request *q);
 /* True if this region, the home of `key`, may be missing GLOBAL_QUORUM writes that were made in the
  * key's previous home region. */
-bool region_may_lack_previous_home_writes(const struct node *n, struct span key);
+bool region_may_lack_writes_after_failover(const struct node *n, struct span key);
 
 /* ---- forwarded requests, on any member ---- */
 
@@ -193,7 +193,7 @@ struct region_admin_task_run *region_admin_task_start(struct node *n,
                                                       const struct region_admin_task *task,
                                                       region_task_callback *done, void *context);
 /* Cancels the task's callback, which will then not be called. */
-void region_admin_task_cancel_callback(struct node *n, struct region_admin_task_run *r);
+void region_admin_task_detach_done_callback(struct node *n, struct region_admin_task_run *r);
 /* Stops the task before its next step. The task's callback runs once the last command that it
  * proposed has been applied. The result that the callback gets does not say whether the task's
  * change took effect. */
@@ -266,7 +266,7 @@ struct unreplicated_writes_query *
 unreplicated_writes_query_start(struct node *n, struct span region, size_t writes_max,
                                 region_exposure_callback *done, void *context);
 /* Cancels the inquiry. Its callback will not be called. */
-void unreplicated_writes_query_cancel(struct node *n, struct unreplicated_writes_query *q);
+void unreplicated_writes_cancel_query(struct node *n, struct unreplicated_writes_query *q);
 
 /* Records that the conflict stored under the key `conflict_key` is resolved, by writing a marker
  * that is replicated to the other regions. If restoring a backup later brings the conflict back,

@@ -72,7 +72,7 @@ struct region_channel {
     enum err word_err;
     bool word_due; /* the received gossip message has not been evaluated yet */
     /* Identifies the region table that we last sent on this connection, so that it is not sent
-     * again. The value is regions_change_counter + 1 at that time, or 0 if no table was sent. */
+     * again. The value is regions_get_change_count + 1 at that time, or 0 if no table was sent. */
     uint64_t word_sent;
     VEC(struct stream_sender) supplies;
     struct anti_entropy_server *source;
@@ -196,7 +196,7 @@ struct standby {
 
 /* The lease that lets this region write as a home region. All times are from loop_lasting_ms. */
 struct home_lease {
-    /* Used to detect that `homes` is out of date. The value is regions_change_counter + 1 when
+    /* Used to detect that `homes` is out of date. The value is regions_get_change_count + 1 when
      * `homes` was computed; 0 forces a new computation. */
     uint64_t version;
     /* Hash of the prefixes that have this region as their home; 0 if it needs no lease. */
@@ -365,12 +365,12 @@ bool region_channel_is_trusted(const struct replication *r, const struct region_
 struct region_ping *region_ping_find_by_conn(const struct replication *r,
                                              const struct region_conn *conn);
 struct region_frame_hello region_ping_build_hello_frame(void);
-void region_ping_on_frame(struct replication *r, struct region_ping *p,
-                          const struct region_frame *f);
+void region_ping_record_reply_and_disconnect(struct replication *r, struct region_ping *p,
+                                             const struct region_frame *f);
 void region_ping_on_disconnect(struct region_ping *p, const char *why);
 /* Closes the probe connections that were not used recently. Closes all of them if the subsystem has
  * stopped. */
-void region_ping_close_unused(struct replication *r);
+void region_ping_close_idle_conns(struct replication *r);
 
 /* ---- remote.c: outbound connections ---- */
 
@@ -402,7 +402,8 @@ void region_on_version_vector_frame(struct replication *r, struct region_channel
 void region_on_replication_progress_frame(struct replication *r, const struct region_channel *c,
                                           const struct region_frame_progress *f);
 void region_send_due_heartbeats(struct replication *r);
-uint64_t region_this_member_staleness_ms(struct node *n); /* how old this member's state may be */
+uint64_t
+region_get_local_member_staleness_ms(struct node *n); /* how old this member's state may be */
 bool region_partition_drill_is_active(const struct replication *r);
 /* Counts the requests that this member has refused for lack of contact with other regions. */
 uint64_t region_count_refusals_while_isolated(const struct replication *r);
@@ -425,7 +426,7 @@ bool region_is_reachable_for_table_change(const struct replication *r,
 
 /* ---- home_lease.c: fencing a home that has lost the majority of regions ---- */
 
-void home_lease_tick(struct replication *r);
+void home_lease_poll_and_wake_waiting_writes(struct replication *r);
 /* Stores in the replicated state whether any region uses automatic failover. The leader calls this
  * every second. */
 void home_lease_persist_auto_failover_setting(struct replication *r);
@@ -433,15 +434,15 @@ void home_lease_persist_auto_failover_setting(struct replication *r);
  * of regions. */
 bool home_lease_lacks_quorum(const struct replication *r);
 bool home_lease_is_required(const struct replication *r); /* true if failover is automatic */
-void home_lease_request(struct replication *r, struct region_channel *c);
-void home_lease_on_request(struct replication *r, struct region_channel *c,
-                           const struct region_frame_lease *f);
-void home_lease_on_grant(struct replication *r, const struct region_channel *c,
-                         const struct region_frame_grant *g);
+void home_lease_send_request_to_region(struct replication *r, struct region_channel *c);
+void home_lease_grant_if_request_is_valid(struct replication *r, struct region_channel *c,
+                                          const struct region_frame_lease *f);
+void home_lease_record_grant_from_region(struct replication *r, const struct region_channel *c,
+                                         const struct region_frame_grant *g);
 
 /* ---- trust.c: the age of this region's users and roles ---- */
 
-void replicated_users_check_staleness_tick(struct replication *r);
+void replicated_users_recheck_staleness(struct replication *r);
 /* Stores the time up to which this region's users and roles are known to be current. The leader
  * calls it every second. */
 void replicated_users_persist_last_sync_time(struct replication *r);
@@ -450,8 +451,8 @@ bool replicated_users_are_too_stale(struct replication *r);
 
 /* ---- sender.c: sending replication streams and answering anti-entropy requests ---- */
 
-void stream_sender_on_frame(struct replication *r, struct region_channel *c,
-                            const struct region_frame *f);
+void stream_sender_dispatch_peer_request(struct replication *r, struct region_channel *c,
+                                         const struct region_frame *f);
 void stream_sender_send_due_batches(struct replication *r, struct region_channel *c);
 void stream_sender_close(struct replication *r, struct region_channel *c);
 
@@ -464,13 +465,14 @@ void stream_receivers_propose_records(struct replication *r);
 void stream_receivers_on_disconnect(struct replication *r, const struct remote_region *remote);
 void stream_receiver_on_batch(struct replication *r, struct remote_region *remote,
                               const struct region_frame_batch *b);
-void stream_receiver_on_source_lacks_records(struct replication *r, struct remote_region *remote,
-                                             uint64_t subscription_id);
+void stream_receiver_drop_source_that_lacks_records(struct replication *r,
+                                                    struct remote_region *remote,
+                                                    uint64_t subscription_id);
 void stream_receivers_raise_alarms(struct replication *r);
 size_t stream_receivers_queued_bytes(const struct replication *r);
 /* Returns the newest timestamp of a received record that is not applied because it is too far ahead
  * of our clock, or 0 if there is none. */
-int64_t stream_receivers_newest_future_timestamp_ms(struct replication *r);
+int64_t stream_receivers_get_max_skewed_timestamp_ms(struct replication *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
@@ -492,9 +494,9 @@ enum region_fault standby_get_refusal_reason(const struct replication *r);
  * suggests that another cluster has replaced this one. The cluster goes on standby once this member
  * has ruled out that it merely lags behind its leader. Call this before proposing the received
  * table. */
-void standby_on_gossip(struct replication *r, const struct region_channel *c);
+void standby_detect_replacement_from_gossip(struct replication *r, const struct region_channel *c);
 /* True if a peer's region table suggests that another cluster has replaced this one: it lists a
- * writer id for our region that differs from ours (standby_on_gossip). */
+ * writer id for our region that differs from ours (standby_detect_replacement_from_gossip). */
 bool standby_gossip_shows_cluster_replaced(const struct replication *r);
 /* Like standby_gossip_shows_cluster_replaced, but also checks the region tables that are not
  * evaluated yet. */
@@ -503,9 +505,9 @@ bool standby_cluster_may_have_been_replaced(struct replication *r);
  * got its new writer id yet. Always false if this cluster had lost some of its own replication
  * records. */
 bool standby_awaits_writer_id_after_takeover(struct replication *r);
-void standby_on_heartbeat(struct replication *r, struct region_channel *c,
-                          const struct region_frame_heartbeat *h);
-void standby_tick(struct replication *r);
+void standby_detect_rival_cluster_from_heartbeat(struct replication *r, struct region_channel *c,
+                                                 const struct region_frame_heartbeat *h);
+void standby_persist_state_and_try_takeover(struct replication *r);
 /* Returns a region that keeps this standby cluster from becoming active, or an empty name. Each
  * other region must first report that it hears from no other cluster acting as our region. */
 struct span standby_find_region_that_blocks_takeover(struct replication *r);
@@ -521,16 +523,16 @@ void standby_raise_alarms(struct replication *r);
 /* Returns a connection to a member of `region` that can take a request, and keeps it open until
  * `deadline_ms`. `tried_mask` is a bit mask of the addresses to skip; the chosen one is added. If
  * the result is NULL, `connecting` says whether a connection is still being opened. */
-struct region_channel *forward_fallback_conn_pick_untried_member(struct replication *r,
-                                                                 const struct region_info *region,
-                                                                 uint32_t *tried_mask,
-                                                                 int64_t deadline_ms,
-                                                                 bool *connecting);
-void forward_fallback_conn_on_frame(struct replication *r, struct region_channel *c,
-                                    const struct region_frame *f);
-void forward_fallback_conn_on_disconnect(struct replication *r, struct region_channel *c);
-void forward_fallback_conns_tick(struct replication *r);
-void forward_fallback_conns_close(struct replication *r);
+struct region_channel *region_fallback_conn_pick_untried_member(struct replication *r,
+                                                                const struct region_info *region,
+                                                                uint32_t *tried_mask,
+                                                                int64_t deadline_ms,
+                                                                bool *connecting);
+void region_fallback_conn_receive_frame(struct replication *r, struct region_channel *c,
+                                        const struct region_frame *f);
+void region_fallback_conn_mark_disconnected(struct replication *r, struct region_channel *c);
+void region_fallback_conns_keep_alive_or_expire(struct replication *r);
+void region_fallback_conns_close(struct replication *r);
 
 /* ---- request.c, task.c, exposure.c ---- */
 
@@ -554,8 +556,8 @@ void region_on_forwarded_response(struct replication *r, uint64_t channel,
 void region_propose_table_upgrade_if_all_ready(struct replication *r);
 void region_admin_tasks_step(struct replication *r);
 void region_admin_tasks_close(struct replication *r);
-void unreplicated_writes_queries_step(struct replication *r);
-void unreplicated_writes_queries_close(struct replication *r);
+void unreplicated_writes_continue_queries(struct replication *r);
+void unreplicated_writes_close_queries(struct replication *r);
 
 /* ---- quorum.c, health.c ---- */
 
@@ -563,7 +565,7 @@ void global_quorum_on_vote_request_frame(struct replication *r, const struct reg
                                          const struct region_frame_poll *f);
 void global_quorum_on_vote_frame(struct replication *r, const struct remote_region *remote,
                                  const struct region_frame_vote *v);
-void global_quorum_requests_step(struct replication *r);
+void global_quorum_advance_pending_requests(struct replication *r);
 void global_quorum_requests_close(struct replication *r);
 void region_health_tick(struct replication *r);
 /* Updates a region's reported health `reported` with the latest observation, `observed`.

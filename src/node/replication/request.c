@@ -162,8 +162,8 @@ static bool try_another_member(struct replication *r, struct region_forwarded_re
     bool connecting;
     if (!target || target->n_urls < 2 || region_partition_drill_is_active(r))
         return false;
-    struct region_channel *c = forward_fallback_conn_pick_untried_member(
-        r, target, &f->tried, f->deadline_ms, &connecting);
+    struct region_channel *c =
+        region_fallback_conn_pick_untried_member(r, target, &f->tried, f->deadline_ms, &connecting);
     if (c)
         send_through(r, f, c, f->from[0] != 0);
     return c || connecting;

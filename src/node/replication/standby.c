@@ -248,7 +248,7 @@ static void store_witness(struct replication *r)
     (void)!replica_propose_txn(r->n, &t);
 }
 
-void standby_on_gossip(struct replication *r, const struct region_channel *c)
+void standby_detect_replacement_from_gossip(struct replication *r, const struct region_channel *c)
 {
     if (standby_gossip_shows_cluster_replaced(r) || standby_mode_is_on(r) ||
         !supersedes_writer_id(r, c))
@@ -288,8 +288,8 @@ static int64_t reported_silence_s(struct replication *r, const struct region_cha
     return place < 0 || seconds > INT64_MAX ? INT64_MAX : (int64_t)seconds;
 }
 
-void standby_on_heartbeat(struct replication *r, struct region_channel *c,
-                          const struct region_frame_heartbeat *h)
+void standby_detect_rival_cluster_from_heartbeat(struct replication *r, struct region_channel *c,
+                                                 const struct region_frame_heartbeat *h)
 {
     int64_t silence_s = standby_mode_is_on(r) && !c->member ? reported_silence_s(r, c, h) : -1;
     c->misses_us = silence_s >= REGION_AWAY_MS / 1000;
@@ -371,7 +371,7 @@ enum err standby_propose_takeover_of_region(struct replication *r, struct waiter
     return region_propose_command(r, &command, waiter);
 }
 
-void standby_tick(struct replication *r)
+void standby_persist_state_and_try_takeover(struct replication *r)
 {
     struct standby *s = &r->standby;
     if (!standby_mode_is_on(r) && !standby_gossip_shows_cluster_replaced(r)) {
@@ -387,7 +387,7 @@ void standby_tick(struct replication *r)
      * RIVAL_MS after gossip showed that this cluster was replaced. Lag can then no longer explain
      * the gossip. */
     if (standby_gossip_shows_cluster_replaced(r) &&
-        (int64_t)region_this_member_staleness_ms(r->n) + RIVAL_MS <
+        (int64_t)region_get_local_member_staleness_ms(r->n) + RIVAL_MS <
             loop_lasting_ms() - s->superseded_ms)
         s->confirmed = true;
     if (!standby_mode_is_on(r))

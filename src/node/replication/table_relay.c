@@ -23,7 +23,7 @@ static void send_to(struct replication *r, struct remote_region *x,
 void region_relay_gossip_to_unreachable_regions(struct replication *r)
 {
     if (!r->term || region_partition_drill_is_active(r) ||
-        region_this_member_staleness_ms(r->n) > REGION_AWAY_MS)
+        region_get_local_member_staleness_ms(r->n) > REGION_AWAY_MS)
         return;
     for (size_t i = 0; i < r->remotes.n; i++) {
         const struct remote_region *x = r->remotes.items[i];

@@ -55,7 +55,7 @@ static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 
 static void drain_begin(struct replication *r, struct region_admin_task_run *t)
 {
-    if (!region_admin_task_fail_if_only_copy_is_in(r, t, region_own_name(r)))
+    if (!region_admin_task_fail_if_data_would_be_lost(r, t, region_own_name(r)))
         region_admin_task_propose_command(r, t, REGION_DO_DRAIN, true, drain_wait);
 }
 
@@ -106,9 +106,10 @@ static void rejoin_propose(struct replication *r, struct region_admin_task_run *
 {
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_REJOIN };
     if (regions_local_region_removal_reason(r->n->machine.regions))
-        region_admin_task_set_step(r, t, task_change_begin);
+        region_admin_task_set_step(r, t, region_admin_task_begin_table_change);
     else if (regions_local_region_is_drained(r->n->machine.regions))
-        region_admin_task_propose_command(r, t, REGION_DO_DRAIN, false, task_await_adoption);
+        region_admin_task_propose_command(r, t, REGION_DO_DRAIN, false,
+                                          region_admin_task_await_change_in_all_regions);
     else if (is_being_removed(r))
         EXPLAIN(t, "a removal of this region is pending. Withdraw it, or run the command again "
                    "when it has finished");
@@ -116,7 +117,7 @@ static void rejoin_propose(struct replication *r, struct region_admin_task_run *
         EXPLAIN(t, "no other region is heard, so this one cannot tell whether it was removed. "
                    "Check the network, then run the command again");
     else
-        region_admin_task_set_step(r, t, task_await_adoption);
+        region_admin_task_set_step(r, t, region_admin_task_await_change_in_all_regions);
 }
 
 /* Handles a rejoin that names a region with which we have no known split brain. If the rejoin would
@@ -175,7 +176,7 @@ static void rejoin_begin(struct replication *r, struct region_admin_task_run *t)
 
 static void takeover_wait(struct replication *r, struct region_admin_task_run *t)
 {
-    if (r->term && !regions_writer_id_change_reason(r->n->machine.regions))
+    if (r->term && !regions_get_reason_for_new_writer_id(r->n->machine.regions))
         region_admin_task_set_step(r, t, rejoin_propose);
     else
         region_admin_task_explain_missing_acks(r, t);
@@ -204,7 +205,7 @@ static void begin_on_standby(struct replication *r, struct region_admin_task_run
 
 static void accept_begin(struct replication *r, struct region_admin_task_run *t)
 {
-    int64_t held_ms = stream_receivers_newest_future_timestamp_ms(r);
+    int64_t held_ms = stream_receivers_get_max_skewed_timestamp_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
     if (!region_clock_skew_wait_ms(r->n->machine.region, region_hlc(ms),
@@ -216,14 +217,14 @@ static void accept_begin(struct replication *r, struct region_admin_task_run *t)
     }
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_ACCEPT,
                                              .id = (uint64_t)ms + REGION_AHEAD_MS };
-    region_admin_task_set_step(r, t, task_change_begin);
+    region_admin_task_set_step(r, t, region_admin_task_begin_table_change);
 }
 
 static void restamp_wait(struct replication *r, struct region_admin_task_run *t)
 {
     const struct regions *table = r->n->machine.regions;
     const struct region_state *s = r->n->machine.region;
-    if (regions_writer_id_change_reason(table)) {
+    if (regions_get_reason_for_new_writer_id(table)) {
         region_admin_task_explain_missing_acks(r, t);
     } else if (regions_local_writer_id(table) == t->origin) {
         EXPLAIN(t, "the restamp was cancelled and changed nothing, because this region has not "
@@ -236,7 +237,7 @@ static void restamp_wait(struct replication *r, struct region_admin_task_run *t)
                    "what it has applied. Run this again when all regions are up");
         region_admin_task_finish(t, ERR_REGION_PENDING);
     } else {
-        region_admin_task_set_step(r, t, task_await_adoption);
+        region_admin_task_set_step(r, t, region_admin_task_await_change_in_all_regions);
     }
 }
 
@@ -414,10 +415,14 @@ static void repair_begin(struct replication *r, struct region_admin_task_run *t)
 static void begin_task(struct replication *r, struct region_admin_task_run *t)
 {
     static task_step *const first[] = {
-        [REGION_TASK_CHANGE] = task_change_check,  [REGION_TASK_DRAIN] = drain_begin,
-        [REGION_TASK_HOME] = home_begin,           [REGION_TASK_REPAIR] = repair_begin,
-        [REGION_TASK_ACCEPT_CLOCK] = accept_begin, [REGION_TASK_RESTAMP] = restamp_begin,
-        [REGION_TASK_REJOIN] = rejoin_begin,       [REGION_TASK_DRILL] = task_drill_begin,
+        [REGION_TASK_CHANGE] = region_admin_task_prepare_table_change,
+        [REGION_TASK_DRAIN] = drain_begin,
+        [REGION_TASK_HOME] = home_begin,
+        [REGION_TASK_REPAIR] = repair_begin,
+        [REGION_TASK_ACCEPT_CLOCK] = accept_begin,
+        [REGION_TASK_RESTAMP] = restamp_begin,
+        [REGION_TASK_REJOIN] = rejoin_begin,
+        [REGION_TASK_DRILL] = region_admin_task_begin_partition_drill,
     };
     bool founds = t->task.kind == REGION_TASK_CHANGE && t->task.change.kind == REGION_CHANGE_FOUND;
     if (founds || (r->term && region_active_table(r)))
@@ -458,7 +463,7 @@ struct region_admin_task_run *region_admin_task_start(struct node *n,
     return t;
 }
 
-void region_admin_task_cancel_callback(struct node *n, struct region_admin_task_run *t)
+void region_admin_task_detach_done_callback(struct node *n, struct region_admin_task_run *t)
 {
     t->done = NULL;
     region_schedule_replication_timer(n->state.region, 0);
@@ -480,7 +485,7 @@ static void advance(struct replication *r, struct region_admin_task_run *t)
 {
     task_step *step = t->step;
     bool late = region_now_ms(r) - t->begun_ms >= t->task.timeout_ms || r->n->state.stopping;
-    if (t->proposed != ERR_OK && step != task_change_logged) {
+    if (t->proposed != ERR_OK && step != region_admin_task_check_proposal_result) {
         region_admin_task_finish(t, t->proposed);
     } else if (region_now_ms(r) >= t->not_before_ms) {
         t->detail[0] = 0;
@@ -488,7 +493,8 @@ static void advance(struct replication *r, struct region_admin_task_run *t)
     }
     /* Time out only if the task is still at the same step, and so made no progress. */
     if (late && t->step == step)
-        region_admin_task_finish(t, step == task_await_adoption ? ERR_OK : ERR_REGION_WAITING);
+        region_admin_task_finish(
+            t, step == region_admin_task_await_change_in_all_regions ? ERR_OK : ERR_REGION_WAITING);
 }
 
 static void task_free(struct replication *r, struct region_admin_task_run *t)

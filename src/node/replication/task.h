@@ -44,16 +44,17 @@ void region_admin_task_propose_command(struct replication *r, struct region_admi
 
 /* ---- task_table.c ---- */
 
-task_step task_change_check, task_change_begin, task_change_logged, task_await_adoption;
+task_step region_admin_task_prepare_table_change, region_admin_task_begin_table_change,
+    region_admin_task_check_proposal_result, region_admin_task_await_change_in_all_regions;
 void region_admin_task_explain_missing_acks(struct replication *r, struct region_admin_task_run *t);
 /* True if this region is the home of any prefix. */
 bool region_is_home_of_any_prefix(const struct replication *r);
 /* Fails the task and returns true if region `region_name` holds the only copy of some data, unless
  * the task has --force. */
-bool region_admin_task_fail_if_only_copy_is_in(struct replication *r,
-                                               struct region_admin_task_run *t,
-                                               struct span region_name);
+bool region_admin_task_fail_if_data_would_be_lost(struct replication *r,
+                                                  struct region_admin_task_run *t,
+                                                  struct span region_name);
 
 /* ---- task_drill.c ---- */
 
-task_step task_drill_begin;
+task_step region_admin_task_begin_partition_drill;

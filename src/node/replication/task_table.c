@@ -18,7 +18,8 @@ static bool awaits_new_home(const struct replication *r)
 
 /* Waits until all regions have the table change, so that the operator's next command sees it in any
  * region. */
-void task_await_adoption(struct replication *r, struct region_admin_task_run *t)
+void region_admin_task_await_change_in_all_regions(struct replication *r,
+                                                   struct region_admin_task_run *t)
 {
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE;
     bool settled = r->state != REGION_REPORTED_JOINING && !(removes && awaits_new_home(r));
@@ -141,7 +142,7 @@ static void change_too_old(struct replication *r, struct region_admin_task_run *
 void region_admin_task_explain_missing_acks(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_yet_to_ack_proposed_table_mask(r->n->machine.regions);
+    uint32_t awaited = regions_get_missing_acks_for_proposed_table(r->n->machine.regions);
     for (size_t i = 0; next && i < next->n_regions; i++) {
         const struct remote_region *x =
             awaited >> i & 1 ? remote_region_find(r, next->regions[i].name) : NULL;
@@ -168,7 +169,7 @@ static const struct remote_region *find_absent_confirmer(const struct replicatio
 {
     for (size_t i = 0; table && i < table->n_regions; i++) {
         const struct remote_region *x = remote_region_find(r, table->regions[i].name);
-        bool heard = t->step == task_change_begin
+        bool heard = t->step == region_admin_task_begin_table_change
                          ? region_is_reachable_for_table_change(r, x, &t->task.change)
                          : region_is_reachable_directly_or_by_relay(r, x);
         if (x && awaited >> i & 1 && !heard && !span_equal(x->name, t->task.change.name))
@@ -181,8 +182,9 @@ static const struct remote_region *find_absent_confirmer(const struct replicatio
 static void report_stuck_proposal(struct replication *r, struct region_admin_task_run *t)
 {
     const struct regions *regions = r->n->machine.regions;
-    const struct remote_region *x = find_absent_confirmer(
-        r, t, regions_yet_to_ack_proposed_table_mask(regions), regions_proposed_table(regions));
+    const struct remote_region *x =
+        find_absent_confirmer(r, t, regions_get_missing_acks_for_proposed_table(regions),
+                              regions_proposed_table(regions));
     if (!x || region_now_ms(r) - t->step_ms < RETRY_MS)
         return;
     EXPLAIN(t, "the change waits for %s, which is away. It completes when %s is back%s",
@@ -209,7 +211,7 @@ static void change_switch(struct replication *r, struct region_admin_task_run *t
         if (x && region_now_ms(r) - t->step_ms > RETRY_MS)
             region_admin_task_finish(t, ERR_REGION_WAITING);
     } else if (in_force(r, &t->task.change)) {
-        region_admin_task_set_step(r, t, task_await_adoption);
+        region_admin_task_set_step(r, t, region_admin_task_await_change_in_all_regions);
     } else {
         EXPLAIN(t, "the change was withdrawn");
         region_admin_task_finish(t, ERR_REGION_NOTHING);
@@ -225,7 +227,7 @@ static void await_copy(struct replication *r, struct region_admin_task_run *t, s
             SPAN_ARG(region));
     t->not_before_ms = region_now_ms(r) + 2 * TICK_MS;
     if (region_now_ms(r) - t->begun_ms < RETRY_MS)
-        region_admin_task_set_step(r, t, task_change_begin);
+        region_admin_task_set_step(r, t, region_admin_task_begin_table_change);
     else
         region_admin_task_finish(t, ERR_REGION_JOINING);
 }
@@ -238,7 +240,7 @@ static void change_confirm(struct replication *r, struct region_admin_task_run *
     if (is_target(r, &t->task.change)) {
         region_admin_task_set_step(r, t, change_switch);
     } else if (region_current_table_epoch(r) > t->epoch && in_force(r, &t->task.change)) {
-        region_admin_task_set_step(r, t, task_await_adoption);
+        region_admin_task_set_step(r, t, region_admin_task_await_change_in_all_regions);
     } else if (regions_proposed_table(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
         region_admin_task_explain_missing_acks(r, t);
         if (t->step == change_confirm)
@@ -250,7 +252,7 @@ static void change_confirm(struct replication *r, struct region_admin_task_run *
         region_admin_task_finish(t, refused);
     } else if (region_current_table_epoch(r) >
                t->epoch) { /* another region changed the table first */
-        region_admin_task_set_step(r, t, task_change_begin);
+        region_admin_task_set_step(r, t, region_admin_task_begin_table_change);
     } else {
         EXPLAIN(t, "the change was withdrawn");
         region_admin_task_finish(t, ERR_REGION_NOTHING);
@@ -279,24 +281,25 @@ static void explain_repeated_removal(struct replication *r, struct region_admin_
                     SPAN_ARG(e->name));
 }
 
-void task_change_logged(struct replication *r, struct region_admin_task_run *t)
+void region_admin_task_check_proposal_result(struct replication *r, struct region_admin_task_run *t)
 {
     enum err e = t->proposed;
     bool early = region_now_ms(r) - t->begun_ms < RETRY_MS;
     t->proposed = ERR_OK;
     if (e == ERR_OK && (t->task.change.kind != REGION_CHANGE_WITHDRAW ||
-                        regions_yet_to_ack_proposed_table_mask(r->n->machine.regions))) {
+                        regions_get_missing_acks_for_proposed_table(r->n->machine.regions))) {
         region_admin_task_set_step(r, t, change_confirm);
     } else if (e == ERR_REGION_JOINING) {
         await_copy(r, t, region_own_name(r));
     } else if (e == ERR_REGION_SELF && region_is_home_of_any_prefix(r) && !t->task.change.force) {
         region_admin_task_finish(t, ERR_REGION_HOME);
     } else if (e == ERR_REGION_SELF && !regions_local_region_is_drained(r->n->machine.regions)) {
-        region_admin_task_propose_command(r, t, REGION_DO_DRAIN, true, task_change_begin);
+        region_admin_task_propose_command(r, t, REGION_DO_DRAIN, true,
+                                          region_admin_task_begin_table_change);
     } else if (e == ERR_REGION_SELF || (early && (e == ERR_REGION_PENDING || e == ERR_LEVEL))) {
         EXPLAIN(t, "%s; run the command again", err_native_text(e));
         t->not_before_ms = region_now_ms(r) + 2 * TICK_MS;
-        region_admin_task_set_step(r, t, task_change_begin);
+        region_admin_task_set_step(r, t, region_admin_task_begin_table_change);
     } else {
         if (e == ERR_REGION_UNKNOWN && t->task.change.kind == REGION_CHANGE_REMOVE)
             explain_repeated_removal(r, t);
@@ -307,9 +310,9 @@ void task_change_logged(struct replication *r, struct region_admin_task_run *t)
     }
 }
 
-bool region_admin_task_fail_if_only_copy_is_in(struct replication *r,
-                                               struct region_admin_task_run *t,
-                                               struct span region_name)
+bool region_admin_task_fail_if_data_would_be_lost(struct replication *r,
+                                                  struct region_admin_task_run *t,
+                                                  struct span region_name)
 {
     bool refused = !t->task.force && region_holds_only_copy_of_a_prefix(r, region_name, t->detail);
     if (refused)
@@ -328,7 +331,7 @@ static void keep_pending_removals(struct replication *r, struct region_admin_tas
     struct span *names = ARENA_ARRAY(&t->arena, struct span, REGIONS_MAX);
     c->names = names;
     c->n_names = 0;
-    if (!regions_yet_to_ack_proposed_table_mask(r->n->machine.regions) ||
+    if (!regions_get_missing_acks_for_proposed_table(r->n->machine.regions) ||
         span_equal(c->name, region_own_name(r)))
         return;
     for (const struct region_info *x = table->regions; x < table->regions + table->n_regions; x++)
@@ -363,7 +366,7 @@ static bool refuse_change(struct replication *r, struct region_admin_task_run *t
     } else if (region_change_both_adds_and_removes_regions(r, c, t->detail)) {
         region_admin_task_finish(t, ERR_REGION_LAST_COPY);
     }
-    return !t->step || (removes && region_admin_task_fail_if_only_copy_is_in(r, t, c->name));
+    return !t->step || (removes && region_admin_task_fail_if_data_would_be_lost(r, t, c->name));
 }
 
 /* True if the change cannot be proposed, because a region that has to confirm it is unreachable.
@@ -420,7 +423,7 @@ static bool preview_add(struct replication *r, struct region_admin_task_run *t)
     return true;
 }
 
-void task_change_begin(struct replication *r, struct region_admin_task_run *t)
+void region_admin_task_begin_table_change(struct replication *r, struct region_admin_task_run *t)
 {
     struct region_change *c = &t->task.change;
     if (refuse_change(r, t) || awaits_absent_region(r, t) ||
@@ -438,7 +441,7 @@ void task_change_begin(struct replication *r, struct region_admin_task_run *t)
     t->task.change.upgraded =
         t->task.change.kind == REGION_CHANGE_FOUND && r->n->machine.level >= MACHINE_LEVEL_REGIONS;
     t->proposed = propose_change(r, &t->task.change, &t->proposer.waiter);
-    region_admin_task_set_step(r, t, task_change_logged);
+    region_admin_task_set_step(r, t, region_admin_task_check_proposal_result);
 }
 
 static void fill_own_urls(struct replication *r, struct region_admin_task_run *t)
@@ -456,7 +459,7 @@ static void fill_own_urls(struct replication *r, struct region_admin_task_run *t
     t->task.change.n_urls = count;
 }
 
-void task_change_check(struct replication *r, struct region_admin_task_run *t)
+void region_admin_task_prepare_table_change(struct replication *r, struct region_admin_task_run *t)
 {
     struct region_change *c = &t->task.change;
     struct tcp_address a;
@@ -469,7 +472,7 @@ void task_change_check(struct replication *r, struct region_admin_task_run *t)
     if (!c->n_urls && (c->kind == REGION_CHANGE_FOUND ||
                        (c->kind == REGION_CHANGE_URLS && span_equal(c->name, region_own_name(r)))))
         fill_own_urls(r, t);
-    region_admin_task_set_step(r, t, task_change_begin);
+    region_admin_task_set_step(r, t, region_admin_task_begin_table_change);
     for (size_t i = 0; i < c->n_urls; i++)
         if (tcp_parse(arena_text(&t->arena, c->urls[i]), &a, NULL) != ERR_OK || !a.host[0] ||
             strcmp(a.host, "0.0.0.0") == 0 || strcmp(a.host, "::") == 0) {

@@ -105,7 +105,7 @@ static void follow_replication(struct replication *r, struct region_key_placemen
  * disk rollback, until the region has a new writer id. */
 static bool may_lack_own_writes(const struct replication *r)
 {
-    enum writer_retirement_reason why = regions_writer_id_change_reason(r->n->machine.regions);
+    enum writer_retirement_reason why = regions_get_reason_for_new_writer_id(r->n->machine.regions);
     return standby_mode_is_on(r) || (why && why != REGION_END_RESTAMPED);
 }
 
@@ -129,7 +129,7 @@ static void trust_update(struct replication *r)
     follow_stored(r);
     /* Replication progress shows that the users and roles are current only if this member is not
      * lagging and this region has not lost any of its own writes. */
-    if (place.home.len && region_this_member_staleness_ms(r->n) <= REGION_AWAY_MS &&
+    if (place.home.len && region_get_local_member_staleness_ms(r->n) <= REGION_AWAY_MS &&
         !may_lack_own_writes(r) && !regions_local_region_is_joining_group(m->regions, place.group))
         follow_replication(r, place);
 }
@@ -185,7 +185,7 @@ void replicated_users_persist_last_sync_time(struct replication *r)
     (void)!replica_propose_txn(n, &t);
 }
 
-void replicated_users_check_staleness_tick(struct replication *r)
+void replicated_users_recheck_staleness(struct replication *r)
 {
     trust_update(r);
     bool refused = r->trust.refuses;

@@ -202,7 +202,7 @@ static bool omits_a_key(struct call *call)
     return false;
 }
 
-bool accounts_finish_step_and_check_if_done(struct call *call, const struct reply *reply)
+bool accounts_continue_call_after_reply(struct call *call, const struct reply *reply)
 {
     enum err e = ERR_OK;
     /* The call begins with a read of the user list. Its reply shows that this member is up to date,

@@ -377,7 +377,8 @@ static void check_quotas_of_step(struct large *x)
 {
     const struct change_set *c = x->call->rest->change;
     bool more;
-    enum err e = batch_quota_check_next(&x->quotas, c, x->node->machine.kv, &x->node->turn, &more);
+    enum err e =
+        batch_quota_check_next_txn(&x->quotas, c, x->node->machine.kv, &x->node->turn, &more);
     if (e == ERR_OK && more)
         return;
     if (is_outdated(x->call, x->plan)) {
@@ -452,8 +453,8 @@ static bool store(struct large *x)
     if (!x->revision || x->told || x->stores >= STORES_MAX)
         return false;
     if (x->at < c->n) {
-        x->at += batch_build_txn_to_store_step(&x->batch, x->revision, x->steps++, c->items + x->at,
-                                               c->n - x->at, &n->turn, &txn);
+        x->at += batch_build_txn_to_save_next_step(&x->batch, x->revision, x->steps++,
+                                                   c->items + x->at, c->n - x->at, &n->turn, &txn);
         return propose(x, &txn);
     }
     struct batch now;
@@ -474,8 +475,8 @@ static bool store(struct large *x)
     x->batch.head = now.head;
     batch_build_txn_to_start(&x->batch, n->machine.kv, &n->turn, &txn);
     if (n->machine.level >= MACHINE_LEVEL_GUARDS) {
-        fence_key_require_unchanged_in_txn(n->machine.kv, &txn, &n->turn);
-        fence_key_add_put_to_txn(&txn, &n->turn);
+        config_txn_require_fence_key_unchanged(n->machine.kv, &txn, &n->turn);
+        config_txn_put_fence_key(&txn, &n->turn);
     }
     x->call->conflicts = x->lost_starts;
     return propose(x, &txn);

@@ -177,7 +177,8 @@ static void on_page(struct client_census *c, struct asked *m, const struct peer_
     loop_timer_set(c->node->loop, &c->timer, c->heard_ms);
 }
 
-bool client_census_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+bool client_census_exchange_page_with_peer(struct node *n, uint64_t from,
+                                           const struct peer_frame *f)
 {
     if (f->type == PEER_CENSUS && has_state(n))
         send_page(n, from, &f->census);

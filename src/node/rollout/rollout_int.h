@@ -50,7 +50,8 @@ void client_census_close(struct client_census **c);
 const struct rollout_census *client_census_get_clients(const struct client_census *c);
 /* Returns the leader's gate status as JSON; empty if none arrived. */
 struct span client_census_get_gate_status_json(const struct client_census *c);
-bool client_census_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
+bool client_census_exchange_page_with_peer(struct node *n, uint64_t from,
+                                           const struct peer_frame *f);
 
 /* ---- gate.c ---- */
 

@@ -53,7 +53,7 @@ static void on_task_done(void *context, const struct region_result *result)
 static void on_call_gone(struct call *call)
 {
     audit(call, ERR_REGION_WAITING);
-    region_admin_task_cancel_callback(call->node, ((struct task *)call->work)->running);
+    region_admin_task_detach_done_callback(call->node, ((struct task *)call->work)->running);
 }
 
 static const struct work_ops running = { .gone = on_call_gone };

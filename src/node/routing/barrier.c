@@ -17,7 +17,7 @@ void routing_note_if_caught_up_with_leader(struct node *n)
     f->caught_up = f->caught_up || (!transfer_is_loading_snapshot(n) && replica_is_caught_up(n));
 }
 
-void routing_on_state_machine_dropped(struct node *n)
+void routing_reset_catch_up_state_and_cached_token(struct node *n)
 {
     n->state.federation->caught_up = false;
     n->state.federation->push_token_revision = 0;

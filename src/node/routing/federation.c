@@ -128,7 +128,7 @@ static void tick(struct node *n)
 {
     routing_note_if_caught_up_with_leader(n);
     forward_reject_incoming_if_partitioned(n);
-    flag_overrides_tick(n);
+    flag_overrides_reconcile_with_home_region(n);
 }
 
 static void end(struct node *n)
@@ -152,6 +152,7 @@ const struct subsystem federation_subsystem = { .name = "federation",
                                                 .open = open,
                                                 .end = end,
                                                 .close = close,
-                                                .dropped = routing_on_state_machine_dropped,
+                                                .dropped =
+                                                    routing_reset_catch_up_state_and_cached_token,
                                                 .reauthorize = forward_reauthorize_blocking_queries,
                                                 .tick = tick };

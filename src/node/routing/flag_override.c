@@ -285,7 +285,7 @@ static struct span build_change(struct node *n, const struct kv_version *overrid
     jsonw_put_text(&w, "environment", environment);
     jsonw_put_text(&w, "key", name);
     jsonw_put_number(&w, "if_version",
-                     span_equal(kv_key(now), key) ? kv_cumulative_version(now) : 0);
+                     span_equal(kv_key(now), key) ? kv_version_counted_across_deletes(now) : 0);
     jsonw_name(&w, "value");
     jsonw_raw(&w, off);
     jsonw_object_end(&w);
@@ -326,7 +326,8 @@ static void deliver(struct node *n, const struct kv_version *override, struct sp
     struct region_frame_request q = { .user = kv_author(n->machine.kv, override),
                                       .method = SPAN("POST"),
                                       .path = SPAN("/v1/txn"),
-                                      .headers = forward_build_headers_for_own_request(n, &n->turn),
+                                      .headers =
+                                          forward_build_headers_for_internal_request(n, &n->turn),
                                       .body = build_change(n, override, key) };
     d->node = n;
     rollout_override_key_to_flag_key(kv_key(override), &d->flag);
@@ -364,7 +365,7 @@ static bool copy_is_newer(struct node *n, struct region_key_placement place,
     return age_ms < 0 || region_staleness_ms(n, place.home, place.group) <= age_ms;
 }
 
-void flag_overrides_tick(struct node *n)
+void flag_overrides_reconcile_with_home_region(struct node *n)
 {
     struct federation *f = n->state.federation;
     struct keys_buffer buffer;

@@ -98,7 +98,7 @@ static void cancel(struct call *call)
 
 static const struct work_ops forwarded = { .gone = cancel };
 
-struct span forward_build_headers_for_own_request(struct node *n, struct arena *arena)
+struct span forward_build_headers_for_internal_request(struct node *n, struct arena *arena)
 {
     struct buf headers;
     buf_open(&headers, &n->alloc);

@@ -660,6 +660,6 @@ const struct regional_hooks federation_hooks = {
     .overrides = flag_override_validate_write,
     .consul = forward_consul_call,
     .distrusts = region_must_distrust_replicated_users,
-    .may_lack_writes = region_may_lack_previous_home_writes,
+    .may_lack_writes = region_may_lack_writes_after_failover,
     .headers = session_build_response_headers
 };

@@ -171,7 +171,7 @@ bool routing_await_read_index_if_needed(const struct routing_call_state *routing
                                         void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
 void routing_note_if_caught_up_with_leader(struct node *n);
-void routing_on_state_machine_dropped(struct node *n);
+void routing_reset_catch_up_state_and_cached_token(struct node *n);
 
 /* ---- session.c ---- */
 
@@ -220,7 +220,7 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
 void forward_reauthorize_blocking_queries(struct node *n);
 /* Returns the encoded headers for a request that this member sends on its own behalf, and not for a
  * client. */
-struct span forward_build_headers_for_own_request(struct node *n, struct arena *arena);
+struct span forward_build_headers_for_internal_request(struct node *n, struct arena *arena);
 void forward_send_response_to_client(
     struct routing_call_state *routing); /* sends the response or the error to the client */
 void forward_handle_incoming_request(struct node *n, struct region_caller caller, struct span from,
@@ -260,7 +260,7 @@ enum err flag_override_validate_write(struct call *call, const struct request *r
  * accepted, and changes it to write region-local flag overrides. */
 enum err flag_rewrite_write_as_region_local_override(struct call *call,
                                                      struct request *r) MUST_CHECK;
-void flag_overrides_tick(struct node *n);
+void flag_overrides_reconcile_with_home_region(struct node *n);
 void flag_overrides_close(struct node *n);
 
 /* ---- merging.c ---- */

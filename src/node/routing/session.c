@@ -237,7 +237,7 @@ static uint64_t drop_lost(struct routing_call_state *x)
 static int64_t own_staleness_ms(const struct node *n, uint32_t group)
 {
     bool incomplete = region_is_on_standby(n) ||
-                      regions_writer_id_change_reason(n->machine.regions) ||
+                      regions_get_reason_for_new_writer_id(n->machine.regions) ||
                       regions_local_region_is_joining_group(n->machine.regions, group);
     return incomplete ? REGION_NEVER_MS : 0;
 }

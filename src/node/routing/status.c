@@ -200,7 +200,7 @@ static void on_exposure_result(void *context, const struct region_exposure *x)
 
 static void on_call_gone(struct call *call)
 {
-    unreplicated_writes_query_cancel(call->node, ((struct inquiry *)call->work)->running);
+    unreplicated_writes_cancel_query(call->node, ((struct inquiry *)call->work)->running);
 }
 
 static const struct work_ops inquiring = { .gone = on_call_gone };

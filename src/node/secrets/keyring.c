@@ -239,7 +239,7 @@ static bool is_reachable(const struct archived_keyrings *kept, const struct seal
     return found;
 }
 
-bool key_archive_needs_losing_seal_key(struct node *n, const uint8_t *id)
+bool key_archive_needs_seal_key_that_lost_conflict(struct node *n, const uint8_t *id)
 {
     struct secret_keys roots;
     bool missing = false, helps = !id;
@@ -309,13 +309,13 @@ void key_archive_add_old_seal_key(struct node *n, struct txn *t, const uint8_t *
         keep_seal_key(n, t, old, by);
 }
 
-enum err key_archive_add_losing_seal_key(struct node *n, const uint8_t key[CIPHER_KEY])
+enum err key_archive_add_seal_key_that_lost_conflict(struct node *n, const uint8_t key[CIPHER_KEY])
 {
     struct txn t = { .arena = &n->turn };
     struct secret_keys roots;
     uint8_t id[CIPHER_ID];
     cipher_id(key, id);
-    if (!key_archive_is_enabled(n) || !key_archive_needs_losing_seal_key(n, id) ||
+    if (!key_archive_is_enabled(n) || !key_archive_needs_seal_key_that_lost_conflict(n, id) ||
         seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK)
         return ERR_NOT_FOUND;
     if (region_get_key_placement(n->machine.regions, SPAN(KEYRING_KEPT)).may != REGION_WRITABLE)

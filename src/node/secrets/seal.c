@@ -112,7 +112,7 @@ enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHE
     }
     if (by && key_archive_find_root_key(n, by, root) == ERR_OK)
         return ERR_OK;
-    if (key_archive_needs_losing_seal_key(n, NULL))
+    if (key_archive_needs_seal_key_that_lost_conflict(n, NULL))
         return ERR_SEALED;
     return keys.n ? ERR_CORRUPT : ERR_NOT_FOUND;
 }
@@ -170,7 +170,7 @@ enum err ring_decrypt(struct node *n, const struct key_ring *r, int64_t number, 
     cipher_wipe(key, sizeof(key));
     if (opened)
         return ERR_OK;
-    if (key_archive_needs_losing_seal_key(n, NULL))
+    if (key_archive_needs_seal_key_that_lost_conflict(n, NULL))
         return ERR_SEALED;
     return e == ERR_OK || e == ERR_NOT_FOUND ? ERR_CORRUPT : e;
 }

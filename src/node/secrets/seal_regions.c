@@ -94,7 +94,7 @@ static bool is_irreplaceable(struct node *n, const struct kv_version *own)
     return !copy || !span_equal(kv_value(copy), kv_value(own));
 }
 
-void seal_copy_shared_config_to_local_key(struct node *n)
+void seal_refresh_local_copy_of_config(struct node *n)
 {
     if (!key_archive_is_enabled(n) || !replica_is_leader(n))
         return;
@@ -125,7 +125,8 @@ static bool all_regions_have(const struct node *n, struct span key)
     uint32_t group = region_get_key_placement(n->machine.regions, key).group;
     return regions_current_table(n->machine.regions)->n_regions == 1 ||
            e.number <=
-               region_vector_get(region_stable_version_vector(n->machine.region, group), e.origin);
+               region_vector_get(region_get_fully_replicated_positions(n->machine.region, group),
+                                 e.origin);
 }
 
 /* True if the seal operation `verb` may run now. The seal may change only when all regions have the

@@ -102,10 +102,11 @@ void key_archive_add_old_seal_key(struct node *n, struct txn *t, const uint8_t *
                                   const uint8_t by[CIPHER_KEY]);
 /* True if the current seal cannot decrypt a kept root key, because a seal that lost a conflict
  * encrypts it. With an id, the seal key with that id must also be such a one. */
-bool key_archive_needs_losing_seal_key(struct node *n, const uint8_t *id);
+bool key_archive_needs_seal_key_that_lost_conflict(struct node *n, const uint8_t *id);
 /* Proposes to keep the key of such a seal, encrypted with the current one. Returns ERR_NOT_FOUND if
  * the key is not needed. */
-enum err key_archive_add_losing_seal_key(struct node *n, const uint8_t key[CIPHER_KEY]) MUST_CHECK;
+enum err key_archive_add_seal_key_that_lost_conflict(struct node *n,
+                                                     const uint8_t key[CIPHER_KEY]) MUST_CHECK;
 int64_t key_archive_count(struct node *n);
 void key_archive_replicate_new_keys(struct node *n);
 
@@ -121,7 +122,7 @@ void seal_replicate_config(struct node *n, struct txn *t, const uint8_t *id, str
 void seal_replicate_existing_config(struct node *n);
 /* Copies the current seal's configuration over an outdated local one. A region that is removed
  * drops the shared keys, and then has only the local configuration. */
-void seal_copy_shared_config_to_local_key(struct node *n);
+void seal_refresh_local_copy_of_config(struct node *n);
 /* True if the seal is a key file, and the root keys are still encrypted with the previous one. */
 bool seal_has_new_key_file(struct node *n);
 /* True if all regions have the earlier changes that this change of the seal relies on. */

@@ -25,7 +25,7 @@ const struct http_api server_http_apis[] = {
 };
 
 /* The handlers named in api/rest/route.def. call_send_rest_to_store authorizes and executes the
- * store request that the route's rest_read_* function has built. */
+ * store request that the route's rest_parse_x_request function has built. */
 /* clang-format off */
 static const struct rest_handler
     on_store       = { .start = call_send_rest_to_store, .catches_up = true,

@@ -216,7 +216,7 @@ static bool may_reveal_secrets(struct config_poll *p)
 {
     const struct node *n = p->request.call->node;
     return replica_cluster(n)->alone || !p->request.auth_enabled ||
-           call_read_barrier(&p->request, CALL_STRICT);
+           call_pass_or_await_read_barrier(&p->request, CALL_STRICT);
 }
 
 static void run(struct call_request *request)
@@ -254,7 +254,7 @@ static void gone(struct call_request *request)
     arena_close(&poll_of(request)->arena);
 }
 
-void config_poll_submit(struct call *call, struct config_poll *p)
+void config_poll_submit_request(struct call *call, struct config_poll *p)
 {
     static const struct call_ops ops = { .describe = describe, .run = run, .gone = gone };
     p->request.ops = &ops;

@@ -54,7 +54,7 @@ struct config_poll {
     struct resolved_subscriber *waiting;
 };
 
-void config_poll_submit(struct call *call, struct config_poll *poll);
+void config_poll_submit_request(struct call *call, struct config_poll *poll);
 /* Writes audit records for the secrets that the read used. Call it before sending the result or its
  * error. */
 void config_poll_audit_secret_reads(const struct config_poll *poll,

@@ -98,5 +98,5 @@ void config_document_handle_rest(struct call *call)
                                .wait_ms = rest->document->wait_ms,
                                .respond = respond };
     call->tells_age = rest->request.serializable;
-    config_poll_submit(call, p);
+    config_poll_submit_request(call, p);
 }

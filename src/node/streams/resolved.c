@@ -581,7 +581,8 @@ static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *se
     return is;
 }
 
-void resolved_views_on_changes(struct node *n, const struct kv_change *changes, size_t count)
+void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_change *changes,
+                                             size_t count)
 {
     struct resolved_views *x = views_of(n);
     struct watch_batch *batches;
@@ -735,7 +736,7 @@ void resolved_views_subscribe(struct subscription *subscription, const struct pu
     v->subscription = subscription;
     v->runs = m->runs;
     v->since_ms = loop_now_ms(n->loop);
-    v->barrier = replica_cluster(n)->alone ? 0 : read_barrier_request(n);
+    v->barrier = replica_cluster(n)->alone ? 0 : read_barrier_begin(n);
     ring_init(&v->queue, v);
     ring_init(&v->sharing, v);
     if (!views_of(n)->n_subscribers++)

@@ -23,7 +23,8 @@ struct resolved_subscriber *resolved_views_begin_long_poll(struct call_request *
 void resolved_views_end_long_poll(struct node *n, struct resolved_subscriber *subscriber);
 const struct resolved_hash_keys *resolved_views_get_hash_seeds(const struct node *n);
 
-void resolved_views_on_changes(struct node *n, const struct kv_change *changes, size_t count);
+void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_change *changes,
+                                             size_t count);
 void resolved_views_on_permissions_changed(struct node *n);
 /* Schedules a message for the subscriber even if no config has changed, so that the client gets a
  * revision to acknowledge. */

@@ -254,7 +254,7 @@ void secret_rotation_notify_subscribers(struct node *n, const struct kv_change *
     struct subscriptions *p = n->state.streams->subscriptions;
     struct secret_rotation r;
     size_t i = 0;
-    while (i < count && !push_store_key_has_secret_prefix(kv_key(changes[i].now)))
+    while (i < count && !store_key_has_secret_prefix(kv_key(changes[i].now)))
         i++;
     if ((changes && i == count) || !p->secrets_revision)
         return;
@@ -263,8 +263,8 @@ void secret_rotation_notify_subscribers(struct node *n, const struct kv_change *
     r.referenced = r.referenced || !changes;
     for (; i < count && !r.referenced; i++)
         r.referenced =
-            push_store_key_has_secret_prefix(kv_key(changes[i].now)) &&
-            push_secret_is_referenced_by_config(r.world.links, kv_key(changes[i].now), &r.arena);
+            store_key_has_secret_prefix(kv_key(changes[i].now)) &&
+            secret_is_referenced_by_any_config(r.world.links, kv_key(changes[i].now), &r.arena);
     p->secrets_revision = kv_revision(n->machine.kv);
     visit_subscriptions(&r);
     watch_stream_list_secret_watches(n, &r);

@@ -6,7 +6,7 @@
 #include "node/streams/streams_int.h"
 #include "core/region/table.h"
 
-void progress_notify_cancel(struct delayed_progress *d)
+void stream_cancel_progress_notification(struct delayed_progress *d)
 {
     struct streams *s = d->call->node->state.streams;
     if (!d->place)
@@ -18,11 +18,11 @@ void progress_notify_cancel(struct delayed_progress *d)
     d->place = 0;
 }
 
-void progress_notify_send_or_delay(struct delayed_progress *d)
+void stream_send_or_queue_progress_notification(struct delayed_progress *d)
 {
     struct node *n = d->call->node;
     if (call_queued_bytes(d->call) < admit_stream_queue_limit(n)) {
-        progress_notify_cancel(d);
+        stream_cancel_progress_notification(d);
         d->send(d->context);
     } else if (!d->place) {
         VEC_PUSH(&n->state.streams->delayed, &n->alloc, d);
@@ -35,7 +35,7 @@ void progress_notify_send_or_delay(struct delayed_progress *d)
 static void send_delayed_progress(struct node *n)
 {
     for (size_t i = n->state.streams->delayed.n; i-- > 0;)
-        progress_notify_send_or_delay(n->state.streams->delayed.items[i]);
+        stream_send_or_queue_progress_notification(n->state.streams->delayed.items[i]);
 }
 
 static void on_progress(void *context)
@@ -81,7 +81,7 @@ static void close(struct node *n)
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
-bool stream_key_is_replicated_elsewhere_only(const struct node *n, struct span key)
+bool key_is_replicated_only_to_other_regions(const struct node *n, struct span key)
 {
     return n->machine.regions &&
            region_get_key_placement(n->machine.regions, key).may == REGION_ABSENT;
@@ -111,7 +111,7 @@ static void changed(struct node *n, const struct machine_done *d)
         watch_stream_on_env_change(n, d->own, d->n_own);
         watch_stream_send_rollout_changes(n, d->own, d->n_own);
         subscription_deliver_changes(n, d->own, d->n_own);
-        resolved_views_on_changes(n, d->own, d->n_own);
+        resolved_views_invalidate_on_kv_changes(n, d->own, d->n_own);
         secret_rotation_notify_subscribers(n, d->own, d->n_own);
     }
 }

@@ -51,8 +51,8 @@ struct streams {
 
 /* Sends a progress notification by calling d->send, either now or as soon as the call's queue has
  * space. If `d` is already waiting, it is not queued again. */
-void progress_notify_send_or_delay(struct delayed_progress *d);
-void progress_notify_cancel(struct delayed_progress *d);
+void stream_send_or_queue_progress_notification(struct delayed_progress *d);
+void stream_cancel_progress_notification(struct delayed_progress *d);
 
 /* ---- watch_stream.c ---- */
 
@@ -78,14 +78,14 @@ void watch_stream_notify_progress(struct node *n);
 void watch_stream_end_on_leader_loss(struct node *n); /* ends the streams that require a leader */
 /* Called every second. Ends the streams that resume from a revision newer than the store's. */
 void watch_stream_end_if_ahead_of_store(struct node *n);
-/* True if this member has applied everything that was committed when read_barrier_request returned
+/* True if this member has applied everything that was committed when read_barrier_begin returned
  * `barrier`. The commit index in the leader's heartbeats cannot show this, because a heartbeat may
  * have been delayed. */
 bool stream_member_has_caught_up(struct node *n, uint64_t barrier);
 void watch_stream_stop_all(struct node *n); /* ends every stream */
 /* True if the key is replicated between regions, but not to this region. */
-bool stream_key_is_replicated_elsewhere_only(const struct node *n, struct span key);
-/* Ends the watches on keys for which stream_key_is_replicated_elsewhere_only is true. */
+bool key_is_replicated_only_to_other_regions(const struct node *n, struct span key);
+/* Ends the watches on keys for which key_is_replicated_only_to_other_regions is true. */
 void watch_stream_end_absent(struct node *n);
 
 /* ---- subscription.c ---- */

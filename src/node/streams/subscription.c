@@ -734,7 +734,7 @@ static void on_call_ended(struct call *call)
     push_unsubscribe_all_delivery_stats(s);
     p->services->drop_all(s);
     sse_stream_unregister(s);
-    progress_notify_cancel(&s->progress);
+    stream_cancel_progress_notification(&s->progress);
     if (s->prev)
         s->prev->next = s->next;
     else
@@ -783,7 +783,7 @@ void subscription_notify_progress(struct node *n)
         s->spoke = false;
         s->progress_due |= quiet;
         if (s->progress_due)
-            progress_notify_send_or_delay(&s->progress);
+            stream_send_or_queue_progress_notification(&s->progress);
     }
     p->progress = revision;
 }

@@ -108,7 +108,7 @@ void subscription_resume(struct subscription *subscription, const struct push_me
     /* This may exceed the store's revision, if this member lags or was restored from a backup. */
     subscription->seen = revision;
     if (revision > now) {
-        subscription->ahead_barrier = read_barrier_request(n);
+        subscription->ahead_barrier = read_barrier_begin(n);
         n->state.streams->subscriptions->ahead = true;
         return;
     }

@@ -248,7 +248,7 @@ void push_subscribe_to_delivery_stats(struct push_stream *s, const struct push_m
     if (y->known)
         send_summary(u);
     /* Otherwise the next tick polls. */
-    else if (!y->waiting && !call_iteration_time_share_is_spent(n))
+    else if (!y->waiting && !call_event_loop_budget_is_spent(n))
         poll_all_members(n, y);
 }
 

@@ -75,7 +75,7 @@ static void on_call_ended(struct call *call)
     struct watch_stream *s = call->watch;
     struct node *n = s->node;
     call->watch = NULL;
-    progress_notify_cancel(&s->progress);
+    stream_cancel_progress_notification(&s->progress);
     while (s->first)
         remove_watcher(s, s->first);
     map_close(&s->watchers);
@@ -306,8 +306,8 @@ static void send_to_flag_streams(struct node *n, const struct kv_change *changes
 void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *own, size_t n_own)
 {
     struct kv_change *changes;
-    size_t count = rollout_build_events_for_switched_flags(config_get_rollout_index(n),
-                                                           n->machine.kv, &n->apply, &changes);
+    size_t count = rollout_synthesize_flag_change_events(config_get_rollout_index(n), n->machine.kv,
+                                                         &n->apply, &changes);
     send_to_flag_streams(n, changes, count);
     count = 0;
     for (size_t i = 0; i < n_own; i++) {
@@ -390,7 +390,7 @@ static void on_caught_up(struct node *n, struct watcher *w)
     if (s->etcd && w->progress_due && has_queue_space(s))
         send_watcher_progress(s, w);
     else if (w->progress_due || s->progress_due)
-        progress_notify_send_or_delay(&s->progress);
+        stream_send_or_queue_progress_notification(&s->progress);
 }
 
 static void on_step_done(struct node *n)
@@ -463,7 +463,7 @@ static const char *refusal_reason(struct watch_stream *s, const struct request *
     if (e == ERR_OK)
         e = authorize_watch(s, request->auth_revision ? request->author : SPAN_NONE, r->key,
                             r->range_end);
-    if (e == ERR_OK && s->etcd && stream_key_is_replicated_elsewhere_only(s->node, r->key))
+    if (e == ERR_OK && s->etcd && key_is_replicated_only_to_other_regions(s->node, r->key))
         return err_native_text(ERR_REGION_ABSENT);
     /* An etcd stream carries many watches, so only the new watch is refused. */
     if (e == ERR_OK && s->etcd && call_admit_stream(s->call, request) != ERR_OK)
@@ -502,7 +502,7 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
                                                                   REST_REFETCH, &n->turn));
     if (!s->etcd && r->start_revision > kv_revision(n->machine.kv) + 1) {
         s->ahead = r->start_revision - 1;
-        s->ahead_barrier = read_barrier_request(n);
+        s->ahead_barrier = read_barrier_begin(n);
     }
     struct watcher *w = watch_add(n->state.streams->hub, &spec, kv_revision(n->machine.kv));
     w->link[0] = NULL;
@@ -661,7 +661,7 @@ static void send_periodic_progress(struct watch_stream *s)
     s->progress_due = !s->etcd && !call_flagd(s->call) && !spoke;
     answer_progress(s);
     if (due || s->progress_due)
-        progress_notify_send_or_delay(&s->progress);
+        stream_send_or_queue_progress_notification(&s->progress);
 }
 
 void watch_stream_notify_progress(struct node *n)
@@ -707,7 +707,7 @@ bool stream_member_has_caught_up(struct node *n, uint64_t barrier)
 {
     if (read_barrier_has_passed(n, barrier))
         return true;
-    read_barrier_request(n); /* The first request may have failed for lack of a leader. */
+    read_barrier_begin(n); /* The first request may have failed for lack of a leader. */
     return false;
 }
 
@@ -747,7 +747,7 @@ static void end_absent_watchers(struct watch_stream *s)
         int64_t id = w->id;
         next = w->link[1];
         watch_range(w, &key, &range_end);
-        if (!stream_key_is_replicated_elsewhere_only(n, key))
+        if (!key_is_replicated_only_to_other_regions(n, key))
             continue;
         if (!s->etcd) {
             call_end(s->call, ERR_REGION_ABSENT);

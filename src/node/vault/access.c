@@ -579,7 +579,7 @@ static bool capabilities_fit(struct vault_work *w, const struct bearer_token *t,
                      paths_max);
 }
 
-bool vault_on_capabilities(struct vault_work *w)
+bool vault_handle_capabilities_request(struct vault_work *w)
 {
     struct vault_token_ref h = w->caller;
     json_t *paths = json_object_get(w->in, "paths");

@@ -95,8 +95,8 @@ static bool load_named(struct vault_work *w, struct role *out)
 
 static bool save_role(struct vault_work *w, const struct role *r)
 {
-    return vault_is_supported_by_cluster(w) ? vault_save_record(w, r->key, r->record)
-                                            : save_binary(w, r);
+    return vault_cluster_version_supports_api(w) ? vault_save_record(w, r->key, r->record)
+                                                 : save_binary(w, r);
 }
 
 static struct role load_if_has_id(struct vault_work *w, const char *name, const char *id)
@@ -217,7 +217,7 @@ static json_t *id_get(struct vault_work *w, const struct role *r, const char *ha
 /* Stores a secret ID, or removes it if id is NULL. */
 static bool id_put(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
 {
-    if (vault_is_supported_by_cluster(w) &&
+    if (vault_cluster_version_supports_api(w) &&
         !vault_has_field(json_object_get(r->record, "secret_ids"), hash)) {
         vault_txn_require_unchanged(w, r->key);
         if (!id)
@@ -351,7 +351,7 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
                             json_boolean(built_in && vault_is_root(w, &w->caller.token)));
     }
     json_object_update(r.record, fields);
-    if (vault_is_supported_by_cluster(w))
+    if (vault_cluster_version_supports_api(w))
         vault_mark_legacy_field_names_used(w->route->fields, w->given, r.record);
     /* "as_user" makes an AppRole log in as the confman user of the same name. Clear it if the
      * AppRole has its own policies or is being imported. An import is a request on the native API
@@ -368,7 +368,7 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
     return vault_validate_role(w, r.record) && update_role_id(w, &r, before) && save_role(w, &r);
 }
 
-bool vault_on_approle(struct vault_work *w)
+bool vault_handle_approle_request(struct vault_work *w)
 {
     struct role r = load_role(w, w->names.name);
     bool whole = w->route->op == VAULT_APPROLE;
@@ -392,7 +392,7 @@ bool vault_on_approle(struct vault_work *w)
 
 /* Handles role/NAME/token-ttl and similar paths, which address a single field. DELETE resets the
  * field to its default. */
-bool vault_on_approle_field(struct vault_work *w)
+bool vault_handle_approle_field_request(struct vault_work *w)
 {
     char *field = VAULT_TEXT(w, "%s%s", strchr(w->names.word, '-') ? "" : "token_", w->names.word);
     struct role r;
@@ -450,7 +450,7 @@ static bool list_accessors(struct vault_work *w, const struct role *r)
     return vault_respond_keys(w, names);
 }
 
-bool vault_on_secret_id_create(struct vault_work *w)
+bool vault_handle_secret_id_create_request(struct vault_work *w)
 {
     bool custom = w->route->op == VAULT_APPROLE_CUSTOM_ID;
     const char *secret = custom ? jsonr_get_string(w->in, "secret_id") : vault_make_uuid(w, NULL);
@@ -510,7 +510,7 @@ static bool respond_secret_id(struct vault_work *w, json_t *id)
     return vault_respond_data(w, out);
 }
 
-bool vault_on_secret_id(struct vault_work *w)
+bool vault_handle_secret_id_request(struct vault_work *w)
 {
     bool by_accessor = w->route->op == VAULT_APPROLE_BY_ACCESSOR;
     bool destroys = strcmp(w->names.word, "destroy") == 0;
@@ -558,7 +558,7 @@ static bool consume_use(struct vault_work *w, const struct role *r, const char *
     s->id = vault_encode_json(w, id);
     id = vault_copy_json(w, id);
     vault_set_number(id, "secret_id_num_uses", left);
-    if (vault_is_supported_by_cluster(w))
+    if (vault_cluster_version_supports_api(w))
         vault_set_number(id, "used_ms", vault_now_ms(w));
     return id_put(w, r, hash, left ? id : NULL) && vault_write_and_rerun(w, &s->written);
 }
@@ -608,7 +608,7 @@ bool vault_preview_approle_token(struct vault_work *w, const char *name, struct 
     return true;
 }
 
-bool vault_on_approle_login(struct vault_work *w)
+bool vault_handle_approle_login_request(struct vault_work *w)
 {
     const struct auth *auth = w->node->machine.auth;
     const char *role_id = jsonr_get_string(w->in, "role_id"),

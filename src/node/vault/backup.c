@@ -47,7 +47,7 @@ static bool check_exportable(struct vault_work *w, const struct vault_key *k)
            VAULT_BAD(w, "signing not supported for the key");
 }
 
-bool vault_on_key_export(struct vault_work *w)
+bool vault_handle_key_export_request(struct vault_work *w)
 {
     const char *which = w->names.more + (w->names.more[0] == 'v');
     struct vault_key k;
@@ -176,7 +176,7 @@ static struct span encode_backup(struct vault_work *w, const struct vault_key *k
     return vault_move_buf_to_arena(w->arena, &b);
 }
 
-bool vault_on_key_backup(struct vault_work *w)
+bool vault_handle_key_backup_request(struct vault_work *w)
 {
     struct vault_key k;
     if (!vault_key_load(w, w->key, &k) || !k.latest)
@@ -324,7 +324,7 @@ static void restore_minimums(struct vault_key *k, json_t *minimums)
     vault_set_number(k->settings, "min_decryption_version", oldest);
 }
 
-bool vault_on_key_restore(struct vault_work *w)
+bool vault_handle_key_restore_request(struct vault_work *w)
 {
     char unused[JSONR_WHY_MAX];
     json_t *backup;

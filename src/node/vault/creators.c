@@ -83,7 +83,7 @@ struct bearer_token vault_find_login_token(struct vault_work *w, const struct be
     return has_login ? stored : oldest;
 }
 
-struct span vault_encode_login_creator(struct vault_work *w, const struct bearer_token *t)
+struct span vault_encode_login_as_token_creator(struct vault_work *w, const struct bearer_token *t)
 {
     if (t->user.len || !t->chosen || w->node->machine.level < MACHINE_LEVEL_TOKEN_BOUNDS)
         return SPAN_NONE;
@@ -188,7 +188,7 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     }
     buf_open(&all, w->arena->alloc);
     buf_open(&one, w->arena->alloc);
-    buf_span(&all, vault_encode_login_creator(w, t));
+    buf_span(&all, vault_encode_login_as_token_creator(w, t));
     for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
         /* Do not store a creator token that has no policies of its own. Its restrictions come from
          * its user's roles, and those apply to the orphan token anyway, because both tokens have

@@ -64,7 +64,7 @@ static bool write_entry(struct vault_work *w, const struct vault_token_ref *h, c
     return vault_require_cluster_version(w);
 }
 
-bool vault_on_cubbyhole(struct vault_work *w)
+bool vault_handle_cubbyhole_request(struct vault_work *w)
 {
     const struct vault_token_ref *h = &w->caller;
     if (!h->key.len || h->token.batch)
@@ -118,7 +118,7 @@ static bool wrap(struct vault_work *w, const struct bearer_token *creator, struc
     if (response.len > SECRET_RECORD_MAX)
         return VAULT_FAIL(w, 413, "a response of more than 1 MiB cannot be wrapped");
     bind_to_creator(w, creator, &h.token);
-    h.token.creators = vault_encode_login_creator(w, creator);
+    h.token.creators = vault_encode_login_as_token_creator(w, creator);
     vault_token_extend(w, &h.token, 0);
     if (h.token.expires_ms <= now_ms)
         return vault_check_err(w, ERR_AUTH_TOKEN);
@@ -148,7 +148,7 @@ bool vault_wrap_response(struct vault_work *w)
                 (ttl_s < BEARER_TTL_DEFAULT_S ? ttl_s : BEARER_TTL_DEFAULT_S) * 1000);
 }
 
-bool vault_on_wrap(struct vault_work *w)
+bool vault_handle_wrap_request(struct vault_work *w)
 {
     w->out.data_text = body_of(w);
     return w->request.wrap_ttl_s || VAULT_BAD(w, "endpoint requires response wrapping to be used");
@@ -157,7 +157,7 @@ bool vault_on_wrap(struct vault_work *w)
 /* Handles unwrap, rewrap and lookup of a wrapped response. The response is sent only after the
  * deletion of the wrapping token has been applied, which guarantees that it is unwrapped at most
  * once. */
-bool vault_on_unwrap(struct vault_work *w)
+bool vault_handle_unwrap_request(struct vault_work *w)
 {
     struct span text = span_text(jsonr_get_string(w->in, "token"));
     struct vault_token_ref h;

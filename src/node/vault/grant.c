@@ -79,7 +79,7 @@ static bool issue_token(struct vault_work *w, struct vault_token_ref *h, int64_t
     /* If a root token is created as a child of another token and without a TTL, it lasts as long as
      * its parent. */
     if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) ||
-        !vault_is_supported_by_cluster(w)) {
+        !vault_cluster_version_supports_api(w)) {
         t->ttl_ms = t->ttl_ms ? t->ttl_ms
                               : bearer_sooner(vault_mount_ttl_s(&w->mount, false) * 1000, max_ms);
         vault_token_extend(w, t, 0);
@@ -379,7 +379,7 @@ static void inherit(struct vault_work *w, json_t *role, struct bearer_token *t)
     t->alias_meta = parent->alias_meta;
 }
 
-bool vault_on_token_create(struct vault_work *w)
+bool vault_handle_token_create_request(struct vault_work *w)
 {
     const char *role_key = vault_build_record_key(w, "role", w->names.name);
     json_t *role = w->names.name[0] ? vault_read_record(w, role_key) : NULL, *in = w->in;
@@ -422,7 +422,7 @@ bool vault_on_token_create(struct vault_work *w)
     return issue_token(w, &h, jsonr_get_integer(in, "ttl"), 0);
 }
 
-bool vault_on_token_role(struct vault_work *w)
+bool vault_handle_token_role_request(struct vault_work *w)
 {
     static const char *const only_if_set[] = { "token_bound_cidrs", "token_num_uses" };
     json_t *role = vault_handle_record_crud(

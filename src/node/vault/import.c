@@ -161,7 +161,7 @@ static bool ensure_namespace_key(struct vault_work *w, const struct vault_mount 
     return vault_write_and_rerun(w, NULL);
 }
 
-bool vault_on_secrets_import(struct vault_work *w)
+bool vault_handle_secrets_import_request(struct vault_work *w)
 {
     json_t *secrets = json_object_get(w->in, "secrets"), *given;
     bool dry = jsonr_get_bool(w->in, "dry_run");

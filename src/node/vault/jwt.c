@@ -225,7 +225,7 @@ bool vault_jwt_validate_pem_keys(struct vault_work *w, json_t *pems)
     return true;
 }
 
-bool vault_on_jwt_config(struct vault_work *w)
+bool vault_handle_jwt_config_request(struct vault_work *w)
 {
     struct jwt_progress *p = w->state =
         w->state ? w->state : ARENA_NEW(w->arena, struct jwt_progress);
@@ -251,7 +251,7 @@ bool vault_on_jwt_config(struct vault_work *w)
                       : vault_save_record(w, key, w->in);
 }
 
-bool vault_on_jwt_role(struct vault_work *w)
+bool vault_handle_jwt_role_request(struct vault_work *w)
 {
     json_t *role = vault_handle_record_crud(
                w, VAULT_TEXT(w, "%s " VAULT_JWT_ROLE_UNSET, w->route->fields)),
@@ -440,7 +440,7 @@ json_t *vault_jwt_parse_unverified(struct vault_work *w, struct jwt_parts *out)
     return json_is_object(claims) ? claims : NULL;
 }
 
-bool vault_on_jwt_login(struct vault_work *w)
+bool vault_handle_jwt_login_request(struct vault_work *w)
 {
     struct jwt_progress *p = w->state =
         w->state ? w->state : ARENA_NEW(w->arena, struct jwt_progress);

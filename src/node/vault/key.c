@@ -226,7 +226,7 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
 {
     const char *why;
     struct buf b;
-    if (vault_is_supported_by_cluster(w))
+    if (vault_cluster_version_supports_api(w))
         k->versions.settings = vault_encode_json(w, k->settings);
     else if (!vault_autorelease(
                  w, vault_normalize_params(w->node->machine.level < MACHINE_LEVEL_KEYS
@@ -367,7 +367,7 @@ bool vault_key_reserve_encryption_quota(struct vault_work *w, const struct vault
 {
     json_t *allowances = vault_state(w->node)->allowances;
     struct vault_reservation *r = &w->reservation;
-    if (k->type->family != CRYPTO_AEAD || !vault_is_supported_by_cluster(w))
+    if (k->type->family != CRYPTO_AEAD || !vault_cluster_version_supports_api(w))
         return true;
     if (r->written && json_object_size(allowances) >= ALLOWANCES_MAX)
         json_object_clear(allowances);
@@ -404,7 +404,7 @@ bool vault_key_rotate_if_due(struct vault_work *w, struct vault_key *k)
     return true;
 }
 
-bool vault_on_key_usage(struct vault_work *w)
+bool vault_handle_key_usage_request(struct vault_work *w)
 {
     struct vault_key k;
     if (!load_existing(w, &k))
@@ -504,7 +504,7 @@ static bool delete_key(struct vault_work *w, const struct vault_key *k)
                                                          : "could not delete key; not found");
 }
 
-bool vault_on_transit_key(struct vault_work *w)
+bool vault_handle_transit_key_request(struct vault_work *w)
 {
     struct vault_key k;
     const char *name;
@@ -529,13 +529,13 @@ bool vault_on_transit_key(struct vault_work *w)
 
 /* Rotates a transit key and responds with its description. The built-in transit mount responds with
  * an empty 204 instead, as Vault did before 1.14. */
-bool vault_on_key_rotate(struct vault_work *w)
+bool vault_handle_key_rotate_request(struct vault_work *w)
 {
     struct vault_key k;
     return load_existing(w, &k) && vault_key_rotate(w, &k) && (!w->mount.record || describe(w, &k));
 }
 
-bool vault_on_key_config(struct vault_work *w)
+bool vault_handle_key_config_request(struct vault_work *w)
 {
     struct vault_key k;
     if (!load_existing(w, &k))
@@ -565,7 +565,7 @@ bool vault_on_key_config(struct vault_work *w)
     return check_rotate_period(w, k.settings) && vault_key_save(w, &k) && describe(w, &k);
 }
 
-bool vault_on_key_trim(struct vault_work *w)
+bool vault_handle_key_trim_request(struct vault_work *w)
 {
     int64_t from = jsonr_get_integer(w->in, "min_available_version");
     struct vault_key k;

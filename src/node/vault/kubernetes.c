@@ -46,7 +46,7 @@ static const char *review_url(struct vault_work *w, json_t *config)
                       arena_text(w->arena, vault_trim_url_slash(host)));
 }
 
-bool vault_on_kubernetes_config(struct vault_work *w)
+bool vault_handle_kubernetes_config_request(struct vault_work *w)
 {
     const char *key = vault_build_record_key(w, "config", "");
     json_t *stored = vault_read_record(w, key);
@@ -70,7 +70,7 @@ bool vault_on_kubernetes_config(struct vault_work *w)
     return vault_save_record(w, key, w->in);
 }
 
-bool vault_on_kubernetes_role(struct vault_work *w)
+bool vault_handle_kubernetes_role_request(struct vault_work *w)
 {
     json_t *role = vault_handle_record_crud(
         w, VAULT_TEXT(w, "%s " VAULT_KUBERNETES_ROLE_UNSET, w->route->fields));
@@ -181,7 +181,7 @@ static bool on_review_result(struct vault_work *w, const struct vault_fetch *f, 
     return vault_login(w, l);
 }
 
-bool vault_on_kubernetes_login(struct vault_work *w)
+bool vault_handle_kubernetes_login_request(struct vault_work *w)
 {
     struct review *r = w->state = w->state ? w->state : ARENA_NEW(w->arena, struct review);
     json_t *config = vault_read_record(w, vault_build_record_key(w, "config", "")), *claims;

@@ -3,11 +3,12 @@
 #include "node/vault/vault_int.h"
 #include "api/rest/secret/secret.h"
 
-bool vault_on_kv(struct vault_work *w)
+bool vault_handle_kv_request(struct vault_work *w)
 {
     if (w->request.method == VAULT_LIST) {
         w->key = VAULT_TEXT(w, "%s%s", w->key, w->names.name[0] ? "/" : "");
-        return seal_is_unsealed(w->node) ? vault_on_list_names(w) : vault_check_err(w, ERR_SEALED);
+        return seal_is_unsealed(w->node) ? vault_handle_list_names_request(w)
+                                         : vault_check_err(w, ERR_SEALED);
     }
     struct secret_ask *a = ARENA_NEW(w->arena, struct secret_ask);
     const char *why = vault_kv_parse_request(w->route->op, w->request.method, w->in, w->arena, a);

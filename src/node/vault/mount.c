@@ -90,7 +90,7 @@ static const struct mount_table *all_mounts(struct vault_work *w)
 
 static bool built_in_is_hidden(struct vault_work *w, const char *path, const char *store)
 {
-    return vault_is_supported_by_cluster(w) &&
+    return vault_cluster_version_supports_api(w) &&
            mount_table_overrides_built_in_mount(recorded_mounts(w), w->node->machine.kv, path,
                                                 store, w->arena);
 }
@@ -346,13 +346,13 @@ static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
     return out;
 }
 
-bool vault_on_mounts(struct vault_work *w)
+bool vault_handle_mounts_request(struct vault_work *w)
 {
     w->out.repeated = true;
     return vault_respond_data(w, describe_all(w, w->route->op == VAULT_AUTHS, false));
 }
 
-bool vault_on_ui_mounts(struct vault_work *w)
+bool vault_handle_ui_mounts_request(struct vault_work *w)
 {
     return vault_respond_data(w, json_pack("{soso}", "auth", describe_all(w, true, true), "secret",
                                            describe_all(w, false, true)));
@@ -361,7 +361,7 @@ bool vault_on_ui_mounts(struct vault_work *w)
 /* Reports which mount a path belongs to. The `vault kv` CLI sends this request before each command.
  * A missing mount and missing permissions give the same 403, so that the response does not reveal
  * whether the mount exists. */
-bool vault_on_ui_mount(struct vault_work *w)
+bool vault_handle_ui_mount_request(struct vault_work *w)
 {
     struct vault_mount m;
     vault_mount_find(w, w->names.name, &m);
@@ -376,7 +376,7 @@ bool vault_on_ui_mount(struct vault_work *w)
     return true;
 }
 
-bool vault_on_plugins(struct vault_work *w)
+bool vault_handle_plugins_request(struct vault_work *w)
 {
     vault_respond_data(w, json_pack("{s[]s[]s[]s[]}", "auth", "secret", "database", "detailed"));
     for (const struct kind *k = kinds; k->engine; k++) {
@@ -425,7 +425,7 @@ static bool save_mount(struct vault_work *w, const char *path, json_t *record)
     /* During an upgrade, write no record for a new KV version 2 mount with default settings.
      * Members of an older release do not know mount records, but they serve every secret namespace
      * as such a mount, so creating the namespace is enough. */
-    if (!vault_is_supported_by_cluster(w) && w->route->op == VAULT_MOUNT &&
+    if (!vault_cluster_version_supports_api(w) && w->route->op == VAULT_MOUNT &&
         m.engine == VAULT_ENGINE_KV2 && !strcmp(m.store, path) && !description_of(&m)[0] &&
         vault_is_empty_value(json_object_get(w->in, "config")))
         return true;
@@ -655,7 +655,7 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     return true;
 }
 
-bool vault_on_mount(struct vault_work *w)
+bool vault_handle_mount_request(struct vault_work *w)
 {
     bool auth = w->route->op == VAULT_AUTH;
     const char *path = VAULT_TEXT(w, "%s%s", auth ? "auth/" : "", w->names.name);
@@ -675,7 +675,7 @@ bool vault_on_mount(struct vault_work *w)
                              w->names.name);
 }
 
-bool vault_on_mount_tune(struct vault_work *w)
+bool vault_handle_mount_tune_request(struct vault_work *w)
 {
     const char *path =
         VAULT_TEXT(w, "%s%s", w->route->op == VAULT_AUTH_TUNE ? "auth/" : "", w->names.name);
@@ -710,7 +710,7 @@ static const char *without_slashes(struct vault_work *w, const char *path)
 
 /* Moves a mount to another path. Unlike in Vault, the move is complete when the response is sent.
  * The migration ID is stored in the mount's record, for clients that poll the status endpoint. */
-bool vault_on_remount(struct vault_work *w)
+bool vault_handle_remount_request(struct vault_work *w)
 {
     const char *from = without_slashes(w, jsonr_get_string(w->in, "from"));
     const char *to = without_slashes(w, jsonr_get_string(w->in, "to")),
@@ -738,7 +738,7 @@ bool vault_on_remount(struct vault_work *w)
     return path_is_free(w, to, VAULT_ENGINE_NONE) && save_mount(w, to, record);
 }
 
-bool vault_on_remount_status(struct vault_work *w)
+bool vault_handle_remount_status_request(struct vault_work *w)
 {
     json_t *paths = vault_list_key_names(w, MOUNT_RECORDS, true);
     for (size_t i = 0; i < json_array_size(paths); i++) {

@@ -27,7 +27,7 @@ static struct span text_of(struct vault_work *w, const char *name)
     const struct kv_version *v = find_stored(w, POLICIES, name);
     if (strcasecmp(name, "root") == 0)
         return SPAN("");
-    if (v && vault_is_supported_by_cluster(w))
+    if (v && vault_cluster_version_supports_api(w))
         return kv_value(v);
     return strcasecmp(name, "default") == 0 ? span_text(policy_default) : SPAN_NONE;
 }
@@ -136,7 +136,7 @@ static void warn_if_deny_cannot_bind(struct vault_work *w, const char *name, jso
                                  role));
 }
 
-bool vault_on_policies(struct vault_work *w)
+bool vault_handle_policies_request(struct vault_work *w)
 {
     json_t *names = vault_list_key_names(w, POLICIES, true);
     vault_list_insert_sorted(names, SPAN("default"));
@@ -183,7 +183,7 @@ static void keep_deleted_policy(struct vault_work *w, const char *name, struct s
     vault_put(w, VAULT_TEXT(w, KEYS_DELETED_POLICIES "%s", name), arena_copy(w->arena, text));
 }
 
-bool vault_on_policy(struct vault_work *w)
+bool vault_handle_policy_request(struct vault_work *w)
 {
     const char *name = w->names.name, *key = VAULT_TEXT(w, POLICIES "%s", name);
     bool old = w->route->op == VAULT_OLD_POLICY, deletes = w->request.method == VAULT_DEL;
@@ -221,12 +221,12 @@ static bool generate_password(struct vault_work *w, struct span text)
         w, json_pack("{so}", "password", vault_json_string(vault_move_buf_to_arena(w->arena, &b))));
 }
 
-bool vault_on_password_policy(struct vault_work *w)
+bool vault_handle_password_policy_request(struct vault_work *w)
 {
     w->key = VAULT_TEXT(w, PASSWORD_POLICIES "%s", w->names.name);
     const struct kv_version *v = vault_store_get(w, w->key);
     if (w->request.method == VAULT_LIST)
-        return vault_on_list_names(w);
+        return vault_handle_list_names_request(w);
     if (w->request.method == VAULT_POST)
         return write_policy(w, w->key, "invalid password policy", policy_parse_password_policy);
     if (w->request.method == VAULT_DEL) {

@@ -9,7 +9,7 @@ int64_t vault_now_ms(const struct vault_work *w)
     return loop_wall_ms(w->node->loop);
 }
 
-bool vault_is_supported_by_cluster(const struct vault_work *w)
+bool vault_cluster_version_supports_api(const struct vault_work *w)
 {
     return w->node->machine.level >= VAULT_LEVEL;
 }
@@ -66,7 +66,8 @@ json_t *vault_parse_cached(struct vault_work *w, json_t *cache, struct span text
 
 json_t *vault_read_record(struct vault_work *w, const char *key)
 {
-    const struct kv_version *v = vault_is_supported_by_cluster(w) ? vault_store_get(w, key) : NULL;
+    const struct kv_version *v =
+        vault_cluster_version_supports_api(w) ? vault_store_get(w, key) : NULL;
     if (!v)
         return NULL;
     json_t *record = vault_parse_cached(w, vault_state(w->node)->records, kv_value(v), read_json);
@@ -108,7 +109,7 @@ json_t *vault_list_key_names(struct vault_work *w, const char *prefix, bool deep
     return names;
 }
 
-bool vault_on_list_names(struct vault_work *w)
+bool vault_handle_list_names_request(struct vault_work *w)
 {
     return vault_respond_keys(w, vault_list_key_names(w, w->key, false));
 }
@@ -183,7 +184,7 @@ json_t *vault_handle_record_crud(struct vault_work *w, const char *shown_fields)
 {
     json_t *record = vault_read_record(w, w->key);
     if (w->request.method == VAULT_LIST)
-        vault_on_list_names(w);
+        vault_handle_list_names_request(w);
     else if (!vault_check_name(w, w->names.name))
         return NULL;
     else if (w->request.method == VAULT_DEL)

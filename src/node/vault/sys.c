@@ -40,7 +40,7 @@ static bool set_health_status(struct vault_work *w, const char *parameter, int s
 /* Every member serves all requests, so no member is a standby in Vault's sense. A member that is
  * not ready, or whose cluster is not an active region, responds like a Vault standby that cannot
  * reach the active node. */
-bool vault_on_health(struct vault_work *w)
+bool vault_handle_health_request(struct vault_work *w)
 {
     struct secret_answer s;
     const char *name;
@@ -69,7 +69,7 @@ bool vault_on_health(struct vault_work *w)
     return set_health_status(w, "haunhealthycode", 474);
 }
 
-bool vault_on_seal_status(struct vault_work *w)
+bool vault_handle_seal_status_request(struct vault_work *w)
 {
     struct secret_answer s;
     seal_get_status(w->node, &s);
@@ -85,7 +85,7 @@ bool vault_on_seal_status(struct vault_work *w)
     return true;
 }
 
-bool vault_on_seal(struct vault_work *w)
+bool vault_handle_seal_request(struct vault_work *w)
 {
     struct secret_ask *a = ARENA_NEW(w->arena, struct secret_ask);
     enum vault_op op = w->route->op;
@@ -110,7 +110,7 @@ bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a
 {
     w->request.wrap_ttl_s = 0;
     if (a->ask->verb == SECRET_UNSEAL)
-        return vault_on_seal_status(w);
+        return vault_handle_seal_status_request(w);
     if (a->ask->verb != SECRET_INIT)
         return true;
     json_t *hex = json_array(), *base64 = json_array();
@@ -124,7 +124,7 @@ bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a
         w, json_pack("{sososs}", "keys", hex, "keys_base64", base64, "root_token", ""));
 }
 
-bool vault_on_key_status(struct vault_work *w)
+bool vault_handle_key_status_request(struct vault_work *w)
 {
     struct secret_keys roots;
     if (!vault_ensure_root_key(w) ||
@@ -137,7 +137,7 @@ bool vault_on_key_status(struct vault_work *w)
                                         "install_time", vault_format_time(w, newest->created_ms)));
 }
 
-bool vault_on_leader(struct vault_work *w)
+bool vault_handle_leader_request(struct vault_work *w)
 {
     const struct member *leader = cluster_find_member(w->node, replica_leader_id(w->node));
     w->out.bare = true;
@@ -148,7 +148,7 @@ bool vault_on_leader(struct vault_work *w)
                   "leader_cluster_address", "", "performance_standby", 0));
 }
 
-bool vault_on_ha_status(struct vault_work *w)
+bool vault_handle_ha_status_request(struct vault_work *w)
 {
     const struct cluster *cluster = replica_cluster(w->node);
     json_t *nodes = json_array();
@@ -168,7 +168,7 @@ bool vault_on_ha_status(struct vault_work *w)
 
 /* Handles Vault features that confman does not have. Lists are empty, and a write returns an error
  * that names the alternative. */
-bool vault_on_unsupported_feature(struct vault_work *w)
+bool vault_handle_unsupported_feature_request(struct vault_work *w)
 {
     enum vault_op op = w->route->op;
     if (op == VAULT_REPLICATION) {
@@ -192,7 +192,7 @@ bool vault_on_unsupported_feature(struct vault_work *w)
     return w->request.method == VAULT_DEL || vault_respond_data(w, json_object());
 }
 
-bool vault_on_tidy(struct vault_work *w)
+bool vault_handle_tidy_request(struct vault_work *w)
 {
     w->out.status = 202;
     vault_warn(
@@ -202,7 +202,7 @@ bool vault_on_tidy(struct vault_work *w)
 
 /* ---- tools ---- */
 
-bool vault_on_random(struct vault_work *w)
+bool vault_handle_random_request(struct vault_work *w)
 {
     bool source = !strcmp(w->names.name, "platform") || !strcmp(w->names.name, "all");
     const char *given = source ? w->names.more : w->names.name;
@@ -216,7 +216,7 @@ bool vault_on_random(struct vault_work *w)
                                                : vault_encode_base64(w, bytes, false)));
 }
 
-bool vault_on_hash(struct vault_work *w)
+bool vault_handle_hash_request(struct vault_work *w)
 {
     const char *name = w->names.name[0] ? w->names.name : jsonr_get_string(w->in, "algorithm");
     const char *digest = crypto_get_openssl_digest_name(name[0] ? name : "sha2-256");

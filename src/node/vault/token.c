@@ -90,7 +90,7 @@ bool vault_accessor_find(struct vault_work *w, const char *accessor, struct vaul
     return false;
 }
 
-bool vault_on_accessors(struct vault_work *w)
+bool vault_handle_accessors_request(struct vault_work *w)
 {
     struct found {
         struct found *next;
@@ -157,7 +157,7 @@ bool vault_token_store(struct vault_work *w, struct vault_token_ref *h)
     if ((t->chosen || t->batch || t->networks.len || t->uses || t->period_ms || custom) &&
         !vault_require_cluster_version(w))
         return false;
-    t->extended = vault_is_supported_by_cluster(w);
+    t->extended = vault_cluster_version_supports_api(w);
     if (!t->extended && t->parent.len)
         t->path = bearer_path_below(t->parent, w->arena);
     if (!custom) {
@@ -294,7 +294,7 @@ static bool find_target_token(struct vault_work *w, struct vault_token_ref *h)
             vault_check_err(w, ERR_PERMISSION_DENIED));
 }
 
-bool vault_on_token_lookup(struct vault_work *w)
+bool vault_handle_token_lookup_request(struct vault_work *w)
 {
     struct vault_token_ref h;
     if (!find_target_token(w, &h))
@@ -366,7 +366,7 @@ static bool renew(struct vault_work *w, struct vault_token_ref *h)
     return true;
 }
 
-bool vault_on_token_renew(struct vault_work *w)
+bool vault_handle_token_renew_request(struct vault_work *w)
 {
     struct vault_token_ref h;
     struct bearer_token *t = &h.token;
@@ -418,7 +418,7 @@ static const char *other_credential(struct span text)
     return NULL;
 }
 
-bool vault_on_token_revoke(struct vault_work *w)
+bool vault_handle_token_revoke_request(struct vault_work *w)
 {
     struct vault_token_ref h;
     struct span text = span_text(jsonr_get_string(w->in, "token"));

@@ -173,7 +173,7 @@ static void bind_old_version(struct vault_work *w, const struct vault_key *k, st
                       "Rotate this key after the upgrade.");
     u->unbound = seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, SPAN_NONE, u->version);
     u->associated =
-        vault_is_supported_by_cluster(w)
+        vault_cluster_version_supports_api(w)
             ? seal_build_aad(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, u->associated, u->version)
             : u->unbound;
 }
@@ -542,7 +542,7 @@ static bool require_active_region(struct vault_work *w)
                       why);
 }
 
-bool vault_on_transit(struct vault_work *w)
+bool vault_handle_transit_request(struct vault_work *w)
 {
     struct vault_key k;
     struct buf results;

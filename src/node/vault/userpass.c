@@ -36,7 +36,7 @@ static bool names_confman_user(struct vault_work *w)
     return false;
 }
 
-bool vault_on_userpass_user(struct vault_work *w)
+bool vault_handle_userpass_user_request(struct vault_work *w)
 {
     if (w->request.method == VAULT_DEL && names_confman_user(w))
         return VAULT_BAD(w, "this is a confman user, not a user of this auth method: delete it "
@@ -69,7 +69,7 @@ bool vault_on_userpass_user(struct vault_work *w)
     return vault_save_record(w, w->key, user);
 }
 
-bool vault_on_userpass_login(struct vault_work *w)
+bool vault_handle_userpass_login_request(struct vault_work *w)
 {
     const char *folded = vault_lowercase(VAULT_TEXT(w, "%s", w->names.name));
     struct vault_login l = { .role_key = vault_build_record_key(w, "role", folded),

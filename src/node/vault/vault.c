@@ -4,7 +4,8 @@
 #include "base/redact.h"
 
 static bool (*const handlers[VAULT_OPS])(struct vault_work *w) = {
-#define VAULT(NAME, methods, engine, path, access, handler, fields) vault_on_##handler,
+#define VAULT(NAME, methods, engine, path, access, handler, fields)                                \
+    vault_handle_##handler##_request,
 #include "api/vault/path.def"
 #undef VAULT
 };
@@ -33,7 +34,7 @@ bool vault_fail_not_found(struct vault_work *w)
 
 bool vault_require_cluster_version(struct vault_work *w)
 {
-    return vault_is_supported_by_cluster(w) || vault_check_err(w, ERR_LEVEL);
+    return vault_cluster_version_supports_api(w) || vault_check_err(w, ERR_LEVEL);
 }
 
 json_t *vault_autorelease(struct vault_work *w, json_t *value)

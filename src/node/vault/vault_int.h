@@ -144,7 +144,7 @@ struct vault_work {
 };
 
 #define VAULT(NAME, methods, engine, path, access, handler, fields)                                \
-    bool vault_on_##handler(struct vault_work *w);
+    bool vault_handle_##handler##_request(struct vault_work *w);
 #include "api/vault/path.def"
 #undef VAULT
 
@@ -196,7 +196,7 @@ struct vault_state *vault_state(struct node *n);
 
 int64_t vault_now_ms(const struct vault_work *w);
 /* True if the cluster version is at least VAULT_LEVEL. */
-bool vault_is_supported_by_cluster(const struct vault_work *w);
+bool vault_cluster_version_supports_api(const struct vault_work *w);
 const struct kv_version *vault_store_get(struct vault_work *w, const char *key);
 int64_t vault_count_keys(struct vault_work *w, const char *prefix);
 /* Returns the JSON record at `key`, or NULL if it is absent or unreadable (which fails the
@@ -304,12 +304,12 @@ struct vault_creator {
 /* Replaces *t by the token that created it. Returns false if t has no parent token. */
 bool vault_load_parent_token(struct vault_work *w, struct bearer_token *t);
 /* Returns the token of the login that t descends from. If t or one of its ancestors is an orphan,
- * the result has only the fields that vault_encode_login_creator stores. */
+ * the result has only the fields that vault_encode_login_as_token_creator stores. */
 struct bearer_token vault_find_login_token(struct vault_work *w, const struct bearer_token *t);
 /* Encodes the login that t descends from as the first entry of a token's `creators`. It is the only
  * entry with a display name and a role, which name the owner in rate limits and the audit log.
  * Returns an empty span if t has a user, because that user is the owner. */
-struct span vault_encode_login_creator(struct vault_work *w, const struct bearer_token *t);
+struct span vault_encode_login_as_token_creator(struct vault_work *w, const struct bearer_token *t);
 /* Lists the creators whose "deny" rules also bind t. The list is valid during this pass. */
 const struct vault_creator *vault_list_token_creators(struct vault_work *w,
                                                       const struct bearer_token *t);

@@ -393,7 +393,7 @@ static void branch_at_absent_region(void)
     site_set_back(A, false);
     int q = put(A, "p/new");
     run(5000);
-    HOLDS(regions_writer_id_change_reason(site_table(A)) == REGION_END_FORKED);
+    HOLDS(regions_get_reason_for_new_writer_id(site_table(A)) == REGION_END_FORKED);
     settle();
     HOLDS(shown(A, "p/old") == p && shown(B, "p/new") == q);
 }
@@ -664,8 +664,8 @@ static void history_travels(void)
     site_checkpoint(A);
     site_checkpoint(B);
     HOLDS(kv_versions(store(B), span_text(key), 0, kept, 8) == 4 && kept[2]->tombstone);
-    HOLDS(kv_cumulative_version(kept[0]) == 3 && kv_cumulative_version(kept[3]) == 1 &&
-          span_is(kv_value(kept[3]), "w0"));
+    HOLDS(kv_version_counted_across_deletes(kept[0]) == 3 &&
+          kv_version_counted_across_deletes(kept[3]) == 1 && span_is(kv_value(kept[3]), "w0"));
     world.writes[1].lost = true;
 }
 

@@ -608,7 +608,7 @@ static void restamp_while_behind(bool records_are_gone)
         site_empty_outbox(B);
         world.links[B][A].slow = false;
     }
-    UNTIL(!regions_writer_id_change_reason(site_table(A)));
+    UNTIL(!regions_get_reason_for_new_writer_id(site_table(A)));
     HOLDS(regions_local_writer_id(site_table(A)) == origin);
     UNTIL(!regions_proposed_table(site_table(B)));
     world.links[B][A].slow = false;

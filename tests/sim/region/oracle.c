@@ -209,7 +209,7 @@ void oracle_step(void)
         for (int j = 0; j < world.n_sites; j++)
             MUST(!region_sync_get_peer_status(world.sites[i].sync, site_name(j)).differs,
                  "a repair found a fault");
-        MUST(!regions_writer_id_change_reason(site_table(i)), "a new origin without a cause");
+        MUST(!regions_get_reason_for_new_writer_id(site_table(i)), "a new origin without a cause");
     }
 }
 
@@ -273,7 +273,8 @@ static bool pair_at_rest(int i, int j, uint32_t group)
            regions_current_table(site_table(i))->epoch ==
                regions_current_table(site_table(j))->epoch &&
            !region_sync_get_peer_status(world.sites[i].sync, site_name(j)).forked &&
-           region_vector_dominates(region_stable_version_vector(site_state(i), group), applied) &&
+           region_vector_dominates(region_get_fully_replicated_positions(site_state(i), group),
+                                   applied) &&
            region_vector_dominates(applied, region_applied_version_vector(site_state(j), group));
 }
 
@@ -323,7 +324,8 @@ static bool pair_equal(int i, int j, uint32_t group)
             (x.version || (x.hlc && y.hlc)) && (x.hlc != y.hlc || x.origin != y.origin);
         if (group_of(world.keys[k]) == group &&
             (shown(i, world.keys[k]) != shown(j, world.keys[k]) || stamps_differ ||
-             (x.version && kv_cumulative_version(x.version) != kv_cumulative_version(y.version)) ||
+             (x.version && kv_version_counted_across_deletes(x.version) !=
+                               kv_version_counted_across_deletes(y.version)) ||
              !span_equal(region_get_key_placement(site_table(i), key).home,
                          region_get_key_placement(site_table(j), key).home))) {
             trace("%c and %c differ in %s", 'a' + i, 'a' + j, world.keys[k]);
@@ -343,8 +345,8 @@ static void trace_site(int i)
     const struct regions *t = site_table(i);
     trace("%c: origin %04x, out %d, renewing %d, proposal %d awaits %x, %zu tombstones", 'a' + i,
           (unsigned)regions_local_writer_id(t) & 0xffff, regions_local_region_removal_reason(t),
-          regions_writer_id_change_reason(t), regions_proposed_table(t) != NULL,
-          regions_yet_to_ack_proposed_table_mask(t), region_count_tombstones(site_state(i)));
+          regions_get_reason_for_new_writer_id(t), regions_proposed_table(t) != NULL,
+          regions_get_missing_acks_for_proposed_table(t), region_count_tombstones(site_state(i)));
     for (uint32_t group = 1; group <= GROUPS; group++) {
         const struct region_vector *v = region_applied_version_vector(site_state(i), group);
         for (size_t j = 0; j < v->n; j++)

@@ -131,12 +131,12 @@ static void run_request(struct client *c)
         world.request = NULL;
         c->refused = c->write < 0 && (c->text[0] != '-' || c->saw >= 0);
     }
-    region_global_quorum_on_request_executed(c->quorum, true, world.now_ms);
+    region_global_quorum_mark_request_executed(c->quorum, true, world.now_ms);
 }
 
 static void step(struct client *c)
 {
-    enum global_quorum_step next = region_global_quorum_step(c->quorum, world.now_ms);
+    enum global_quorum_step next = region_global_quorum_advance_request(c->quorum, world.now_ms);
     if (next == REGION_QUORUM_RUN)
         c->run_at_ms = world.now_ms + c->pause_ms;
     if (c->run_at_ms == world.now_ms) {

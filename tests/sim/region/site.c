@@ -284,13 +284,13 @@ void site_tick(int i)
     struct buf answer;
     commit(i, world.jitter && !pick(3) ? (size_t)pick(3) : SIZE_MAX);
     size_t before = s->log.list.n - s->log.at;
-    while (region_sync_step(s->sync, world.now_ms, site_wall_ms(i)))
+    while (region_sync_run_leader_tasks(s->sync, world.now_ms, site_wall_ms(i)))
         ;
     MUST(s->log.list.n - s->log.at - before <= REGION_SYNC_WINDOW, "P9");
     buf_open(&answer, &world.heap);
     for (int j = 0; j < world.n_sites; j++) {
         buf_reset(&answer);
-        while (anti_entropy_server_step(s->sources[j], world.now_ms, &answer))
+        while (anti_entropy_server_continue_request(s->sources[j], world.now_ms, &answer))
             ;
         if (answer.len)
             send_message(i, j, (struct message){ .kind = ANSWER, .bytes = buf_all(&answer) });

@@ -138,7 +138,7 @@ static bool knows(int i, int other)
 static void speak(int from, int to)
 {
     struct link *l = &world.links[from][to];
-    uint64_t version = regions_change_counter(site_table(from));
+    uint64_t version = regions_get_change_count(site_table(from));
     bool news = version != l->version || !l->greeted;
     struct buf b;
     if (!regions_local_writer_id(site_table(from)) || !(knows(from, to) || knows(to, from)))
@@ -174,7 +174,7 @@ static void deliver(int from, int to, struct message m)
                            .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_on_heartbeat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
-        region_sync_set_peer_heartbeat_freshness(s->sync, site_name(from), m.sent_ms);
+        region_sync_set_time_of_peer_state(s->sync, site_name(from), m.sent_ms);
         world.links[from][to].greeted = true;
         world.links[from][to].heard_ms = world.now_ms;
     } else if (m.kind == POLL) {
@@ -186,7 +186,7 @@ static void deliver(int from, int to, struct message m)
             world.sites[from].pinned[to] = s->disk.known;
         anti_entropy_server_on_request(s->sources[from], m.bytes, world.now_ms);
     } else {
-        region_sync_on_reply(s->sync, site_name(from), m.bytes);
+        region_sync_store_reply_from_peer(s->sync, site_name(from), m.bytes);
     }
 }
 
@@ -229,9 +229,9 @@ static void stream(int from, int to, uint32_t group, struct region_record_id has
         struct region_record r;
         if (number == next && (!s || s->record.chain != region_get_applied_chain_hash(
                                                             site_state(to), group, has.origin))) {
-            region_sync_on_records_unavailable(world.sites[to].sync, site_name(from), group);
+            region_sync_mark_peer_records_unavailable(world.sites[to].sync, site_name(from), group);
             if (via) {
-                region_relay_on_records_unavailable(&via->relay, world.now_ms);
+                region_relay_reset_and_back_off(&via->relay, world.now_ms);
                 via->source = -1;
             }
         }
@@ -239,7 +239,7 @@ static void stream(int from, int to, uint32_t group, struct region_record_id has
             return;
         CHECK(region_record_decode(s->record.bytes, &world.scratch, &r) == ERR_OK);
         if (via)
-            region_relay_on_records_received(&via->relay);
+            region_relay_reset_stall_timer(&via->relay);
         if (admit(to, &s->record, &r) != REGION_PROPOSE &&
             region_clock_skew_wait_ms(site_state(to), r.hlc, site_wall_ms(to)))
             return;

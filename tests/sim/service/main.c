@@ -82,7 +82,7 @@ static void say(struct host *h, void *context)
 {
     const struct catalog_instance *i = look(h, context);
     if (i)
-        heartbeat_record_from_client(h->node, i, 0);
+        registry_record_client_heartbeat(h->node, i, 0);
 }
 
 /* To a member that takes it; a client tries until one does. */

@@ -275,7 +275,7 @@ static void call_woken(struct loop *loop)
 static void simulate_earlier_request(struct node *n)
 {
     for (int i = 0; i < 2 && n && n->state.serve; i++)
-        (void)call_iteration_time_share_is_spent(n);
+        (void)call_event_loop_budget_is_spent(n);
 }
 
 /* In the world this is one turn, not all of them. */

@@ -434,8 +434,8 @@ static void make_request(const struct access_request *a, struct request *out)
     out->auth.without_names = out->type == REQUEST_USER_LIST || out->type == REQUEST_ROLE_LIST;
 }
 
-enum err rest_read_access(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                          const char **detail)
+enum err rest_parse_access_request(const struct http_request *http, struct arena *arena,
+                                   struct rest_call *c, const char **detail)
 {
     struct access_request *a = ARENA_NEW(arena, struct access_request);
     struct reading r = {
@@ -583,11 +583,11 @@ static void list_write(struct jsonw *w, const struct rest_call *call, const stru
     else
         auth_roles(auth, arena, &names);
     for (size_t i = 0; window && i < names.n; i++)
-        rest_page_window_add(window, names.items[i]);
+        rest_page_window_add_key(window, names.items[i]);
     jsonw_object(w);
     jsonw_put_array(w, users ? "users" : "roles");
     for (size_t i = 0; i < names.n; i++)
-        if (rest_page_window_has(window, names.items[i]))
+        if (rest_page_window_contains_key(window, names.items[i]))
             (users ? user_write : role_write)(w, auth, names.items[i], arena);
     jsonw_array_end(w);
     jsonw_object_end(w);

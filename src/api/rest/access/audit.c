@@ -53,8 +53,8 @@ static enum err take_pair(void *context, struct span name, struct span value)
     return ERR_OK;
 }
 
-enum err rest_read_audit(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                         const char **detail)
+enum err rest_parse_audit_request(const struct http_request *http, struct arena *arena,
+                                  struct rest_call *c, const char **detail)
 {
     struct audit_query *q = c->audit = ARENA_NEW(arena, struct audit_query);
     struct asking a = { q, arena, detail };

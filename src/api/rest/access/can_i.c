@@ -110,8 +110,8 @@ static const char *validate(const struct can_i_query *q, struct arena *arena)
     return NULL;
 }
 
-enum err rest_read_can_i(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                         const char **detail)
+enum err rest_parse_can_i_request(const struct http_request *http, struct arena *arena,
+                                  struct rest_call *c, const char **detail)
 {
     struct parser p = { .query = ARENA_NEW(arena, struct can_i_query),
                         .arena = arena,

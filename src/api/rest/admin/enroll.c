@@ -129,8 +129,8 @@ static enum enroll_verb verb_of(int route, bool posts)
     }
 }
 
-enum err rest_read_enroll(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                          const char **detail)
+enum err rest_parse_enroll_request(const struct http_request *http, struct arena *arena,
+                                   struct rest_call *c, const char **detail)
 {
     bool posts = span_is(http->method, "POST");
     struct enroll_request *r = c->enroll = ARENA_NEW(arena, struct enroll_request);

@@ -10,8 +10,8 @@ struct rest_time_series {
     struct arena *arena;
 };
 
-enum err rest_read_figures(const struct http_request *http, struct arena *arena,
-                           struct rest_call *c, const char **detail)
+enum err rest_parse_figures_request(const struct http_request *http, struct arena *arena,
+                                    struct rest_call *c, const char **detail)
 {
     (void)arena, (void)c;
     *detail = "this route has no parameters";

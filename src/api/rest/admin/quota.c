@@ -50,8 +50,8 @@ static enum err read_body(struct span body, struct arena *arena, struct limit_ru
     return e;
 }
 
-enum err rest_read_quotas(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                          const char **detail)
+enum err rest_parse_quotas_request(const struct http_request *http, struct arena *arena,
+                                   struct rest_call *c, const char **detail)
 {
     struct query q;
     enum err e = rest_parse_query(http, arena, c, &q, detail);
@@ -85,14 +85,14 @@ static enum err read_quota(const struct http_request *http, struct arena *arena,
     return limit_check(r);
 }
 
-enum err rest_read_quota_prefix(const struct http_request *http, struct arena *arena,
-                                struct rest_call *c, const char **detail)
+enum err rest_parse_quota_prefix_request(const struct http_request *http, struct arena *arena,
+                                         struct rest_call *c, const char **detail)
 {
     return read_quota(http, arena, c, LIMIT_PREFIX, detail);
 }
 
-enum err rest_read_quota_user(const struct http_request *http, struct arena *arena,
-                              struct rest_call *c, const char **detail)
+enum err rest_parse_quota_user_request(const struct http_request *http, struct arena *arena,
+                                       struct rest_call *c, const char **detail)
 {
     return read_quota(http, arena, c, LIMIT_USER, detail);
 }
@@ -135,8 +135,9 @@ static void list_write(struct jsonw *w, const struct limit_table *limits)
     jsonw_array_end(w);
 }
 
-void rest_answer_quota(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                       struct arena *arena, struct http_answer *out)
+void rest_build_quota_response(const struct rest_call *call, const struct kv *kv,
+                               const struct reply *reply, struct arena *arena,
+                               struct http_answer *out)
 {
     (void)kv;
     struct jsonw *w = http_begin_json_response(arena);

@@ -231,8 +231,8 @@ static enum err read_body_fields(const struct request_parser *r, const struct jd
     return ERR_BAD_REQUEST;
 }
 
-enum err rest_read_regions(const struct http_request *http, struct arena *arena,
-                           struct rest_call *c, const char **detail)
+enum err rest_parse_regions_request(const struct http_request *http, struct arena *arena,
+                                    struct rest_call *c, const char **detail)
 {
     struct region_rest_request *a = c->regions = ARENA_NEW(arena, struct region_rest_request);
     struct request_parser r = { a, arena, detail };

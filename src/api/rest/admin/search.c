@@ -90,8 +90,8 @@ static bool read_cursor(struct search_query *q, struct span text, struct arena *
     return true;
 }
 
-enum err rest_read_search(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                          const char **detail)
+enum err rest_parse_search_request(const struct http_request *http, struct arena *arena,
+                                   struct rest_call *c, const char **detail)
 {
     struct search_query *q = c->search = ARENA_NEW(arena, struct search_query);
     struct query_parser p = { .query = q, .detail = detail };

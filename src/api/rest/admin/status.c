@@ -2,8 +2,8 @@
 #include "api/rest/rest_int.h"
 #include "base/text.h"
 
-enum err rest_read_status(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                          const char **detail)
+enum err rest_parse_status_request(const struct http_request *http, struct arena *arena,
+                                   struct rest_call *c, const char **detail)
 {
     struct query q;
     enum err e = rest_parse_query(http, arena, c, &q, detail);
@@ -11,8 +11,8 @@ enum err rest_read_status(const struct http_request *http, struct arena *arena, 
     return e;
 }
 
-enum err rest_read_snapshot(const struct http_request *http, struct arena *arena,
-                            struct rest_call *c, const char **detail)
+enum err rest_parse_snapshot_request(const struct http_request *http, struct arena *arena,
+                                     struct rest_call *c, const char **detail)
 {
     struct query q;
     enum err e = rest_parse_query(http, arena, c, &q, detail);
@@ -20,8 +20,8 @@ enum err rest_read_snapshot(const struct http_request *http, struct arena *arena
     return e;
 }
 
-enum err rest_read_cluster(const struct http_request *http, struct arena *arena,
-                           struct rest_call *c, const char **detail)
+enum err rest_parse_cluster_request(const struct http_request *http, struct arena *arena,
+                                    struct rest_call *c, const char **detail)
 {
     struct query q;
     enum err e = rest_parse_query(http, arena, c, &q, detail);
@@ -30,16 +30,16 @@ enum err rest_read_cluster(const struct http_request *http, struct arena *arena,
     return e;
 }
 
-enum err rest_read_doctor(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                          const char **detail)
+enum err rest_parse_doctor_request(const struct http_request *http, struct arena *arena,
+                                   struct rest_call *c, const char **detail)
 {
     (void)arena, (void)c;
     *detail = "this route has no parameters";
     return http->query.len ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-enum err rest_read_cluster_change(const struct http_request *http, struct arena *arena,
-                                  struct rest_call *c, const char **detail)
+enum err rest_parse_cluster_change_request(const struct http_request *http, struct arena *arena,
+                                           struct rest_call *c, const char **detail)
 {
     struct query q;
     enum err e = rest_parse_query(http, arena, c, &q, detail);
@@ -54,8 +54,9 @@ enum err rest_read_cluster_change(const struct http_request *http, struct arena 
 
 /* ---- responses ---- */
 
-void rest_answer_status(const struct rest_call *call, const struct kv *kv,
-                        const struct reply *reply, struct arena *arena, struct http_answer *out)
+void rest_build_status_response(const struct rest_call *call, const struct kv *kv,
+                                const struct reply *reply, struct arena *arena,
+                                struct http_answer *out)
 {
     (void)call, (void)kv;
     struct jsonw *w = http_begin_json_response(arena);
@@ -103,8 +104,9 @@ static void member_write(struct jsonw *w, const struct reply *reply, const struc
     jsonw_object_end(w);
 }
 
-void rest_answer_cluster(const struct rest_call *call, const struct kv *kv,
-                         const struct reply *reply, struct arena *arena, struct http_answer *out)
+void rest_build_cluster_response(const struct rest_call *call, const struct kv *kv,
+                                 const struct reply *reply, struct arena *arena,
+                                 struct http_answer *out)
 {
     (void)call, (void)kv;
     struct jsonw *w = http_begin_json_response(arena);

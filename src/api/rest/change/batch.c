@@ -12,8 +12,8 @@ static enum err parse_query_param(void *context, struct span name, struct span v
                                    : ERR_BAD_REQUEST;
 }
 
-enum err rest_read_batches(const struct http_request *http, struct arena *arena,
-                           struct rest_call *c, const char **detail)
+enum err rest_parse_batches_request(const struct http_request *http, struct arena *arena,
+                                    struct rest_call *c, const char **detail)
 {
     struct batch_request *a = c->batch = ARENA_NEW(arena, struct batch_request);
     a->limit = BATCHES_KEPT;
@@ -21,8 +21,8 @@ enum err rest_read_batches(const struct http_request *http, struct arena *arena,
     return http_query_each(http->query, arena, parse_query_param, a);
 }
 
-enum err rest_read_batch(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                         const char **detail)
+enum err rest_parse_batch_request(const struct http_request *http, struct arena *arena,
+                                  struct rest_call *c, const char **detail)
 {
     struct batch_request *a = c->batch = ARENA_NEW(arena, struct batch_request);
     const struct span resume = SPAN(":resume");
@@ -95,8 +95,9 @@ void rest_respond_batches(const struct batch *items, size_t n, bool as_list,
 }
 
 /* Writes the response to a request that resumes a batch. */
-void rest_answer_batch(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                       struct arena *arena, struct http_answer *out)
+void rest_build_batch_response(const struct rest_call *call, const struct kv *kv,
+                               const struct reply *reply, struct arena *arena,
+                               struct http_answer *out)
 {
     struct batch b;
     (void)reply;

@@ -24,7 +24,7 @@ static void sides_write(struct jsonw *w, const struct change *x, struct diff_bud
         from.type = x->before->type;
         jsonw_put_object(w, "from");
         config_write_value_and_type(w, from.value, from.type);
-        jsonw_put_number(w, "version", kv_cumulative_version(x->before));
+        jsonw_put_number(w, "version", kv_version_counted_across_deletes(x->before));
         jsonw_put_number(w, "revision", x->before->mod_revision);
         jsonw_object_end(w);
     }
@@ -106,14 +106,14 @@ static void change_answer(const struct rest_call *call, const struct kv *kv,
         const struct kv_version *v = kv_get(kv, c->items[i].key, reply->revision);
         begin_item(w, &c->items[i]);
         if (v)
-            jsonw_put_number(w, "version", kv_cumulative_version(v));
+            jsonw_put_number(w, "version", kv_version_counted_across_deletes(v));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
     if (told(c) < c->n)
         jsonw_put_bool(w, "truncated", true);
     service_write_changes_json(w, c, arena);
-    flag_override_write_warning(w, call, arena);
+    rest_add_flag_override_warning(w, call, arena);
     http_finish_json_response(w, call->override_region.len ? 202 : 200, arena, out);
 }
 

@@ -225,29 +225,29 @@ static enum err begin(const struct http_request *http, struct arena *arena, stru
     return http_query_each(http->query, arena, take_pair, &a);
 }
 
-enum err rest_read_txn(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                       const char **detail)
+enum err rest_parse_txn_request(const struct http_request *http, struct arena *arena,
+                                struct rest_call *c, const char **detail)
 {
     enum err e = begin(http, arena, c, NULL, detail);
     return e == ERR_OK ? read_txn(http, arena, c, detail) : e;
 }
 
-enum err rest_read_rollback(const struct http_request *http, struct arena *arena,
-                            struct rest_call *c, const char **detail)
+enum err rest_parse_rollback_request(const struct http_request *http, struct arena *arena,
+                                     struct rest_call *c, const char **detail)
 {
     enum err e = begin(http, arena, c, NULL, detail);
     return e == ERR_OK ? rollback_call(http, arena, c, detail) : e;
 }
 
-enum err rest_read_drafts(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                          const char **detail)
+enum err rest_parse_drafts_request(const struct http_request *http, struct arena *arena,
+                                   struct rest_call *c, const char **detail)
 {
     enum err e = begin(http, arena, c, ARENA_NEW(arena, struct draft_request), detail);
     return e == ERR_OK ? draft_call(http, arena, c, detail) : e;
 }
 
-enum err rest_read_draft(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                         const char **detail)
+enum err rest_parse_draft_request(const struct http_request *http, struct arena *arena,
+                                  struct rest_call *c, const char **detail)
 {
-    return rest_read_drafts(http, arena, c, detail);
+    return rest_parse_drafts_request(http, arena, c, detail);
 }

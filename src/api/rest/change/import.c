@@ -165,8 +165,8 @@ static void read_first(struct rest_call *c, struct arena *arena)
     c->request.txn = (struct kv_txn){ .success = look, .n_success = 1 };
 }
 
-enum err rest_read_import(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                          const char **detail)
+enum err rest_parse_import_request(const struct http_request *http, struct arena *arena,
+                                   struct rest_call *c, const char **detail)
 {
     struct change_set *x = change_begin(c, arena);
     struct import *m = x->import = ARENA_NEW(arena, struct import);

@@ -134,16 +134,16 @@ static struct request_parser parser_open(struct rest_call *c, struct arena *aren
     return (struct request_parser){ c, k, detail };
 }
 
-enum err rest_read_rollouts(const struct http_request *http, struct arena *arena,
-                            struct rest_call *c, const char **detail)
+enum err rest_parse_rollouts_request(const struct http_request *http, struct arena *arena,
+                                     struct rest_call *c, const char **detail)
 {
     struct request_parser a = parser_open(c, arena, detail);
     a.ask->what = span_is(http->method, "POST") ? ROLLOUTS_START : ROLLOUTS_LIST;
     return read_query_and_body(http, arena, &a);
 }
 
-enum err rest_read_rollout(const struct http_request *http, struct arena *arena,
-                           struct rest_call *c, const char **detail)
+enum err rest_parse_rollout_request(const struct http_request *http, struct arena *arena,
+                                    struct rest_call *c, const char **detail)
 {
     static const char *const verbs[] = { ":pause", ":resume", ":approve", ":next", ":abort" };
     struct request_parser a = parser_open(c, arena, detail);

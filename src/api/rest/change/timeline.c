@@ -107,8 +107,8 @@ static enum err parse_query_param(void *context, struct span name, struct span v
     return ERR_OK;
 }
 
-enum err rest_read_timeline(const struct http_request *http, struct arena *arena,
-                            struct rest_call *c, const char **detail)
+enum err rest_parse_timeline_request(const struct http_request *http, struct arena *arena,
+                                     struct rest_call *c, const char **detail)
 {
     struct timeline_query *q = c->timeline = ARENA_NEW(arena, struct timeline_query);
     struct query_parser a = { .ask = q, .detail = detail, .minutes = AROUND_MINUTES };

@@ -43,8 +43,8 @@ enum err rest_parse_config_key(struct rest_call *c, struct arena *arena, const c
     return *detail ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-enum err rest_read_config(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                          const char **detail)
+enum err rest_parse_config_request(const struct http_request *http, struct arena *arena,
+                                   struct rest_call *c, const char **detail)
 {
     struct query q;
     enum err e = rest_parse_query(http, arena, c, &q, detail);
@@ -185,7 +185,7 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
 static void refused_answer(const struct rest_call *call, const struct kv_range_result *now,
                            struct arena *arena, struct http_answer *out)
 {
-    int64_t version = now->n ? kv_cumulative_version(now->items[0]) : 0;
+    int64_t version = now->n ? kv_version_counted_across_deletes(now->items[0]) : 0;
     bool asked = call->has_version || call->must_exist || call->create_only;
     /* Without a precondition, the write can only have been a delete of a missing config. */
     if (!asked) {
@@ -208,15 +208,16 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
         CHECK(t->n_ops >= 2 && t->ops[1].range.n == 1);
         const struct kv_version *v = t->ops[1].range.items[0];
         item_answer(call, kv, NULL, v, SPAN_NONE,
-                    version_tag(kv_cumulative_version(v), SPAN_NONE, arena),
+                    version_tag(kv_version_counted_across_deletes(v), SPAN_NONE, arena),
                     kv_is_creation(v) ? 201 : 200, arena, out);
         return;
     }
     deletion_answer(call->key, reply->revision, arena, out);
 }
 
-void rest_answer_config(const struct rest_call *call, const struct kv *kv,
-                        const struct reply *reply, struct arena *arena, struct http_answer *out)
+void rest_build_config_response(const struct rest_call *call, const struct kv *kv,
+                                const struct reply *reply, struct arena *arena,
+                                struct http_answer *out)
 {
     if (reply->type == REQUEST_TXN)
         written_answer(call, kv, reply, arena, out);

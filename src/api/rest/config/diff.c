@@ -92,8 +92,8 @@ static struct kv_op look_at(const struct diff_call *d, const struct diff_side *s
     return op;
 }
 
-enum err rest_read_diff(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                        const char **detail)
+enum err rest_parse_diff_request(const struct http_request *http, struct arena *arena,
+                                 struct rest_call *c, const char **detail)
 {
     struct diff_call *d = c->diff = ARENA_NEW(arena, struct diff_call);
     struct asking a = { d, detail };
@@ -161,7 +161,7 @@ static void version_write(struct writing *g, const char *name, const struct kv_v
     struct span by = kv_author(g->kv, v), why = change_log_get_message(g->kv, v);
     jsonw_put_object(w, name);
     config_write_value_and_type(w, kv_value(v), v->type);
-    jsonw_put_number(w, "version", kv_cumulative_version(v));
+    jsonw_put_number(w, "version", kv_version_counted_across_deletes(v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));
     jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
@@ -237,8 +237,9 @@ static enum err items_write(struct writing *g)
     return e;
 }
 
-void rest_answer_diff(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                      struct arena *arena, struct http_answer *out)
+void rest_build_diff_response(const struct rest_call *call, const struct kv *kv,
+                              const struct reply *reply, struct arena *arena,
+                              struct http_answer *out)
 {
     const struct diff_call *d = call->diff;
     struct buf b;

@@ -75,8 +75,8 @@ static enum err parse_parameter(void *context, struct span name, struct span val
     return valid ? ERR_OK : ERR_BAD_REQUEST;
 }
 
-enum err rest_read_document(const struct http_request *http, struct arena *arena,
-                            struct rest_call *c, const char **detail)
+enum err rest_parse_document_request(const struct http_request *http, struct arena *arena,
+                                     struct rest_call *c, const char **detail)
 {
     struct document_parser p = { c, detail };
     c->document = ARENA_NEW(arena, struct document_request);

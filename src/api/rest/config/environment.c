@@ -32,16 +32,16 @@ static enum err read_body(struct span body, struct arena *arena, struct rest_cal
     return e;
 }
 
-enum err rest_read_environments(const struct http_request *http, struct arena *arena,
-                                struct rest_call *c, const char **detail)
+enum err rest_parse_environments_request(const struct http_request *http, struct arena *arena,
+                                         struct rest_call *c, const char **detail)
 {
     struct query q;
     c->filterable = true;
     return rest_parse_json_route_query(http, arena, c, &q, detail);
 }
 
-enum err rest_read_environment(const struct http_request *http, struct arena *arena,
-                               struct rest_call *c, const char **detail)
+enum err rest_parse_environment_request(const struct http_request *http, struct arena *arena,
+                                        struct rest_call *c, const char **detail)
 {
     struct query q;
     enum err e = rest_parse_json_route_query(http, arena, c, &q, detail);
@@ -94,7 +94,7 @@ static void record_write(struct jsonw *w, const struct kv_version *v, struct are
         jsonw_text(w, parent);
     else
         jsonw_raw(w, SPAN("null"));
-    jsonw_put_number(w, "version", kv_cumulative_version(v));
+    jsonw_put_number(w, "version", kv_version_counted_across_deletes(v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_object_end(w);
 }
@@ -151,9 +151,9 @@ static bool others_write(struct jsonw *w, const struct rest_call *call, const st
     return true;
 }
 
-void rest_answer_environments(const struct rest_call *call, const struct kv *kv,
-                              const struct reply *reply, struct arena *arena,
-                              struct http_answer *out)
+void rest_build_environments_response(const struct rest_call *call, const struct kv *kv,
+                                      const struct reply *reply, struct arena *arena,
+                                      struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
@@ -184,9 +184,9 @@ static enum err find_outcome(const struct rest_call *call, const struct reply *r
     return call->writes || t->ops[0].del.deleted ? ERR_OK : ERR_NOT_FOUND;
 }
 
-void rest_answer_environment(const struct rest_call *call, const struct kv *kv,
-                             const struct reply *reply, struct arena *arena,
-                             struct http_answer *out)
+void rest_build_environment_response(const struct rest_call *call, const struct kv *kv,
+                                     const struct reply *reply, struct arena *arena,
+                                     struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;

@@ -71,8 +71,8 @@ static enum err take_pair(void *context, struct span name, struct span value)
     return span_is(name, "revision") && number_read(value, &c->revision) ? ERR_OK : ERR_BAD_REQUEST;
 }
 
-enum err rest_read_export(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                          const char **detail)
+enum err rest_parse_export_request(const struct http_request *http, struct arena *arena,
+                                   struct rest_call *c, const char **detail)
 {
     struct asking a = { .call = c, .detail = detail };
     c->environment = SPAN("default");

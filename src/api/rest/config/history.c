@@ -4,8 +4,8 @@
 
 enum { PAGE_BYTES = 4 << 20 }; /* of values: a page ends behind the one that reaches it */
 
-enum err rest_read_history(const struct http_request *http, struct arena *arena,
-                           struct rest_call *c, const char **detail)
+enum err rest_parse_history_request(const struct http_request *http, struct arena *arena,
+                                    struct rest_call *c, const char **detail)
 {
     struct query q;
     enum err e = rest_parse_query(http, arena, c, &q, detail);
@@ -37,8 +37,9 @@ static void deletion_write(struct jsonw *w, const struct kv *kv, const struct kv
 }
 
 /* The request has read the key, which proves the right to it; the same right covers its past. */
-void rest_answer_history(const struct rest_call *call, const struct kv *kv,
-                         const struct reply *reply, struct arena *arena, struct http_answer *out)
+void rest_build_history_response(const struct rest_call *call, const struct kv *kv,
+                                 const struct reply *reply, struct arena *arena,
+                                 struct http_answer *out)
 {
     struct span key = config_build_store_key(arena, call->environment, call->key);
     size_t limit = (size_t)call->limit;

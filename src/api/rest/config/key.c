@@ -129,8 +129,8 @@ static enum err read_query(const struct http_request *http, struct arena *arena,
     return e;
 }
 
-enum err rest_read_key(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                       const char **detail)
+enum err rest_parse_key_request(const struct http_request *http, struct arena *arena,
+                                struct rest_call *c, const char **detail)
 {
     struct query q;
     enum err e = read_query(http, arena, c, &q, detail);
@@ -158,8 +158,8 @@ static struct kv_op range_op(const struct rest_call *c, struct span from, struct
     return (struct kv_op){ .type = KV_OP_RANGE, .range = r };
 }
 
-enum err rest_read_keys(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                        const char **detail)
+enum err rest_parse_keys_request(const struct http_request *http, struct arena *arena,
+                                 struct rest_call *c, const char **detail)
 {
     struct query q;
     enum err e = read_query(http, arena, c, &q, detail);
@@ -241,8 +241,9 @@ static struct span decimal(int64_t v, struct arena *arena)
     return arena_format_span(arena, "%lld", (long long)v);
 }
 
-void rest_answer_key(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                     struct arena *arena, struct http_answer *out)
+void rest_build_key_response(const struct rest_call *call, const struct kv *kv,
+                             const struct reply *reply, struct arena *arena,
+                             struct http_answer *out)
 {
     if (reply->type == REQUEST_TXN) {
         written_answer(call, kv, reply, arena, out);
@@ -267,8 +268,9 @@ void rest_answer_key(const struct rest_call *call, const struct kv *kv, const st
                                                  : SPAN("application/octet-stream"));
 }
 
-void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                      struct arena *arena, struct http_answer *out)
+void rest_build_keys_response(const struct rest_call *call, const struct kv *kv,
+                              const struct reply *reply, struct arena *arena,
+                              struct http_answer *out)
 {
     const struct kv_txn_result *t = &reply->txn;
     int64_t revision = call->revision > 0 ? call->revision : reply->revision, told = 0;

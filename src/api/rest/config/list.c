@@ -4,8 +4,8 @@
 #include "api/rest/change/change.h"
 #include "base/check.h"
 
-enum err rest_read_configs(const struct http_request *http, struct arena *arena,
-                           struct rest_call *c, const char **detail)
+enum err rest_parse_configs_request(const struct http_request *http, struct arena *arena,
+                                    struct rest_call *c, const char **detail)
 {
     struct query q;
     enum err e = rest_parse_query(http, arena, c, &q, detail);
@@ -246,8 +246,9 @@ static void respond_page(const struct rest_call *call, const struct kv *kv, stru
         http_answer_add_header(out, "etag", config_list_format_etag(tag, arena));
 }
 
-void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
-                         const struct reply *reply, struct arena *arena, struct http_answer *out)
+void rest_build_configs_response(const struct rest_call *call, const struct kv *kv,
+                                 const struct reply *reply, struct arena *arena,
+                                 struct http_answer *out)
 {
     bool current =
         has_tags(call) && call->route == ROUTE_CONFIG_LIST && reply->revision == kv_revision(kv);

@@ -47,8 +47,8 @@ static enum err read_write(const struct http_request *http, struct rest_call *c,
     return e;
 }
 
-enum err rest_read_rules(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                         const char **detail)
+enum err rest_parse_rules_request(const struct http_request *http, struct arena *arena,
+                                  struct rest_call *c, const char **detail)
 {
     const struct rule_kind *kind = kind_of(c);
     struct query q;
@@ -62,8 +62,8 @@ enum err rest_read_rules(const struct http_request *http, struct arena *arena, s
     return e;
 }
 
-enum err rest_read_rule(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                        const char **detail)
+enum err rest_parse_rule_request(const struct http_request *http, struct arena *arena,
+                                 struct rest_call *c, const char **detail)
 {
     struct query q;
     enum err e = rest_parse_json_route_query(http, arena, c, &q, detail);
@@ -106,23 +106,24 @@ static void item(struct jsonw *w, const struct rule_kind *kind, const struct kv 
         arena_close(&arena);
         jsonw_put_raw(w, kind->member, good ? kv_value(v) : SPAN("null"));
     }
-    jsonw_put_number(w, "version", kv_cumulative_version(v));
+    jsonw_put_number(w, "version", kv_version_counted_across_deletes(v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));
     jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
 }
 
-void rest_answer_rules(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                       struct arena *arena, struct http_answer *out)
+void rest_build_rules_response(const struct rest_call *call, const struct kv *kv,
+                               const struct reply *reply, struct arena *arena,
+                               struct http_answer *out)
 {
     const struct rule_kind *kind = kind_of(call);
     struct jsonw *w = http_begin_json_response(arena);
     struct rest_page_window *window = rest_page_window_open(call, arena);
     for (size_t i = 0; window && i < reply->range.n; i++)
-        rest_page_window_add(window, key_of(kind, reply->range.items[i]));
+        rest_page_window_add_key(window, key_of(kind, reply->range.items[i]));
     jsonw_put_array(w, "items");
     for (size_t i = 0; i < reply->range.n; i++) {
-        if (!rest_page_window_has(window, key_of(kind, reply->range.items[i])))
+        if (!rest_page_window_contains_key(window, key_of(kind, reply->range.items[i])))
             continue;
         item(w, kind, kv, reply->range.items[i], kind->brief);
         jsonw_object_end(w);
@@ -139,7 +140,7 @@ static void one_answer(const struct rest_call *call, const struct kv *kv,
 {
     struct buf b;
     struct jsonw w;
-    struct span tag = version_tag(kv_cumulative_version(v), SPAN_NONE, arena);
+    struct span tag = version_tag(kv_version_counted_across_deletes(v), SPAN_NONE, arena);
     if (call->has_tag && (span_equal(call->tag, tag) || span_is(call->tag, "*"))) {
         *out = (struct http_answer){ .status = 304 };
         http_answer_add_header(out, "etag", tag);
@@ -161,7 +162,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     const struct kv_txn_result *t = &reply->txn;
     if (!t->succeeded) {
         const struct kv_range_result *now = &t->ops[0].range;
-        int64_t version = now->n ? kv_cumulative_version(now->items[0]) : 0;
+        int64_t version = now->n ? kv_version_counted_across_deletes(now->items[0]) : 0;
         bool asked = call->has_version || call->must_exist || call->create_only;
         if (asked)
             http_build_error_with_resource_version(ERR_PRECONDITION, VERSION_NOW, version, arena,
@@ -177,8 +178,9 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     }
 }
 
-void rest_answer_rule(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                      struct arena *arena, struct http_answer *out)
+void rest_build_rule_response(const struct rest_call *call, const struct kv *kv,
+                              const struct reply *reply, struct arena *arena,
+                              struct http_answer *out)
 {
     if (reply->type == REQUEST_TXN)
         written_answer(call, kv, reply, arena, out);

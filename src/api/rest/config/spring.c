@@ -179,8 +179,8 @@ static enum err parse_parameter(void *context, struct span name, struct span val
     return known ? query_parse_bool(value, &a->placeholders) : ERR_BAD_REQUEST;
 }
 
-enum err rest_read_spring(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                          const char **detail)
+enum err rest_parse_spring_request(const struct http_request *http, struct arena *arena,
+                                   struct rest_call *c, const char **detail)
 {
     struct spring_ask *a = ARENA_NEW(arena, struct spring_ask);
     struct span path;
@@ -759,8 +759,9 @@ static bool branch_exists(const struct source_reader *x)
     return false;
 }
 
-void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const struct reply *reply,
-                        struct arena *arena, struct http_answer *out)
+void rest_build_spring_response(const struct rest_call *c, const struct kv *kv,
+                                const struct reply *reply, struct arena *arena,
+                                struct http_answer *out)
 {
     const struct spring_ask *a = c->spring;
     const struct rollout_view *view = rest_get_rollout_view(c, kv, arena);

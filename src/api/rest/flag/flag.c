@@ -400,47 +400,47 @@ static enum err read_ask(const struct http_request *http, struct arena *arena, s
     return e == ERR_OK ? ask(&a) : e;
 }
 
-enum err rest_read_flag(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                        const char **detail)
+enum err rest_parse_flag_request(const struct http_request *http, struct arena *arena,
+                                 struct rest_call *c, const char **detail)
 {
     enum flag_ask what = c->writes ? FLAG_PUT : c->deletes ? FLAG_DELETE : FLAG_GET;
     return read_ask(http, arena, c, what, detail);
 }
 
-enum err rest_read_flags(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                         const char **detail)
+enum err rest_parse_flags_request(const struct http_request *http, struct arena *arena,
+                                  struct rest_call *c, const char **detail)
 {
     c->filterable = !rest_is_client_library_request(http);
     return read_ask(http, arena, c, FLAG_LIST, detail);
 }
 
-enum err rest_read_flag_evaluate(const struct http_request *http, struct arena *arena,
-                                 struct rest_call *c, const char **detail)
+enum err rest_parse_flag_evaluate_request(const struct http_request *http, struct arena *arena,
+                                          struct rest_call *c, const char **detail)
 {
     return read_ask(http, arena, c, FLAG_EVALUATE, detail);
 }
 
-enum err rest_read_flag_explain(const struct http_request *http, struct arena *arena,
-                                struct rest_call *c, const char **detail)
+enum err rest_parse_flag_explain_request(const struct http_request *http, struct arena *arena,
+                                         struct rest_call *c, const char **detail)
 {
     return read_ask(http, arena, c, FLAG_EXPLAIN, detail);
 }
 
-enum err rest_read_ofrep_one(const struct http_request *http, struct arena *arena,
-                             struct rest_call *c, const char **detail)
+enum err rest_parse_ofrep_one_request(const struct http_request *http, struct arena *arena,
+                                      struct rest_call *c, const char **detail)
 {
     return read_ask(http, arena, c, OFREP_ONE, detail);
 }
 
-enum err rest_read_ofrep_all(const struct http_request *http, struct arena *arena,
-                             struct rest_call *c, const char **detail)
+enum err rest_parse_ofrep_all_request(const struct http_request *http, struct arena *arena,
+                                      struct rest_call *c, const char **detail)
 {
     c->filterable = true;
     return read_ask(http, arena, c, OFREP_ALL, detail);
 }
 
-enum err rest_read_ofrep_events(const struct http_request *http, struct arena *arena,
-                                struct rest_call *c, const char **detail)
+enum err rest_parse_ofrep_events_request(const struct http_request *http, struct arena *arena,
+                                         struct rest_call *c, const char **detail)
 {
     return read_ask(http, arena, c, OFREP_EVENTS, detail);
 }
@@ -833,11 +833,11 @@ static void overridden(struct answering *a, int64_t revision, struct http_answer
     const struct kv_version *stored = kv_get(a->kv, put->key, 0);
     struct jsonw *w = open_body(a->arena);
     jsonw_put_text(w, "name", a->flag->name);
-    jsonw_put_number(w, "version", stored ? kv_cumulative_version(stored) : 0);
+    jsonw_put_number(w, "version", stored ? kv_version_counted_across_deletes(stored) : 0);
     jsonw_put_number(w, "revision", revision);
     jsonw_name(w, "definition");
     jsonw_raw(w, put->value);
-    flag_override_write_warning(w, a->call, a->arena);
+    rest_add_flag_override_warning(w, a->call, a->arena);
     http_finish_json_response(w, 202, a->arena, out);
 }
 
@@ -846,7 +846,8 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
 {
     if (!t->succeeded) {
         enum err e = a->flag->create_only ? ERR_PRECONDITION : ERR_FLAG_NOT_FOUND;
-        int64_t version = t->ops[0].range.n ? kv_cumulative_version(t->ops[0].range.items[0]) : 0;
+        int64_t version =
+            t->ops[0].range.n ? kv_version_counted_across_deletes(t->ops[0].range.items[0]) : 0;
         if (a->flag->create_only)
             http_build_error_with_resource_version(e, NULL, version, a->arena, out);
         else
@@ -900,7 +901,7 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
     enum { PAGE_BYTES = 4 << 20 };
     const struct kv_range_result *levels[ENVIRONMENT_LEVELS_MAX] = { &reply->range };
     size_t at[ENVIRONMENT_LEVELS_MAX] = { 0 }, n = 1, told = 0;
-    size_t needed = rest_page_items_needed(a->call);
+    size_t needed = rest_max_items_to_list_for_page(a->call);
     const struct kv_version *v, *last = NULL;
     if (reply->type == REQUEST_TXN)
         for (n = 0; n < reply->txn.n_ops; n++)
@@ -936,8 +937,9 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
     http_finish_json_response(w, 200, a->arena, out);
 }
 
-void rest_answer_flag(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
-                      struct arena *arena, struct http_answer *out)
+void rest_build_flag_response(const struct rest_call *call, const struct kv *kv,
+                              const struct reply *reply, struct arena *arena,
+                              struct http_answer *out)
 {
     struct answering a = { .call = call, .flag = call->flag, .kv = kv, .arena = arena };
     if (a.flag->ask <= FLAG_GET && !a.flag->revision)

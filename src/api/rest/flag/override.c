@@ -27,7 +27,8 @@ bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *a
     return c->change->list->n > 0;
 }
 
-void flag_override_write_warning(struct jsonw *w, const struct rest_call *call, struct arena *arena)
+void rest_add_flag_override_warning(struct jsonw *w, const struct rest_call *call,
+                                    struct arena *arena)
 {
     if (!call->override_region.len)
         return;

@@ -289,22 +289,22 @@ static struct asking asking_of(const struct http_request *http, struct arena *ar
     return a;
 }
 
-enum err rest_read_subscribe(const struct http_request *http, struct arena *arena,
-                             struct rest_call *c, const char **detail)
+enum err rest_parse_subscribe_request(const struct http_request *http, struct arena *arena,
+                                      struct rest_call *c, const char **detail)
 {
     struct asking a = asking_of(http, arena, c, detail);
     return subscribe_call(&a);
 }
 
-enum err rest_read_say(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                       const char **detail)
+enum err rest_parse_say_request(const struct http_request *http, struct arena *arena,
+                                struct rest_call *c, const char **detail)
 {
     struct asking a = asking_of(http, arena, c, detail);
     return say_call(&a);
 }
 
-enum err rest_read_deliveries(const struct http_request *http, struct arena *arena,
-                              struct rest_call *c, const char **detail)
+enum err rest_parse_deliveries_request(const struct http_request *http, struct arena *arena,
+                                       struct rest_call *c, const char **detail)
 {
     struct asking a = asking_of(http, arena, c, detail);
     return deliveries_call(&a);

@@ -187,10 +187,10 @@ void push_encode_rotated_secrets(const struct secret_changes *c, int64_t revisio
                                  struct buf *out);
 /* Splits "NAMESPACE/PATH". Returns false if it is not the name of a secret. */
 bool push_split_secret_name(struct span name, struct span *name_space, struct span *path);
-bool push_store_key_has_secret_prefix(struct span key);
+bool store_key_has_secret_prefix(struct span key);
 /* True if a stored config refers to the secret with this store key. */
-bool push_secret_is_referenced_by_config(const struct links *references, struct span key,
-                                         struct arena *arena);
+bool secret_is_referenced_by_any_config(const struct links *references, struct span key,
+                                        struct arena *arena);
 
 /* Reconnection advice for a client: how long to wait, and which other members to try. */
 struct push_reconnect {

@@ -147,13 +147,13 @@ struct secret_changes push_find_rotated_secrets(const struct subscriber_secret_u
     return (struct secret_changes){ x.revision, arena_take(arena, &json) };
 }
 
-bool push_store_key_has_secret_prefix(struct span key)
+bool store_key_has_secret_prefix(struct span key)
 {
     return span_starts(key, keys_prefix(KEYS_SECRET));
 }
 
-bool push_secret_is_referenced_by_config(const struct links *references, struct span key,
-                                         struct arena *arena)
+bool secret_is_referenced_by_any_config(const struct links *references, struct span key,
+                                        struct arena *arena)
 {
     struct span name_space, path;
     struct config_callbacks world = { .links = references };

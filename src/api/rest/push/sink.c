@@ -61,8 +61,8 @@ static struct kv_range count_range(struct span prefix, struct arena *arena)
 /* Parses a request for the change feed, and builds a store request that counts the keys under each
  * requested prefix. That store request serves to check the caller's permissions and to obtain a
  * read index. */
-enum err rest_read_feed(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                        const char **detail)
+enum err rest_parse_feed_request(const struct http_request *http, struct arena *arena,
+                                 struct rest_call *c, const char **detail)
 {
     struct sink_query *q = c->changes = ARENA_NEW(arena, struct sink_query);
     struct query_parser r = { .query = q, .flags = true, .detail = detail };
@@ -80,8 +80,9 @@ enum err rest_read_feed(const struct http_request *http, struct arena *arena, st
     return ERR_OK;
 }
 
-void rest_answer_feed(const struct rest_call *c, const struct kv *kv, const struct reply *reply,
-                      struct arena *arena, struct http_answer *out)
+void rest_build_feed_response(const struct rest_call *c, const struct kv *kv,
+                              const struct reply *reply, struct arena *arena,
+                              struct http_answer *out)
 {
     struct buf b;
     (void)reply;
@@ -98,8 +99,8 @@ void rest_answer_feed(const struct rest_call *c, const struct kv *kv, const stru
 
 /* ---- listing sinks ---- */
 
-enum err rest_read_sinks(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                         const char **detail)
+enum err rest_parse_sinks_request(const struct http_request *http, struct arena *arena,
+                                  struct rest_call *c, const char **detail)
 {
     c->request.type = REQUEST_RANGE;
     c->request.range = count_range(keys_prefix(KEYS_SINK), arena);
@@ -131,8 +132,9 @@ static void write_status(struct jsonw *w, const struct sink_status *s)
     jsonw_object_end(w);
 }
 
-void rest_answer_sinks(const struct rest_call *c, const struct kv *kv, const struct reply *reply,
-                       struct arena *arena, struct http_answer *out)
+void rest_build_sinks_response(const struct rest_call *c, const struct kv *kv,
+                               const struct reply *reply, struct arena *arena,
+                               struct http_answer *out)
 {
     struct sink_status all[SINKS_MAX];
     size_t n = sink_list_statuses(kv, c->now_ms, arena, all);
@@ -147,8 +149,8 @@ void rest_answer_sinks(const struct rest_call *c, const struct kv *kv, const str
 
 /* ---- deleting a sink ---- */
 
-enum err rest_read_sink(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                        const char **detail)
+enum err rest_parse_sink_request(const struct http_request *http, struct arena *arena,
+                                 struct rest_call *c, const char **detail)
 {
     if (http->query.len)
         return http_refuse(detail, ERR_BAD_REQUEST, "this route has no parameters");
@@ -167,8 +169,9 @@ enum err rest_read_sink(const struct http_request *http, struct arena *arena, st
     return ERR_OK;
 }
 
-void rest_answer_sink(const struct rest_call *c, const struct kv *kv, const struct reply *reply,
-                      struct arena *arena, struct http_answer *out)
+void rest_build_sink_response(const struct rest_call *c, const struct kv *kv,
+                              const struct reply *reply, struct arena *arena,
+                              struct http_answer *out)
 {
     (void)kv;
     if (!reply->txn.succeeded)

@@ -4,8 +4,8 @@
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 
-enum err rest_read_watch(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                         const char **detail)
+enum err rest_parse_watch_request(const struct http_request *http, struct arena *arena,
+                                  struct rest_call *c, const char **detail)
 {
     struct watch_request *w = &c->request.watch;
     struct query q;

@@ -483,22 +483,22 @@ static enum err read_secret(struct reading *r, bool of_one)
     return ERR_OK;
 }
 
-enum err rest_read_secrets(const struct http_request *http, struct arena *arena,
-                           struct rest_call *c, const char **detail)
+enum err rest_parse_secrets_request(const struct http_request *http, struct arena *arena,
+                                    struct rest_call *c, const char **detail)
 {
     struct reading r = reading_of(http, arena, c, detail);
     return read_secret(&r, false);
 }
 
-enum err rest_read_secret(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                          const char **detail)
+enum err rest_parse_secret_request(const struct http_request *http, struct arena *arena,
+                                   struct rest_call *c, const char **detail)
 {
     struct reading r = reading_of(http, arena, c, detail);
     return read_secret(&r, true);
 }
 
-enum err rest_read_seal(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                        const char **detail)
+enum err rest_parse_seal_request(const struct http_request *http, struct arena *arena,
+                                 struct rest_call *c, const char **detail)
 {
     struct reading r = reading_of(http, arena, c, detail);
     enum err e = begin(&r);
@@ -508,8 +508,8 @@ enum err rest_read_seal(const struct http_request *http, struct arena *arena, st
     return e;
 }
 
-enum err rest_read_seal_action(const struct http_request *http, struct arena *arena,
-                               struct rest_call *c, const char **detail)
+enum err rest_parse_seal_action_request(const struct http_request *http, struct arena *arena,
+                                        struct rest_call *c, const char **detail)
 {
     struct reading r = reading_of(http, arena, c, detail);
     enum err e = begin(&r);

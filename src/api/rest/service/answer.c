@@ -62,8 +62,8 @@ static bool may_read(const struct response_writer *t, const struct catalog_servi
 static bool is_on_page(struct response_writer *t, struct span key)
 {
     if (t->selecting)
-        rest_page_window_add(t->window, key);
-    bool yes = !t->selecting && rest_page_window_has(t->window, key);
+        rest_page_window_add_key(t->window, key);
+    bool yes = !t->selecting && rest_page_window_contains_key(t->window, key);
     arena_reset(&t->scratch);
     return yes;
 }
@@ -82,14 +82,14 @@ static void check_size(struct response_writer *t)
 
 /* ---- instances ---- */
 
-const char *service_region_id_prefix(struct span region, struct arena *arena)
+const char *service_format_region_prefix_for_ids(struct span region, struct arena *arena)
 {
     return region.len ? arena_format(arena, "%.*s:", SPAN_ARG(region)) : "";
 }
 
 static struct span id_of(const struct catalog_instance *i, struct span region, struct arena *arena)
 {
-    return catalog_build_key(service_region_id_prefix(region, arena),
+    return catalog_build_key(service_format_region_prefix_for_ids(region, arena),
                              catalog_agent_namespace(i->agent), i->service->key, i->agent->text,
                              span_of(i->id, i->id_len), arena);
 }

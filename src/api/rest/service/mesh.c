@@ -224,8 +224,8 @@ static enum err validate_request(struct request_parser *r)
     return a->verb == MESH_CERTIFICATE ? read_proof(r) : ERR_OK;
 }
 
-enum err rest_read_mesh(const struct http_request *http, struct arena *arena, struct rest_call *c,
-                        const char **detail)
+enum err rest_parse_mesh_request(const struct http_request *http, struct arena *arena,
+                                 struct rest_call *c, const char **detail)
 {
     struct request_parser r = { ARENA_NEW(arena, struct mesh_rest_request), arena, detail };
     c->mesh = r.ask;

@@ -317,8 +317,8 @@ struct service_request *service_parse_txn_item(const struct jdoc *item, enum ser
     return r.ask;
 }
 
-enum err rest_read_register(const struct http_request *http, struct arena *arena,
-                            struct rest_call *c, const char **detail)
+enum err rest_parse_register_request(const struct http_request *http, struct arena *arena,
+                                     struct rest_call *c, const char **detail)
 {
     enum err e = read_body(http, arena, c, SERVICE_REGISTER, detail);
     if (e != ERR_OK || c->service->record.client.len || c->service->record.instance.len)
@@ -331,20 +331,20 @@ enum err rest_read_register(const struct http_request *http, struct arena *arena
     return e;
 }
 
-enum err rest_read_heartbeat(const struct http_request *http, struct arena *arena,
-                             struct rest_call *c, const char **detail)
+enum err rest_parse_heartbeat_request(const struct http_request *http, struct arena *arena,
+                                      struct rest_call *c, const char **detail)
 {
     return read_body(http, arena, c, SERVICE_HEARTBEAT, detail);
 }
 
-enum err rest_read_deregister(const struct http_request *http, struct arena *arena,
-                              struct rest_call *c, const char **detail)
+enum err rest_parse_deregister_request(const struct http_request *http, struct arena *arena,
+                                       struct rest_call *c, const char **detail)
 {
     return read_body(http, arena, c, SERVICE_DEREGISTER, detail);
 }
 
-enum err rest_read_maintenance(const struct http_request *http, struct arena *arena,
-                               struct rest_call *c, const char **detail)
+enum err rest_parse_maintenance_request(const struct http_request *http, struct arena *arena,
+                                        struct rest_call *c, const char **detail)
 {
     return read_body(http, arena, c, SERVICE_MAINTAIN, detail);
 }
@@ -413,26 +413,26 @@ static enum err read_query(const struct http_request *http, struct arena *arena,
     return e;
 }
 
-enum err rest_read_services(const struct http_request *http, struct arena *arena,
-                            struct rest_call *c, const char **detail)
+enum err rest_parse_services_request(const struct http_request *http, struct arena *arena,
+                                     struct rest_call *c, const char **detail)
 {
     return read_query(http, arena, c, SERVICE_NAMES, detail);
 }
 
-enum err rest_read_service(const struct http_request *http, struct arena *arena,
-                           struct rest_call *c, const char **detail)
+enum err rest_parse_service_request(const struct http_request *http, struct arena *arena,
+                                    struct rest_call *c, const char **detail)
 {
     return read_query(http, arena, c, SERVICE_INSTANCES, detail);
 }
 
-enum err rest_read_service_explain(const struct http_request *http, struct arena *arena,
-                                   struct rest_call *c, const char **detail)
+enum err rest_parse_service_explain_request(const struct http_request *http, struct arena *arena,
+                                            struct rest_call *c, const char **detail)
 {
     return read_query(http, arena, c, SERVICE_EXPLAIN, detail);
 }
 
-enum err rest_read_sd_prometheus(const struct http_request *http, struct arena *arena,
-                                 struct rest_call *c, const char **detail)
+enum err rest_parse_sd_prometheus_request(const struct http_request *http, struct arena *arena,
+                                          struct rest_call *c, const char **detail)
 {
     return read_query(http, arena, c, SERVICE_TARGETS, detail);
 }

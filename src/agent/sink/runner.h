@@ -1,0 +1,59 @@
+/* runner: the state of the process that `confman sink run` starts (run.c). */
+#pragma once
+#include "agent/sink/sink.h"
+#include "base/backoff.h"
+#include "io/thread/thread.h"
+
+enum stage { CLOSED, REPAIRS, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES, FOLLOWS };
+
+/* Says who wrote the feed position that the target stores. OTHER_SCOPE is a sink of this cluster
+ * with other settings. The code compares these values with < and >=, so their order matters. */
+enum origin { NO_POSITION, OTHER_CLUSTER, OTHER_SCOPE, THIS_SINK };
+
+/* A placeholder that replaces the change feed position in the sink's stored status. It means that
+ * the target's data came from an earlier cluster with the same cluster ID; see
+ * is_from_earlier_cluster. */
+#define POSITION_DISOWNED "disowned"
+
+struct runner {
+    struct job job;
+    target_op *op;
+    /* busy: a target operation is running on the worker thread. good: the last one succeeded. */
+    bool busy, good;
+    struct loop *loop;
+    struct worker *worker;
+    const struct target_ops *ops;
+    struct sink_target target;
+    struct sink_session session;
+    enum stage stage;
+    struct arena arena; /* holds the page of changes that is being written */
+    /* The next page of changes. With a backlog, it is read while the previous page is being written
+     * to the target. */
+    struct feed_page ahead;
+    struct arena ahead_arena;
+    bool has_ahead, reads_ahead;
+    struct feed_cursor cursor;
+    /* Number of changes after `cursor` that the target already has, when one transaction is split
+     * over several writes. */
+    int64_t written;
+    struct buf from; /* Page token for the next page of a snapshot or TTL refresh. */
+    /* A snapshot ends by deleting the target's entries that the cluster does not have. This is the
+     * next entry to examine in that pass. */
+    struct sink_entry *orphan;
+    /* `permitted` is set once the server has allowed the sink to read changes. `started` is set
+     * once the sink has written to the target or found it up to date. */
+    bool permitted, started;
+    bool resync, waiting, unsaved, unreported;
+    int64_t stop_ms, saved_ms, reported_ms, failing_ms, delay_ms;
+    struct sink_schedule checks, comparisons;
+    /* Set while the target is compared with the cluster again to confirm a repair. That comparison
+     * writes nothing. */
+    bool confirming;
+    /* `unconfirmed` is true if writes must still be read back from the target, to see whether an
+     * SQL trigger altered them. `finishing` is true once a sink with --until-caught-up has caught
+     * up; it exits after reading those writes back. */
+    bool unconfirmed, finishing;
+    /* The error message if the target still differed from the cluster after a repair. */
+    char unrepaired[SINK_WHY_MAX];
+    int64_t refresh_ms; /* when the TTLs must next be renewed */
+};
