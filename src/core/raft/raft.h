@@ -254,6 +254,9 @@ struct raft_known {
     int64_t at_ms;
 };
 struct raft_known raft_known(const struct raft *r);
+/* Returns the read index of a leader that is the only voter, and so needs no round of heartbeats.
+ * Returns UINT64_MAX on any other member. */
+uint64_t raft_sole_voter_read_index(const struct raft *r);
 
 /* Everything up to index is applied, the memory of those entries may go. */
 void raft_applied(struct raft *r, uint64_t index);

@@ -215,14 +215,24 @@ void release_reads(struct raft *r)
     r->waiting.n = kept;
 }
 
+/* Raft 6.4: the leader knows what is committed only after an entry of its own term is. */
+static uint64_t read_index(const struct raft *r)
+{
+    return r->commit > r->term_start ? r->commit : r->term_start;
+}
+
+uint64_t raft_sole_voter_read_index(const struct raft *r)
+{
+    return r->role == RAFT_LEADER && sole_voter(r) ? read_index(r) : UINT64_MAX;
+}
+
 enum err on_read(struct raft *r, uint64_t id)
 {
     if (r->role != RAFT_LEADER)
         return ERR_NO_LEADER;
     if (r->waiting.n == RAFT_READS_MAX)
         return ERR_OVERLOADED;
-    /* Raft 6.4: the leader knows what is committed only after an entry of its own term is. */
-    uint64_t index = r->commit > r->term_start ? r->commit : r->term_start;
+    uint64_t index = read_index(r);
     if (!sole_voter(r) && r->now_ms >= r->lease_until)
         next_round(r);
     struct waiting_read w = { id, index, sole_voter(r) ? 0 : r->round };

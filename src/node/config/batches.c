@@ -304,6 +304,8 @@ static bool step(struct node *n)
 {
     struct batches *b = n->state.config->batches;
     bool any = false;
+    if (b->looked && !b->running.n)
+        return false;
     if (!replica_is_home_region_leader(n) || !cluster_can_serve_reads(n) ||
         loop_now_ms(n->loop) < b->again_ms)
         return false;

@@ -112,8 +112,8 @@ static bool try_renew(struct node *n, struct renewal r, enum err *e, int64_t *tt
      * since the iteration began, and the request may have arrived later. */
     switch (lease_renew(n->machine.lease, r.lease, loop_clock_us() / 1000, ttl_s)) {
     case LEASE_RENEWED:
+        /* A renewal only extends a deadline. If the timer fires too early, it is set again. */
         n->metrics.leases_renewed++;
-        leasing_arm_timer(n);
         return true;
     case LEASE_GONE:
         return true;

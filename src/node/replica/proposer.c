@@ -289,6 +289,7 @@ void proposal_report_failure(struct node *n, const struct proposal *p, enum err 
         p->note->end(n, p->note, e, NULL, NULL);
     if (p->lease) {
         lease_not_proposed(n->machine.lease, p->lease);
+        leasing_arm_timer(n);
         n->state.replica->renewals_due = true;
     }
     if (p->peer)
@@ -766,10 +767,7 @@ bool replica_can_skip_read_index(struct node *n)
      * applied in steps, so the read can be ordered before that delete. */
     if (machine_is_bulk_delete_running(&n->machine) && n->state.replica->counting)
         return true;
-    struct raft_event event = { .type = RAFT_READ, .read_id = ++n->state.replica->forward.read_id };
-    enum err e = proposer_step_raft_and_update(n, &event);
-    return e == ERR_OK && n->state.replica->update.n_reads == 1 &&
-           n->state.replica->update.reads[0].index <= n->machine.applied_index;
+    return raft_sole_voter_read_index(n->state.replica->raft) <= n->machine.applied_index;
 }
 
 inline void replica_read_local(struct node *n, const struct request *r, struct arena *arena,
