@@ -58,6 +58,27 @@ def test_a_member_that_receives_a_checkpoint_is_unhealthy(cluster: Cluster) -> N
     assert follower.metrics()["confman_snapshots_received_total"] == 0
 
 
+def test_a_member_is_unhealthy_until_it_catches_up_after_a_partition(cluster: Cluster) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    cluster.separate([follower.number], cluster.members)
+    with closing(leader.api()) as api:
+        for i in range(60):
+            api.Put(pb.PutRequest(key=b"%d" % i, value=bytes(1_000_000)), timeout=30)
+    wait_until(lambda: health(follower) == UNHEALTHY, SECONDS, "the follower has no leader")
+    cluster.proxy.tell("heal")
+    wait_until(lambda: follower.metrics()["etcd_server_has_leader"], SECONDS, "it has a leader")
+    assert health(follower) == UNHEALTHY
+    assert follower.metrics()["confman_snapshots_received_total"] == 0
+
+
+def test_a_member_is_healthy_again_after_a_partition(cluster: Cluster) -> None:
+    member = cluster.leader()
+    cluster.separate([member.number], cluster.members)
+    wait_until(lambda: health(member) == UNHEALTHY, SECONDS, "the member has no leader")
+    cluster.proxy.tell("heal")
+    wait_until(lambda: all(health(m) == HEALTHY for m in cluster.running()), SECONDS, "recovery")
+
+
 def test_a_stalled_member_is_unhealthy_and_ends_its_streams(cluster: Cluster) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]
     consul = port_of(follower, "--listen-consul")

@@ -98,6 +98,8 @@ struct serve {
     struct call *answering;
     bool secret_withheld;
     bool told_ready;
+    /* When this member lost its leader, or 0 if it has caught up with a leader since then. */
+    int64_t lost_leader_ms;
     /* `checks_only`: validate the listener settings without opening sockets. `awaits_certificate`:
      * the member is not ready, because it is waiting for its certificate. */
     bool checks_only, awaits_certificate;
@@ -312,6 +314,7 @@ struct call_request *call_running_request(const struct call *call);
 bool status_page_respond(struct node *n, const struct http_request *r, struct arena *arena,
                          struct http_answer *out);
 bool status_is_ready(const struct node *n, const char **why);
+void status_track_leader_loss(struct node *n); /* called in every event loop iteration */
 
 /* ---- health.c: /health, /livez, /readyz ---- */
 

@@ -38,6 +38,7 @@ static bool calls_step(struct node *n)
 
 static bool calls_run(struct node *n)
 {
+    status_track_leader_loss(n);
     /* `standing` lists the long-lived calls, which include the gRPC health watches. */
     if (n->state.serve->standing.n)
         call_notify_health_watchers(n);

@@ -48,7 +48,20 @@ static const char *why_not_ready(const struct node *n)
                                                       : "";
 }
 
-bool status_is_ready(const struct node *n, const char **why)
+/* A member that returns from a partition has a leader before it has the leader's data, and counts
+ * as stalled only seconds later. It therefore stays unready until its state is as recent as that of
+ * a member that recovers from a stall. */
+void status_track_leader_loss(struct node *n)
+{
+    int64_t *lost_ms = &n->state.serve->lost_leader_ms;
+    int64_t unit_ms = n->params.election_timeout_ms > 1000 ? n->params.election_timeout_ms : 1000;
+    if (!replica_leader_id(n))
+        *lost_ms = *lost_ms ? *lost_ms : loop_now_ms(n->loop);
+    else if (*lost_ms && (replica_is_leader(n) || replica_staleness_ms(n) < 2 * unit_ms))
+        *lost_ms = 0;
+}
+
+static bool is_ready_unless_rejoining(const struct node *n, const char **why)
 {
     *why = replica_leader_id(n) || n->state.stopping ? why_not_ready(n) : "no leader";
     if (!**why && !replica_cluster_version_is_settled(n))
@@ -56,10 +69,22 @@ bool status_is_ready(const struct node *n, const char **why)
     return !**why;
 }
 
+bool status_is_ready(const struct node *n, const char **why)
+{
+    if (is_ready_unless_rejoining(n, why) && n->state.serve->lost_leader_ms &&
+        !replica_is_leader(n))
+        *why = "it has not caught up with the leader yet";
+    return !**why;
+}
+
 bool status_is_ready_or_electing(const struct node *n)
 {
     const char *why;
-    return replica_leader_id(n) ? status_is_ready(n, &why)
+    /* The time that is allowed for an election includes catching up with the new leader. */
+    int64_t lost_ms = n->state.serve->lost_leader_ms;
+    bool overdue = lost_ms && loop_now_ms(n->loop) - lost_ms >=
+                                  LEADERLESS_ELECTIONS * n->params.election_timeout_ms;
+    return replica_leader_id(n) ? !overdue && is_ready_unless_rejoining(n, &why)
                                 : !cluster_is_leaderless(n) && !*why_not_ready(n);
 }
 
