@@ -84,6 +84,31 @@ class SimpleTokens(StreamTest):
         for stream in streams:
             self.assertNotIn(b"too late", stream.read())
 
+    def test_a_flag_stream_that_misses_a_wave_ends(self) -> None:
+        """A wave is not in the history, so the stream cannot catch up when its account is back."""
+        self.enable_auth()
+        self.delay_rechecks()
+        flag: dict[str, Any] = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
+        change = {"kind": "flag", "key": "f", "value": {**flag, "defaultVariant": "on"}}
+        self.must("PUT", "/v1/flags/f", flag)
+        rollout = "/v1/rollouts/%d" % self.must("POST", "/v1/rollouts", {
+            "changes": [change], "waves": [{"percent": 50}], "bake_s": 3600})["id"]
+        wait_until(lambda: self.must("GET", rollout)["wave"] == 1, SECONDS, "the first wave")
+        streams = []
+        for name in "abc":
+            self.must("PUT", "/v1/service-accounts/" + name, {"roles": ["root"]})
+            self.must("POST", "/v1/users/service:%s?action=password" % name, {"password": "pw"})
+            streams.append(self.open("/ofrep/v1/events", "Bearer " + self.login("service:" + name)))
+        allowed = self.open("/ofrep/v1/events", basic("root"))
+        for name in "abc":
+            self.must("PUT", "/v1/service-accounts/" + name, {"roles": ["root"], "disabled": True})
+        self.must("POST", rollout + ":abort", {})
+        for name in "cba":
+            self.must("PUT", "/v1/service-accounts/" + name, {"roles": ["root"], "disabled": False})
+        self.assertTrue(any(b"refetchEvaluation" in line for line in allowed))
+        for stream in streams:
+            self.assertNotIn(b"refetchEvaluation", stream.read())
+
     def test_a_revoked_token_gets_nothing_before_the_next_recheck(self) -> None:
         self.enable_auth()
         self.delay_rechecks()
