@@ -1,4 +1,5 @@
 """Consul's API and the other registry APIs say so if the outcome of a write is unknown."""
+import itertools
 import os
 import select
 from collections.abc import Callable, Iterator
@@ -12,6 +13,8 @@ from lib.protocols import add_listeners
 
 UNKNOWN = (500, "No cluster leader: the write may still have been applied")
 REGISTER = "/v1/agent/service/register"
+LOADING = "loading a checkpoint"
+Attempt = tuple[object, bool]  # a write's response, and whether the intended fault preceded it
 
 pytestmark = pytest.mark.check
 
@@ -61,18 +64,19 @@ def is_registered(member: Member, name: str) -> bool:
     return status == 200 and name in names
 
 
-def register_without_replies(cluster: Cluster, name: str) -> object:
+def register_without_replies(cluster: Cluster, name: str) -> Attempt:
     """The follower can forward the write, but receives nothing from the other members."""
     follower = cluster.followers()[0]
     cluster.cut(cluster.members, [follower.number])
     answer = register(follower, name).result()
     cluster.proxy.tell("heal")
-    return answer
+    return answer, True
 
 
-def register_before_a_checkpoint(cluster: Cluster, name: str) -> object:
+def register_before_a_checkpoint(cluster: Cluster, name: str) -> Attempt:
     """The follower forwards the write, and then has to catch up by loading a checkpoint."""
     leader, follower = cluster.leader(), cluster.followers()[0]
+    loads = follower.log().count(LOADING)
     cluster.cut([leader.number], [follower.number])
     for _ in range(64):  # more than the entries in flight plus the log that the leader keeps
         Request(leader.ports["consul"], "PUT", "/v1/kv/fill", os.urandom(400 << 10)).result()
@@ -80,19 +84,29 @@ def register_before_a_checkpoint(cluster: Cluster, name: str) -> object:
     wait_until(lambda: is_registered(leader, name)
                or select.select([write.connection.sock], [], [], 0)[0], 60, "a commit")
     cluster.proxy.tell("heal")
-    return write.result()
+    return write.result(), follower.log().count(LOADING) > loads
 
 
 @confman_only
 @pytest.mark.parametrize("attempt", [register_without_replies, register_before_a_checkpoint])
 def test_an_applied_registration_is_not_refused(
-        cluster: Cluster, attempt: Callable[[Cluster, str], object]) -> None:
-    wait_until(lambda: register(cluster.leader(), "old").result()[0] == 200, 60, "a registration")
-    wait_until(lambda: all(is_registered(m, "old") for m in cluster.members.values()), 60,
-               "all members have the check")
-    answer = attempt(cluster, "new")
-    # On a slow machine the follower may lose its leader first, and rightly refuse the write.
-    assert answer in (UNKNOWN, (200, "")) or not is_registered(cluster.leader(), "new"), answer
+        cluster: Cluster, attempt: Callable[[Cluster, str], Attempt]) -> None:
+    names = ("new%d" % i for i in itertools.count())
+
+    def reaches_the_fault() -> bool:
+        wait_until(lambda: register(cluster.leader(), "old").result()[0] == 200, 60,
+                   "a registration")
+        cluster.settle()
+        name = next(names)
+        answer, interrupted = attempt(cluster, name)
+        cluster.settle()
+        # On a slow machine the follower may lose its leader first, and rightly refuse the write.
+        if not is_registered(cluster.leader(), name):
+            return False
+        assert answer in (UNKNOWN, (200, ""))
+        return interrupted and answer == UNKNOWN
+
+    wait_until(reaches_the_fault, 240, "an applied registration is interrupted")
 
 
 @confman_only
