@@ -7,17 +7,30 @@
 #include "base/format.h"
 #include "base/redact.h"
 
-/* A copy of an instance, from which a worker thread can write its Prometheus target. */
-struct target {
-    struct span record, agent, ns, id, region;
+/* An unpaged lookup copies the instances of a larger service for a worker thread. */
+enum { INLINE_INSTANCES_MAX = 4096 };
+
+/* What a response shows of an instance besides its record. */
+struct instance_summary {
+    struct span agent, id, region, notice;
+    int64_t age_ms, weight;
     uint16_t port;
     enum catalog_status status;
-    struct target *next;
+    bool provisional;
 };
 
-struct target_list {
+/* A copy of an instance, which a worker thread can encode. */
+struct instance_copy {
+    struct instance_summary summary;
+    struct span record, ns;
+    struct instance_copy *next;
+};
+
+struct copy_list {
     struct encoder encoder;
-    struct target *first, **end;
+    struct instance_copy *first, **end;
+    bool as_targets;
+    size_t bytes_max;
 };
 
 struct response_writer {
@@ -27,10 +40,9 @@ struct response_writer {
     /* The region being listed; its name is empty for the local region. */
     struct catalog_region from;
     struct jsonw w;
-    struct target_list *targets; /* only for SERVICE_TARGETS */
-    /* A paginated list takes two passes over the catalog. The first pass (`selecting`) only
-     * collects the sort keys of the page's items in `window`. The second pass writes those items.
-     * `window` is NULL if the list is not paginated. */
+    struct copy_list *copies; /* NULL unless an encoder writes the response */
+    /* For a page, the catalog is visited twice. While `selecting` is set, nothing is written and
+     * the keys of the items are added to the window. The window is NULL without paging. */
     struct rest_page_window *window;
     bool selecting;
     struct arena scratch; /* holds the sort key of one list item */
@@ -95,9 +107,9 @@ static struct span id_of(const struct catalog_instance *i, struct span region, s
 }
 
 /* Returns the registered address or, if there is none, the host that registered the instance. */
-static struct span host_of(const struct catalog_instance *i, const struct catalog_record *r)
+static struct span host_of(const struct instance_summary *i, const struct catalog_record *r)
 {
-    return r->address.len ? r->address : i->agent->text;
+    return r->address.len ? r->address : i->agent;
 }
 
 static void write_pairs(struct jsonw *w, const char *name, const struct catalog_pair *pairs,
@@ -136,25 +148,39 @@ static struct span notice_of(const struct catalog_instance *i, const struct cata
     return arena_take(arena, &b);
 }
 
-static void write_instance(struct jsonw *w, const struct catalog_instance *i,
-                           const struct catalog_record *r, const struct catalog_region *from,
-                           struct arena *arena)
+/* The record is used only if a check is about to change its status. */
+static struct instance_summary summarize(const struct catalog_instance *i,
+                                         const struct catalog_record *r,
+                                         const struct catalog_region *from, struct arena *arena)
 {
-    struct span notice = notice_of(i, r, arena);
-    jsonw_put_text(w, "id", id_of(i, from->name, arena));
-    jsonw_put_text_if_set(w, "region", from->name);
-    if (from->age_ms > CATALOG_AWAY_MS)
-        jsonw_put_number(w, "age_ms", from->age_ms);
-    jsonw_put_text(w, "host", host_of(i, r));
-    jsonw_put_number(w, "port", i->port);
-    jsonw_put_string(w, "health", catalog_status_text(catalog_instance_status(i)));
-    jsonw_put_number(w, "weight", catalog_instance_weight(i));
+    return (struct instance_summary){ .agent = i->agent->text,
+                                      .id = id_of(i, from->name, arena),
+                                      .region = from->name,
+                                      .notice = notice_of(i, r, arena),
+                                      .age_ms = from->age_ms,
+                                      .weight = catalog_instance_weight(i),
+                                      .port = i->port,
+                                      .status = catalog_instance_status(i),
+                                      .provisional = catalog_instance_is_provisional(i) };
+}
+
+static void write_instance(struct jsonw *w, struct instance_summary i,
+                           const struct catalog_record *r)
+{
+    jsonw_put_text(w, "id", i.id);
+    jsonw_put_text_if_set(w, "region", i.region);
+    if (i.age_ms > CATALOG_AWAY_MS)
+        jsonw_put_number(w, "age_ms", i.age_ms);
+    jsonw_put_text(w, "host", host_of(&i, r));
+    jsonw_put_number(w, "port", i.port);
+    jsonw_put_string(w, "health", catalog_status_text(i.status));
+    jsonw_put_number(w, "weight", i.weight);
     jsonw_put_texts(w, "tags", r->tags, r->n_tags);
     write_pairs(w, "metadata", r->meta, r->n_meta);
     jsonw_put_text(w, "zone", r->zone);
-    if (catalog_instance_is_provisional(i))
+    if (i.provisional)
         jsonw_put_bool(w, "provisional", true);
-    jsonw_put_text_if_set(w, "notice", notice);
+    jsonw_put_text_if_set(w, "notice", i.notice);
     jsonw_put_text_if_set(w, "client", r->client);
     jsonw_put_text_if_set(w, "instance", r->instance);
 }
@@ -164,7 +190,7 @@ void service_write_instance_json(struct jsonw *w, const struct catalog_instance 
 {
     struct catalog_record r;
     catalog_read_instance_record(i, arena, &r);
-    write_instance(w, i, &r, &(struct catalog_region){ .name = region }, arena);
+    write_instance(w, summarize(i, &r, &(struct catalog_region){ .name = region }, arena), &r);
 }
 
 /* ---- explaining health ---- */
@@ -266,7 +292,7 @@ static void explain(struct response_writer *t, const struct catalog_instance *i)
     if (itself)
         catalog_read_instance_record(itself, t->arena, &host);
     jsonw_object(w);
-    write_instance(w, i, &r, &t->from, t->arena);
+    write_instance(w, summarize(i, &r, &t->from, t->arena), &r);
     jsonw_put_text(w, "why", explanation(t, i, &r, &host));
     jsonw_put_bool(w, "hidden", i->hidden);
     jsonw_put_number(w, "registered_revision", catalog_instance_mod_revision(i));
@@ -295,7 +321,7 @@ static void write_instance_list(struct response_writer *t, const struct catalog_
             struct catalog_record r;
             catalog_read_instance_record(one, t->arena, &r);
             jsonw_object(&t->w);
-            write_instance(&t->w, one, &r, &t->from, t->arena);
+            write_instance(&t->w, summarize(one, &r, &t->from, t->arena), &r);
             jsonw_object_end(&t->w);
         }
         check_size(t);
@@ -404,35 +430,35 @@ static void tags_label(struct response_writer *t, const struct catalog_record *r
     buf_close(&b);
 }
 
-static void write_target(struct response_writer *t, const struct target *target)
+static void write_target(struct response_writer *t, const struct instance_copy *copy,
+                         const struct catalog_record *r)
 {
     struct jsonw *w = &t->w;
-    struct catalog_record r;
-    CHECK(catalog_decode_record(target->record, t->arena, &r));
-    struct span host = r.address.len ? r.address : target->agent;
+    const struct instance_summary *target = &copy->summary;
+    struct span host = host_of(target, r);
     bool v6 = memchr(host.data, ':', host.len) != NULL;
     struct span address =
         arena_format_span(t->arena, v6 ? "[%.*s]:%u" : "%.*s:%u", SPAN_ARG(host), target->port);
-    jsonw_object(w);
     jsonw_put_texts(w, "targets", &address, 1);
     jsonw_put_object(w, "labels");
-    jsonw_put_text(w, "__meta_confman_service", r.name);
-    jsonw_put_text(w, "__meta_confman_ns", target->ns);
+    jsonw_put_text(w, "__meta_confman_service", r->name);
+    jsonw_put_text(w, "__meta_confman_ns", copy->ns);
     jsonw_put_text(w, "__meta_confman_id", target->id);
     jsonw_put_string(w, "__meta_confman_health", catalog_status_text(target->status));
-    jsonw_put_text_if_set(w, "__meta_confman_zone", r.zone);
+    jsonw_put_text_if_set(w, "__meta_confman_zone", r->zone);
     jsonw_put_text_if_set(w, "__meta_confman_region", target->region);
-    tags_label(t, &r);
-    for (size_t k = 0; k < r.n_meta; k++)
-        pair_label(t, &r.meta[k]);
-    jsonw_object_end(w);
+    tags_label(t, r);
+    for (size_t k = 0; k < r->n_meta; k++)
+        pair_label(t, &r->meta[k]);
     jsonw_object_end(w);
 }
 
-/* Encodes the Prometheus scrape targets as JSON. It ignores the size limit `budget`, because the
- * output is not much larger than the input. */
-static struct encoded encode_targets(const struct encoder *e, size_t budget, struct arena *arena)
+/* ---- encoding on a worker thread ---- */
+
+/* The output is not much larger than the input, so the budget does not apply. */
+static struct encoded encode_copies(const struct encoder *e, size_t budget, struct arena *arena)
 {
+    const struct copy_list *list = (const struct copy_list *)e;
     struct arena scratch;
     struct response_writer t = { .arena = &scratch };
     struct buf b;
@@ -441,33 +467,59 @@ static struct encoded encode_targets(const struct encoder *e, size_t budget, str
     buf_open(&b, arena->alloc);
     jsonw_open(&t.w, &b);
     jsonw_array(&t.w);
-    for (const struct target *x = ((const struct target_list *)e)->first; x; x = x->next) {
-        write_target(&t, x);
+    for (const struct instance_copy *x = list->first; x && b.len <= list->bytes_max; x = x->next) {
+        struct catalog_record r;
+        CHECK(catalog_decode_record(x->record, &scratch, &r));
+        jsonw_object(&t.w);
+        if (list->as_targets)
+            write_target(&t, x, &r);
+        else
+            write_instance(&t.w, x->summary, &r);
+        jsonw_object_end(&t.w);
         arena_reset(&scratch);
     }
     jsonw_array_end(&t.w);
     arena_close(&scratch);
-    return (struct encoded){ .body = arena_take(arena, &b) };
+    enum err err = b.len > list->bytes_max ? ERR_ANSWER_TOO_LARGE : ERR_OK;
+    return (struct encoded){ .err = err, .body = arena_take(arena, &b) };
 }
 
-static void copy_targets(struct response_writer *t, const struct catalog_service *s)
+static void copy_instances(struct response_writer *t, const struct catalog_service *s)
 {
     for (uint32_t k = 0; s && k < s->instances.n; k++) {
         const struct catalog_instance *i = s->instances.items[k];
-        if (!i->port || !matches_query(t->ask, i))
+        if ((t->copies->as_targets && !i->port) || !matches_query(t->ask, i))
             continue;
-        struct target *x = ARENA_NEW(t->arena, struct target);
-        *x = (struct target){ .record = arena_copy(t->arena, kv_value(i->record)),
-                              .agent = arena_copy(t->arena, i->agent->text),
-                              .ns = arena_copy(t->arena, catalog_agent_namespace(i->agent)),
-                              .id = id_of(i, t->from.name, t->arena),
-                              .region = arena_copy(t->arena, t->from.name),
-                              .port = i->port,
-                              .status = catalog_instance_status(i) };
-        t->targets->encoder.input_bytes += sizeof(*x) + x->record.len + x->id.len;
-        *t->targets->end = x;
-        t->targets->end = &x->next;
+        struct catalog_record r = { .n_checks = 0 };
+        if (!t->copies->as_targets && (i->open || i->held))
+            catalog_read_instance_record(i, t->arena, &r);
+        struct instance_copy *x = ARENA_NEW(t->arena, struct instance_copy);
+        *x =
+            (struct instance_copy){ .summary = summarize(i, &r, &t->from, t->arena),
+                                    .record = arena_copy(t->arena, kv_value(i->record)),
+                                    .ns = arena_copy(t->arena, catalog_agent_namespace(i->agent)) };
+        x->summary.agent = arena_copy(t->arena, x->summary.agent);
+        x->summary.region = arena_copy(t->arena, x->summary.region);
+        t->copies->encoder.input_bytes += sizeof(*x) + x->record.len + x->summary.id.len;
+        *t->copies->end = x;
+        t->copies->end = &x->next;
     }
+}
+
+/* True if a lookup has many instances, and their copies stay well within the response limit. A
+ * record can be much larger than its part of the response, which must not cause a refusal. */
+static bool is_large_lookup(const struct response_writer *t)
+{
+    const struct catalog_service *s =
+        catalog_find_service(t->from.catalog, t->ask->ns, t->ask->name);
+    size_t bytes = 0;
+    if (!s || s->instances.n <= INLINE_INSTANCES_MAX)
+        return false;
+    for (uint32_t k = 0; k < s->instances.n; k++) {
+        const struct kv_version *record = s->instances.items[k]->record;
+        bytes += sizeof(struct instance_copy) + (record ? record->value_size : 0);
+    }
+    return bytes <= t->view->bytes_max / 2;
 }
 
 /* ---- all services ---- */
@@ -512,9 +564,9 @@ static void write_regions(struct response_writer *t)
     for (size_t i = 0; i <= others; i++) {
         if (i)
             t->from = all->items[i - 1];
-        write_services(t, t->ask->verb == SERVICE_NAMES     ? write_name
-                          : t->ask->verb == SERVICE_TARGETS ? copy_targets
-                                                            : write_instances);
+        write_services(t, t->ask->verb == SERVICE_NAMES ? write_name
+                          : t->copies                   ? copy_instances
+                                                        : write_instances);
     }
     t->from = first;
 }
@@ -529,9 +581,13 @@ void rest_respond_services(const struct rest_call *call, const struct service_vi
         http_build_error(ERR_REGION_UNKNOWN, NULL, arena, out);
         return;
     }
-    if (request->verb == SERVICE_TARGETS) {
-        t.targets = ARENA_NEW(arena, struct target_list);
-        *t.targets = (struct target_list){ { .encode = encode_targets }, .end = &t.targets->first };
+    bool as_targets = request->verb == SERVICE_TARGETS;
+    if (as_targets || (request->verb == SERVICE_INSTANCES && !call->page && is_large_lookup(&t))) {
+        t.copies = ARENA_NEW(arena, struct copy_list);
+        *t.copies = (struct copy_list){ .encoder = { .encode = encode_copies },
+                                        .end = &t.copies->first,
+                                        .as_targets = as_targets,
+                                        .bytes_max = view->bytes_max };
     }
     buf_open(&b, arena->alloc);
     jsonw_open(&t.w, &b);
@@ -552,7 +608,7 @@ void rest_respond_services(const struct rest_call *call, const struct service_vi
     }
     jsonw_array_end(&t.w);
     http_answer_set_body(out, 200, "application/json", &b, arena);
-    out->encoder = t.targets ? &t.targets->encoder : NULL;
+    out->encoder = t.copies ? &t.copies->encoder : NULL;
 }
 
 void rest_respond_registration(const struct service_request *request, struct arena *arena,
