@@ -186,10 +186,11 @@ const undoing = (items, done) =>
     : undefined;
 
 /**
- * The toast for a switch that holds in one region only, or undefined.
- * @param {{warning?: string}} done
+ * The warning that a local override or a rollout limits the effect of a change, or undefined.
+ * @param {{warning?: string, local_override?: boolean}} done
  */
-const localWarning = (done) => done.warning && `The flag is ${done.warning}.`;
+export const warningOf = (done) =>
+  done.warning && `${done.local_override ? "The flag is" : "Warning:"} ${done.warning}.`;
 
 /**
  * Publishes without a review, as a switch does. If the server refuses, the review opens.
@@ -198,7 +199,7 @@ const localWarning = (done) => done.warning && `The flag is ${done.warning}.`;
 export async function publishNow(items, said, undoable = true) {
   try {
     const done = await transact(items, {});
-    note(localWarning(done) || (await said), undoable ? undoing(items, done) : undefined);
+    note(warningOf(done) || (await said), undoable ? undoing(items, done) : undefined);
     return done;
   } catch (e) {
     if (!e.status) throw e;
@@ -345,6 +346,7 @@ export function review({
       changes,
       items.slice(0, SHOWN_MAX).map(plannedChange),
       total > SHOWN_MAX && hint(`and ${count(total - SHOWN_MAX)} more`),
+      Boolean(plan?.warning) && hint(warningOf(plan)),
     );
   // A draft is always a transaction, however the items would be published directly.
   const dryRun = (dry_run) =>
@@ -480,7 +482,7 @@ export function review({
     const done = await whole(answer ?? {}, (text) => refill(verdicts, verdict("idle", text)));
     const version = total === 1 && done.items?.[0]?.version;
     note(
-      localWarning(done) ||
+      warningOf(done) ||
         (await said) ||
         (version
           ? `${subject} is published as version ${version}.`

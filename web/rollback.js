@@ -2,7 +2,7 @@
 import { h, clock, dialog, field, localTime, note, orStay } from "./dom.js";
 import { call, peek, queryOf } from "./http.js";
 import { checkbox, input, select } from "./parts.js";
-import { DRAFT_MAX, review, withFaults } from "./publish.js";
+import { DRAFT_MAX, review, warningOf, withFaults } from "./publish.js";
 import { withInherited } from "./environments.js";
 
 const HOUR_MS = 3600e3;
@@ -48,7 +48,7 @@ export async function undo(event) {
   // If a key has changed since the event, the review says so.
   const { keys, environment } = event.undo,
     plan = await planOf(event.undo);
-  if (!plan.changed) return note("This change is already undone.");
+  if (!plan.changed) return note(warningOf(plan) || "This change is already undone.");
   const newer = plan.items.some((x) => x.from?.revision > event.revision);
   return review({
     items: await withInherited(plan.items),
@@ -82,6 +82,7 @@ export async function rollback(kind, names, environment, below = "") {
   async function addOther(plan, body) {
     if (!where.value) return "";
     const more = both && (await planOf({ ...body, kind: other }).catch((e) => e));
+    plan.warning ||= more.warning;
     if (more.changed === 0) return "";
     if (!more.items || more.truncated || plan.truncated || plan.changed + more.changed > DRAFT_MAX)
       return (
@@ -128,8 +129,9 @@ export async function rollback(kind, names, environment, below = "") {
       const leftOut = await addOther(plan, body);
       if (!plan.changed)
         targetField.refuse(
-          `Nothing has changed here since ${then}. ` +
-            `Inherited values are rolled back where they are set.${leftOut}`,
+          warningOf(plan) ||
+            `Nothing has changed here since ${then}. ` +
+              `Inherited values are rolled back where they are set.${leftOut}`,
         );
       const what = where.value
         ? `${prefix.value && `${prefix.value} in `}${where.value}`

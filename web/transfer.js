@@ -3,7 +3,7 @@ import { h, dialog, field, orStay } from "./dom.js";
 import { withInherited } from "./environments.js";
 import { call, documentWithoutSecrets, queryOf, textFrom } from "./http.js";
 import { checkbox, hint, input, select } from "./parts.js";
-import { review } from "./publish.js";
+import { review, warningOf } from "./publish.js";
 import { faultsOf } from "./refusal.js";
 
 const FORMATS = [
@@ -182,7 +182,8 @@ export function importFile(kind, names, environment, below = "") {
       const plan = await bulk({ dry_run: "draft", confirm: true }).catch((e) =>
         textField.refuse(faultsOf(e).join("\n") || e.message),
       );
-      if (!plan.changed) textField.refuse(`${where.value} has all of these values already.`);
+      if (!plan.changed)
+        textField.refuse(warningOf(plan) || `${where.value} has all of these values already.`);
       const items = await withInherited(plan.items),
         summary = plan.warnings && `Warning: ${plan.warnings.join("; ")}.`;
       const kinds = flags ? "flag,flagset" : "config",

@@ -62,7 +62,7 @@ int cli_poll_batch_until_finished(const struct options *o, json_t **batch)
         return cli_error(status, "the batch continues on the server; see confman batch show %lld",
                          id);
     if (strcmp(jsonr_get_string(*batch, "state"), "stopped") != 0) {
-        cli_warn_if_flags_in_result_are_overridden(o, *batch);
+        cli_print_change_result_warnings(o, *batch);
         return EXIT_DONE;
     }
     return cli_error(EXIT_REFUSED,
@@ -83,7 +83,7 @@ int cli_send_bulk_write(const struct options *o, struct buf *path, struct span b
     if (status == EXIT_DONE && json_object_get(*out, "state"))
         return cli_poll_batch_until_finished(o, out);
     if (status == EXIT_DONE)
-        cli_warn_if_flags_in_result_are_overridden(o, *out);
+        cli_print_change_result_warnings(o, *out);
     return status;
 }
 

@@ -35,9 +35,9 @@ void cli_warn_if_flag_overridden_in_region(const struct options *o, const char *
  * lists only some of the written changes. */
 void cli_warn_if_changed_flags_are_overridden(const struct options *o, const json_t *changes,
                                               const char *environment, bool incomplete);
-/* Warns about each written flag that a local override keeps switched off in this region. `result`
- * is the response to a transaction, import, rollback or batch. */
-void cli_warn_if_flags_in_result_are_overridden(const struct options *o, const json_t *result);
+/* Does the same for the response to a transaction, import, rollback or batch, and prints the
+ * server's warning. */
+void cli_print_change_result_warnings(const struct options *o, const json_t *result);
 
 /* Catches a mistyped --environment before a write creates it. If the name is new but resembles an
  * existing one, asks for confirmation on a terminal, and otherwise prints a warning. Returns

@@ -439,6 +439,39 @@ class DoorsTest(Base):
         self.assertEqual(self.call("POST", "/v1/txn?$E&now=true", stored)["unchanged"], 0)
         self.assertIn("app/a was written", self.until("undone")["why"])
 
+    def test_a_rollback_to_the_stored_value_is_refused(self):
+        self.begin()
+        for filler in 1, 1500:  # The batch planner handles the larger prefix.
+            then = self.call("POST", "/v1/import?$E&format=json",
+                             {"app/x%d" % i: i for i in range(filler)})["revision"]
+            for scope in dict(key="app/a"), dict(prefix="app/"):
+                self.call("POST", "/v1/rollback?$E", dict(scope, revision=then),
+                          "rollout_under_way")
+        command = "rollback", then, "app/", "--prefix", "--environment", self.env
+        self.assertIn("rollout %d is changing it" % self.number, self.cli(*command, status=1))
+        self.assertNotIn("warning", self.cli(*command, "--now"))
+        self.until("undone")
+
+    def test_a_request_for_the_stored_state_warns(self):
+        self.begin()
+        warning = "rollout %d is still changing" % self.number
+        stored, then = [dict(key="app/a", value="old")], self.inside.revision
+        large = {"x%d" % i: "x" * 100 for i in range(1500)}
+        for path, body in (("import?format=json&", {"app/a": "old"}),
+                           ("import?format=json&", {"app/a": "old", **large}),  # a batch
+                           ("import?format=json&", {"app/a": "old", **large}),  # no changes
+                           ("import?format=json&replace=true&prefix=app/c&", {"2": 2}),
+                           ("txn?", stored), ("txn?dry_run=true&", stored),
+                           ("rollback?dry_run=draft&", dict(key="app/a", revision=then)),
+                           ("rollback?", dict(prefix="app/c", revision=then))):
+            self.assertIn(warning, self.call("POST", "/v1/%s$E" % path, body)["warning"])
+        self.assertIn(warning, self.cli("rollback", then, "app/c", "app/d",
+                                        "--environment", self.env))
+        draft = self.call("POST", "/v1/drafts?$E", dict(changes=[*stored, dict(key="y", value=1)]))
+        self.assertIn(warning, self.cli("draft", "publish", draft["id"]))
+        self.assertNotIn("warning", self.call("POST", "/v1/import?$E&format=json", large))
+        self.until("held", 1)
+
     def test_clients_that_come_back(self):
         self.begin()
         self.outside.close()

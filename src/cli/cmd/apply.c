@@ -70,7 +70,7 @@ static int send_txn(const struct options *o, struct span body, struct arena *are
     int status = door_write(o, &path, body, o->json, &a);
     if (status == EXIT_DONE && a) {
         print_answer(a);
-        cli_warn_if_flags_in_result_are_overridden(o, a);
+        cli_print_change_result_warnings(o, a);
     }
     json_decref(a);
     buf_close(&path);

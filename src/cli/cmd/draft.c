@@ -209,9 +209,11 @@ static int run_verb(const struct options *o, const struct verb *v, struct buf *p
         status = door_ask(o, v->method, path, buf_all(body), &a);
     if (status == EXIT_DONE && a) {
         print_answer(a);
-        if (strcmp(v->name, "publish") == 0)
+        if (strcmp(v->name, "publish") == 0) {
+            cli_print_change_result_warnings(o, a);
             cli_warn_if_changed_flags_are_overridden(o, json_object_get(a, "changes"),
                                                      jsonr_get_string(a, "environment"), false);
+        }
         json_decref(a);
     }
     return status;

@@ -148,8 +148,54 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
     if (!c->world || !c->world->rollouts || !c->consent || c->consent->as_draft ||
         !rollout_that_changes_key(rollout_active_set(c->world->rollouts), key))
         return false;
-    return c->consent->now ||
+    return c->consent->now || c->consent->accepted ||
            (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_is_flag_switched_off(value, arena));
+}
+
+void change_set_count_unchanged_key(struct change_set *c, struct span key)
+{
+    c->unchanged++;
+    if (!c->world || !c->world->rollouts)
+        return;
+    const struct rollout *r = rollout_that_changes_key(rollout_active_set(c->world->rollouts), key);
+    if (r)
+        c->unchanged_key_rollout = r->id;
+}
+
+/* True if a rollback or a replacing import determines whether this key exists. */
+static bool covers_key(const struct change_set *c, struct span key, struct arena *arena)
+{
+    for (size_t i = 0; i < c->n_keys; i++)
+        if (span_equal(key, c->keys[i]))
+            return true;
+    for (size_t i = 0; i < c->n_scopes; i++)
+        if (span_starts(key, c->scopes[i]))
+            return true;
+    if (!c->import || !c->import->replace)
+        return false;
+    struct span prefix = import_get_target_key_prefix(c, arena);
+    return span_starts(key, prefix) &&
+           !import_key_is_protected_from_deletion(c->import, span_from(key, prefix.len));
+}
+
+int64_t change_set_find_continuing_rollout(const struct change_set *c, struct arena *arena)
+{
+    /* The writes of a dry run have not ended the rollouts that they would end. */
+    if (!c->world || !c->world->rollouts || (c->dry_run && c->n && c->consent->now))
+        return 0;
+    const struct rollout_set *active = rollout_active_set(c->world->rollouts);
+    for (size_t i = 0; i < active->n; i++) {
+        const struct rollout *r = active->items[i];
+        bool found = r->id == c->unchanged_key_rollout;
+        /* Planning never sees a key that the rollout creates, because it is not stored yet.
+         * A rollback that is planned as a draft also skips the stored keys that are unchanged. */
+        for (size_t k = 0; k < r->plan.n_changes && !found; k++)
+            found = (!r->plan.changes[k].version || c->consent->as_draft) &&
+                    covers_key(c, r->plan.changes[k].key, arena);
+        if (found && !r->overtaken.len)
+            return r->id;
+    }
+    return 0;
 }
 
 /* Selects when to write a key although its value does not change. Each mode includes the cases of
@@ -221,7 +267,7 @@ static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewri
     for (size_t i = 0; i < c->n && !c->n_faults; i++) {
         struct change x = c->items[i];
         if (is_unchanged(&x) && !must_rewrite(&rewriter, c, kv, &x, arena)) {
-            c->unchanged++;
+            change_set_count_unchanged_key(c, x.key);
             continue;
         }
         c->items[i] = c->items[kept];

@@ -395,6 +395,8 @@ struct change_set {
     struct change *items; /* sorted by key after change_set_drop_noops */
     size_t n, cap;
     size_t unchanged; /* requested changes that would have no effect */
+    /* The ID of a rollout that is changing the key of one of those changes, or 0. */
+    int64_t unchanged_key_rollout;
     /* Changes computed in advance by the batch planner, if they fit in one transaction. */
     const struct change *given;
     size_t n_given;
@@ -487,6 +489,9 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
 /* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an
  * error for a version mismatch and for a duplicate key. */
 void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena);
+/* Returns the ID of an active rollout that changes a key which the request covers but has left as
+ * it is stored, or 0. Call it after the write, which may have ended the rollout. */
+int64_t change_set_find_continuing_rollout(const struct change_set *c, struct arena *arena);
 /* True if the changes are too many or too large for one transaction. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
 /* Runs all stages: plans the changes (or performs the draft action), drops those that have no

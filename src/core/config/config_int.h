@@ -264,11 +264,13 @@ void dangling_build_error(const struct config_callbacks *world, enum reference_k
 
 struct change *change_set_add_item(struct change_set *c, struct arena *arena);
 void change_set_sort_by_key(struct change_set *c, struct arena *arena);
-/* True if this write ends the key's active rollout, because it switches a flag off or has now=true.
- * Such a write matters even if it equals the stored value, since some clients have the rollout's
- * value. */
+/* True if this write ends the key's active rollout, because it switches a flag off, has now=true or
+ * is a rollback. Such a write matters even if it equals the stored value, since some clients have
+ * the rollout's value. Validation decides whether the caller is allowed to end the rollout. */
 bool change_would_end_active_rollout(const struct change_set *c, struct span key, struct span value,
                                      struct arena *arena);
+/* Counts a key that is not written because it is already stored as requested. */
+void change_set_count_unchanged_key(struct change_set *c, struct span key);
 /* Returns the keys of the flags that scheduled drafts will delete or will write in the enabled
  * state. Such a draft could undo an emergency switch-off. Defined in draft.c. */
 struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);

@@ -88,7 +88,8 @@ static bool compare_file_step(struct batch_planner *g, size_t budget)
             x->value = arena_copy(g->arena, x->value);
         }
         x->value = x->same ? SPAN_NONE : x->value;
-        c->unchanged += x->same;
+        if (x->same)
+            change_set_count_unchanged_key(c, x->key);
         g->bytes += x->key.len + x->value.len;
         arena_reset(&g->scratch);
     }

@@ -57,6 +57,17 @@ static void counts_write(struct jsonw *w, const struct change_set *c, int64_t re
     jsonw_put_text_if_set(w, "change_log", c->log);
 }
 
+void change_write_rollout_warning(struct jsonw *w, const struct change_set *c, struct arena *arena)
+{
+    long long id = change_set_find_continuing_rollout(c, arena);
+    if (id)
+        jsonw_put_string(w, "warning",
+                         arena_format(arena,
+                                      "rollout %lld is still changing some of these keys to other "
+                                      "values; to stop it, run confman rollout abort %lld",
+                                      id, id));
+}
+
 static size_t told(const struct change_set *c)
 {
     return c->n < CHANGES_TOLD_MAX ? c->n : CHANGES_TOLD_MAX;
@@ -92,6 +103,7 @@ void change_plan_answer(const struct change_set *c, const struct kv *kv, struct 
         change_set_write_impact_json(w, c, kv, arena);
     change_write(w, c, arena);
     service_write_changes_json(w, c, arena);
+    change_write_rollout_warning(w, c, arena);
     http_finish_json_response(w, 200, arena, out);
 }
 
@@ -113,7 +125,10 @@ static void change_answer(const struct rest_call *call, const struct kv *kv,
     if (told(c) < c->n)
         jsonw_put_bool(w, "truncated", true);
     service_write_changes_json(w, c, arena);
-    rest_add_flag_override_warning(w, call, arena);
+    if (call->override_region.len)
+        flag_override_write_warning(w, call, arena);
+    else
+        change_write_rollout_warning(w, c, arena);
     http_finish_json_response(w, call->override_region.len ? 202 : 200, arena, out);
 }
 

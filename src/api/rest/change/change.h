@@ -31,6 +31,8 @@ void change_plan_answer(const struct change_set *c, const struct kv *kv, struct 
                         struct http_answer *out);
 /* What would be changed, as the members of an object that is open. */
 void change_write(struct jsonw *w, const struct change_set *c, struct arena *arena);
+/* Writes the field "warning" if a rollout keeps clients from getting the requested values. */
+void change_write_rollout_warning(struct jsonw *w, const struct change_set *c, struct arena *arena);
 /* problem+json of the first fault, and all of them one by one as "errors". */
 void change_problem(const struct change_set *c, struct arena *arena, struct http_answer *out);
 
