@@ -8,4 +8,4 @@ checks="$checks,-bugprone-suspicious-include,bugprone-string-integer-assignment"
 checks="$checks,bugprone-terminating-continue,bugprone-too-small-loop-variable"
 exec clang-tidy-14 --quiet --warnings-as-errors='*' --checks="$checks" "$@" -- \
     -std=c11 -D_GNU_SOURCE -Isrc -Isrc/libconfman \
-    -Ibuild/lto/gen -Ibuild/release/gen -Ibuild/asan/gen
+    -Ibuild/lto/gen -Ibuild/release/gen -Ibuild/asan/gen -Ibuild/quick/gen
