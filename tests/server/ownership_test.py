@@ -417,6 +417,30 @@ class DiscoveryTest(Base):
         self.assertEqual(self.consul("root", "catalog/node/shared", method="GET"), before)
         self.consul("db", "catalog/deregister", dict(Node="shared", ServiceID="db"))
 
+    def test_a_guessed_node_address_is_not_confirmed(self):
+        self.user("guesser", services("own"))
+        self.consul("root", "catalog/register", dict(
+            Node="hidden", Address="127.0.0.21", Service=dict(Service="hidden"),
+            Checks=[dict(Name="c%d" % i) for i in range(32)]))
+        token = self.call(None, "POST", "/v1/login", dict(user="guesser", password="pw"))["token"]
+        for more in ({}, dict(SkipNodeUpdate=True), dict(Check=dict(Name="one too many")),
+                     dict(Check=dict(Name="c0")), dict(Service=dict(Service="hidden")),
+                     dict(Check=dict(Name="c", ServiceID="absent")),
+                     dict(Check=dict(Name="c", ServiceID="hidden"))):
+            with self.subTest(more):
+                right, wrong = (Request(self.node.consul_port, "PUT", "/v1/catalog/register",
+                                        dict(more, Node="hidden", Address=address), token).result()
+                                for address in ("127.0.0.21", "127.0.0.22"))
+                self.assertEqual(right, wrong)
+
+    def test_anonymous_catalog_writes_reveal_nothing(self):
+        member = self.consul("root", "agent/members", method="GET")[0]
+        for verb, body in (("register", dict(Node=member["Name"], Address="127.0.0.22")),
+                           ("register", dict(Node=member["Name"], Address=member["Addr"])),
+                           ("deregister", dict(Node="absent"))):
+            answer = Request(self.node.consul_port, "PUT", "/v1/catalog/" + verb, body).result()
+            self.assertEqual(answer, (403, "Permission denied"))
+
     def test_an_instance_id_of_another_service(self):
         self.user("second", services("second"))
         body = dict(service="first", id="taken", port=1, ttl_s=3600)

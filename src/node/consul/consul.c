@@ -510,7 +510,9 @@ static void describe_registration(struct consul_query *q)
     bool service = q->call.entry && q->call.entry->has_service;
     if (service)
         q->resource = service_key(q, q->call.record.name);
-    q->request.n_resources = service;
+    /* The errors of a catalog write can reveal a member's address, which only users may see. */
+    q->resource.verb = CALL_USER;
+    q->request.n_resources = q->call.entry != NULL;
     q->request.writes = true;
     q->request.unmetered = !service;
     q->request.consistency = q->call.entry ? CALL_STRICT : CALL_LOCAL;

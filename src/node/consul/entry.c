@@ -198,23 +198,30 @@ static bool skips_node(struct call *call)
     return writes_more && !may_write_node(call) && node_is_unchanged(call);
 }
 
+/* True if the request writes the node's record or its checks. */
+static bool writes_node(struct call *call)
+{
+    struct consul_query *q = consul_of(call);
+    const struct catalog_record *r = &q->call.entry->facts;
+    struct catalog_address a;
+    bool has_data = (r->address.len && !catalog_parse_address(q->entering->agent, &a)) ||
+                    r->n_meta || r->n_tagged || r->n_more || node_has_id(call);
+    return checks_of(q, SPAN_NONE) || (has_data && !skips_node(call));
+}
+
 static bool put_node(struct call *call)
 {
     struct consul_query *q = consul_of(call);
-    const struct consul_entry *entry = q->call.entry;
+    struct catalog_record *r = &q->entering->record;
     struct catalog_address a;
-    size_t n = checks_of(q, SPAN_NONE);
-    q->entering->record = entry->facts;
+    if (!writes_node(call))
+        return false;
+    *r = q->call.entry->facts;
     /* If the node's name is an IP address, that name already gives its address, so store none in
      * the record. */
     if (catalog_parse_address(q->entering->agent, &a))
-        q->entering->record.address = SPAN_NONE;
-    const struct catalog_record *r = &q->entering->record;
-    bool says = r->address.len || r->n_meta || r->n_tagged || r->n_more || node_has_id(call);
-    bool skips = skips_node(call);
-    if (!n && (skips || !says))
-        return false;
-    put(call, SPAN_NONE, skips ? NULL : r, n, keep_id);
+        r->address = SPAN_NONE;
+    put(call, SPAN_NONE, skips_node(call) ? NULL : r, checks_of(q, SPAN_NONE), keep_id);
     return true;
 }
 
@@ -511,6 +518,23 @@ static bool may_put_instances(struct call *call)
     return !c->entry->has_service || may_put(call, c->id, &c->record);
 }
 
+/* Authorizes a registration and starts its writes. The request is compared with the stored node
+ * last: if another error could follow, it would confirm a guess of the address or metadata. */
+static void register_if_allowed(struct call *call)
+{
+    struct http_answer a;
+    bool allowed = may_put_instances(call);
+    if (allowed && !checks_have_instances(call)) {
+        consul_build_text_response(500, SPAN("Missing service registration"), &a);
+        consul_respond(call, &a);
+    } else if (!allowed || moves_foreign_instances(call) ||
+               (!may_write_node(call) && writes_node(call))) {
+        call_refuse(&consul_of(call)->request, ERR_PERMISSION_DENIED);
+    } else {
+        next_stage(call, ERR_OK);
+    }
+}
+
 void consul_handle_catalog_write(struct call *call)
 {
     struct consul_query *q = consul_of(call);
@@ -549,12 +573,7 @@ void consul_handle_catalog_write(struct call *call)
                  "that is not the caller's; choose another name"),
             &a);
         consul_respond(call, &a);
-    } else if (moves_foreign_instances(call) || !may_put_instances(call)) {
-        call_refuse(&q->request, ERR_PERMISSION_DENIED);
-    } else if (!checks_have_instances(call)) {
-        consul_build_text_response(500, SPAN("Missing service registration"), &a);
-        consul_respond(call, &a);
     } else {
-        next_stage(call, ERR_OK);
+        register_if_allowed(call);
     }
 }
