@@ -1,4 +1,5 @@
-"""Clients that do not read cannot keep the memory of --answer-bytes-max from other clients."""
+"""Slow or stalled clients cannot keep the memory of --answer-bytes-max from other clients."""
+import contextlib
 import socket
 import struct
 import time
@@ -52,7 +53,7 @@ class UnreadResponses(unittest.TestCase):
         wait_until(lambda: self.held() > before, SECONDS, "the response holds memory")
         return s
 
-    def check(self, threads: int) -> None:
+    def start(self, threads: int) -> grpc.Channel:
         self.node = self.enterContext(Node(args=[
             "--answer-bytes-max", str(SIZE * 11 // 2), "--network-threads", str(threads),
             "--idle-timeout-ms", "3600000"]))
@@ -61,6 +62,34 @@ class UnreadResponses(unittest.TestCase):
         for i in range(10):
             channel.unary_unary("/etcdserverpb.KV/Put")(
                 pb.PutRequest(key=b"k%d" % i, value=bytes(SIZE // 10)).SerializeToString())
+        return channel
+
+    def status(self, source: str) -> int:
+        """Requests a large response from the given source address."""
+        with socket.create_connection(("127.0.0.1", self.node.port), SECONDS, (source, 0)) as s:
+            s.sendall(HTTP1)
+            with s.makefile("rb") as response:
+                return int(response.read()[9:12])
+
+    def check_slow_reader(self, threads: int) -> None:
+        self.start(threads)
+        sockets = [self.send(HTTP1) for _ in range(3)] + [self.send(HTTP2 + window(1, 1 << 30))]
+        stream = self.send(HTTP2)
+
+        def holds_its_share() -> bool:
+            stream.sendall(window(1, 256))
+            for s in *sockets, stream:
+                s.setblocking(False)
+                with contextlib.suppress(BlockingIOError, ConnectionResetError):
+                    s.recv(4096)
+            return self.held() <= 2
+        self.assertEqual(self.status("127.0.0.2"), 429)
+        wait_until(holds_its_share, SECONDS, "the slow reader holds at most half")
+        self.assertEqual(self.metric("confman_answers_aborted_total"), 3)
+        self.assertEqual([self.status("127.0.0.1"), self.status("127.0.0.2")], [429, 200])
+
+    def check(self, threads: int) -> None:
+        channel = self.start(threads)
         slow_socket, slow_stream = self.send(HTTP1), self.send(HTTP2)
         self.send(HTTP1)
         self.send(HTTP2 + window(1, 1 << 30))  # blocked by the socket
@@ -96,3 +125,9 @@ class UnreadResponses(unittest.TestCase):
 
     def test_with_network_threads(self) -> None:
         self.check(1)
+
+    def test_slow_reader_without_network_threads(self) -> None:
+        self.check_slow_reader(0)
+
+    def test_slow_reader_with_network_threads(self) -> None:
+        self.check_slow_reader(1)

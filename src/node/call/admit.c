@@ -3,6 +3,7 @@
 #include "node/call/admit.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/hash.h"
 #include "node/call/long_range.h"
 #include "node/call/call_int.h"
 #include "node/call/txn_size.h"
@@ -454,37 +455,131 @@ void admit_count_refusal(struct call *call)
     call->answer_refused = true;
 }
 
+static struct span user_of(const struct call *call)
+{
+    return call->caller.who || !call->from ? principal_name(call->caller.who)
+                                           : login_connection_user(call);
+}
+
+/* Identifies the call's user or, if there is none, its host. */
+static uint64_t owner_of(const struct call *call)
+{
+    struct span user = user_of(call);
+    const char *peer = call->from ? call->from->peer : "", *port = strrchr(peer, ':');
+    struct span host = span_of(peer, port ? (size_t)(port - peer) : 0);
+    return hash_bytes(user.len ? user : host, user.len) | 1;
+}
+
+static size_t bytes_held_by(const struct serve *s, uint64_t owner)
+{
+    return (uintptr_t)map_get(&s->answer_shares.bytes, owner);
+}
+
+/* Sets the size of a call's or a connection's reservation, and updates the totals. */
+static void resize_reservation(struct serve *s, uint64_t owner, size_t *reserved, size_t bytes)
+{
+    struct answer_shares *shares = &s->answer_shares;
+    if (*reserved == bytes)
+        return;
+    size_t held = bytes_held_by(s, owner);
+    CHECK(s->answer_bytes >= held && held >= *reserved);
+    held = held - *reserved + bytes;
+    s->answer_bytes = s->answer_bytes - *reserved + bytes;
+    *reserved = bytes;
+    if (held)
+        map_set(&shares->bytes, owner, (void *)(uintptr_t)held);
+    else
+        map_remove(&shares->bytes, owner);
+    if (held > s->answer_bytes_max / 2) {
+        shares->heavy = owner;
+    } else if (shares->heavy == owner) {
+        shares->heavy = 0;
+        shares->abort_ms = 0;
+    }
+}
+
+/* True if the caller is limited to half of the memory, and `bytes` more would exceed that. A
+ * caller's only response is exempt, because a retry would not make it smaller. So are modest
+ * responses, such as /metrics for a scraper on the same host. */
+static bool exceeds_share(const struct call *call, size_t bytes)
+{
+    const struct serve *s = call->node->state.serve;
+    if (call->answer_owner != s->answer_shares.limited ||
+        call->answer_bytes + bytes <= ANSWER_MODEST_BYTES ||
+        loop_now_ms(call->node->loop) >= s->answer_shares.limited_until_ms)
+        return false;
+    size_t held = bytes_held_by(s, call->answer_owner);
+    return held > call->answer_bytes && held + bytes > s->answer_bytes_max / 2;
+}
+
+/* Starts to take memory back, because the call's response did not fit. */
+static void begin_eviction(const struct call *call)
+{
+    struct serve *s = call->node->state.serve;
+    struct answer_shares *shares = &s->answer_shares;
+    int64_t now_ms = loop_now_ms(call->node->loop);
+    s->evict_until_ms = now_ms + NET_STALL_S * 1000;
+    if (!shares->heavy || shares->heavy == call->answer_owner)
+        return;
+    shares->limited = shares->heavy;
+    shares->limited_until_ms = now_ms + ANSWER_SHARE_MS;
+    if (!shares->abort_ms)
+        shares->abort_ms = s->evict_until_ms;
+}
+
 enum err admit_reserve_memory(struct call *call, size_t bytes)
 {
-    struct node *n = call->node;
+    struct serve *s = call->node->state.serve;
     size_t all = call->answer_bytes + bytes;
-    if (all > INT32_MAX ||
-        all > n->state.serve->answer_bytes_max) { /* etcd sends no more than MaxInt32 */
+    if (all > INT32_MAX || all > s->answer_bytes_max) { /* etcd sends no more than MaxInt32 */
         admit_count_refusal(call);
         return ERR_ANSWER_TOO_LARGE;
     }
-    if (n->state.serve->answer_bytes + bytes > n->state.serve->answer_bytes_max) {
+    if (!call->answer_bytes)
+        call->answer_owner = owner_of(call);
+    if (s->answer_bytes + bytes > s->answer_bytes_max || exceeds_share(call, bytes)) {
         admit_count_refusal(call);
-        n->state.serve->evict_until_ms = loop_now_ms(n->loop) + NET_STALL_S * 1000;
+        begin_eviction(call);
         return ERR_ANSWERS_FULL;
     }
-    n->state.serve->answer_bytes += bytes;
-    call->answer_bytes += bytes;
+    resize_reservation(s, call->answer_owner, &call->answer_bytes, all);
     return ERR_OK;
+}
+
+/* Decides under which condition a response of `bytes` is aborted. *kept is the total size of the
+ * responses that the heavy caller has been allowed to keep so far. */
+static enum net_eviction eviction_of(const struct node *n, uint64_t owner, size_t bytes,
+                                     size_t *kept)
+{
+    const struct serve *s = n->state.serve;
+    const struct answer_shares *shares = &s->answer_shares;
+    int64_t now_ms = loop_now_ms(n->loop);
+    if (owner == shares->heavy && shares->abort_ms && now_ms >= shares->abort_ms) {
+        if (*kept + bytes > s->answer_bytes_max / 2)
+            return NET_EVICT_UNSENT;
+        *kept += bytes;
+    }
+    return now_ms < s->evict_until_ms ? NET_EVICT_STALLED : NET_EVICT_NONE;
 }
 
 void admit_check_unread_responses(struct node *n)
 {
     struct serve *s = n->state.serve;
+    size_t kept = 0;
     if (!s->answer_bytes)
         return;
-    bool evict = loop_now_ms(n->loop) < s->evict_until_ms;
-    for (struct conn *c = s->conns; c; c = c->next)
-        if (c->answer_bytes || (c->call && c->call->answer_bytes))
-            net_conn_check_stall(&c->net, evict);
-    for (size_t i = 0; i < s->calls.n; i++)
-        if (s->calls.items[i]->answer_bytes && s->calls.items[i]->stream)
-            net_stream_check_stall(s->calls.items[i]->stream, evict);
+    for (struct conn *c = s->conns; c; c = c->next) {
+        size_t open = c->call ? c->call->answer_bytes : 0;
+        uint64_t owner = open ? c->call->answer_owner : c->answer_owner;
+        if (c->answer_bytes || open)
+            net_conn_check_stall(&c->net, eviction_of(n, owner, c->answer_bytes + open, &kept));
+    }
+    for (size_t i = 0; i < s->calls.n; i++) {
+        const struct call *call = s->calls.items[i];
+        if (call->answer_bytes && call->stream)
+            net_stream_check_stall(call->stream,
+                                   eviction_of(n, call->answer_owner, call->answer_bytes, &kept));
+    }
 }
 
 /* An overestimate takes budget from other responses, so an estimate may use only a fraction of the
@@ -508,24 +603,28 @@ size_t admit_stream_queue_limit(const struct node *n)
 
 void admit_cancel_reservation(struct call *call)
 {
-    CHECK(call->node->state.serve->answer_bytes >= call->answer_bytes);
-    call->node->state.serve->answer_bytes -= call->answer_bytes;
-    call->answer_bytes = 0;
+    resize_reservation(call->node->state.serve, call->answer_owner, &call->answer_bytes, 0);
 }
 
 void admit_release_call(struct call *call)
 {
-    if (call->answer_bytes && call->conn && !call->stream) {
-        call->conn->answer_bytes += call->answer_bytes;
+    struct conn *c = call->conn;
+    if (call->answer_bytes && c && !call->stream) {
+        /* If requests of several users are pipelined, the last user takes over the reservation. */
+        if (c->answer_owner != call->answer_owner) {
+            size_t all = call->answer_bytes + c->answer_bytes;
+            admit_release_conn(c);
+            c->answer_owner = call->answer_owner;
+            resize_reservation(c->node->state.serve, c->answer_owner, &call->answer_bytes, all);
+        }
+        c->answer_bytes += call->answer_bytes;
         call->answer_bytes = 0;
-        net_notify_when_output_drained(&call->conn->net);
+        net_notify_when_output_drained(&c->net);
     }
     admit_cancel_reservation(call);
 }
 
 void admit_release_conn(struct conn *c)
 {
-    CHECK(c->node->state.serve->answer_bytes >= c->answer_bytes);
-    c->node->state.serve->answer_bytes -= c->answer_bytes;
-    c->answer_bytes = 0;
+    resize_reservation(c->node->state.serve, c->answer_owner, &c->answer_bytes, 0);
 }

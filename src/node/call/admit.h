@@ -3,6 +3,7 @@
  * never refused here: lease renewals, health, status, membership and operator settings. */
 #pragma once
 #include "base/err.h"
+#include "base/map.h"
 #include "core/machine/machine.h"
 
 struct call;
@@ -11,6 +12,18 @@ struct node;
 
 enum {
     ANSWER_SMALL_BYTES = 64 << 10, /* responses up to this size are not counted */
+    ANSWER_MODEST_BYTES = 1 << 20, /* responses up to this size may exceed a caller's share */
+    ANSWER_SHARE_MS = 60000,       /* how long a caller stays limited to half of the memory */
+};
+
+/* The response memory of each caller. A caller may use all of it until another caller is refused,
+ * and is then limited to half. Callers are identified by a hash that is never 0. */
+struct answer_shares {
+    struct map bytes; /* from a caller to its reserved bytes, stored in the pointer */
+    uint64_t heavy;   /* the caller that holds more than half, or 0 */
+    int64_t abort_ms; /* the loop time from which its excess is aborted, or 0 */
+    uint64_t limited; /* the caller that was `heavy` when another one was last refused */
+    int64_t limited_until_ms;
 };
 
 /* Returns ERR_RATE_LIMITED, with the delay before a retry in call->retry_ms, or
@@ -35,9 +48,9 @@ void admit_count_refusal(struct call *call);
  * same errors as admit_response. */
 enum err admit_reserve_memory(struct call *call, size_t bytes) MUST_CHECK;
 /* Called every second. If a response was recently refused for lack of memory, aborts the responses
- * that hold memory and whose clients have stopped reading. */
+ * that hold memory and whose clients have stopped reading or exceed their share. */
 void admit_check_unread_responses(struct node *n);
-/* Returns a response size that is certain to be admitted now. */
+/* Returns a response size that fits into the free memory now. */
 size_t admit_safe_response_size(const struct call *call);
 /* These two estimate the encoded size, in bytes, of key-value pairs and of a reply. */
 size_t admit_estimate_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only);

@@ -131,6 +131,7 @@ struct call {
     uint32_t place;             /* index in the node's list of all calls */
     uint32_t standing_place;    /* 1-based index in the list of long-lived calls; 0 if absent */
     size_t answer_bytes;        /* bytes reserved for a large response until it is sent */
+    uint64_t answer_owner;      /* the caller that answer_bytes counts against */
     int64_t retry_ms;           /* delay to suggest before a retry; 0 for none */
     int64_t began_ms;           /* start time of a gRPC call, for metrics */
     struct loop_timer deadline; /* fires at the gRPC client's timeout */

@@ -83,6 +83,7 @@ struct serve {
     /* Set when memory for responses runs out. Until this loop time, a large response is aborted if
      * its client has stopped reading. */
     int64_t evict_until_ms;
+    struct answer_shares answer_shares;
     size_t queue_bytes_max;                /* limit on the memory of all connection queues */
     bool status_is_public;                 /* an address of --listen-metrics is not loopback */
     /* True if authentication must be enabled, because nothing else protects some listener on a
@@ -158,6 +159,7 @@ struct conn {
     void (*on_text)(struct call *call, struct span text);
     uint8_t client_version; /* 1-based index in metrics.clients; 0 if not reported */
     size_t answer_bytes;    /* HTTP/1.1: bytes reserved for responses until they are sent */
+    uint64_t answer_owner;  /* the caller that answer_bytes counts against */
     /* queue of this connection's calls that are postponed to a later event loop iteration */
     struct postponed *postponed, *last_postponed;
     /* next in the round-robin queue of connections with postponed calls */

@@ -142,6 +142,7 @@ static bool connections_open(struct node *n)
     n->request_ids[0].state = loop_random();
     n->request_ids[1].state = loop_random();
     map_open(&s->retry_queues, &n->alloc);
+    map_open(&s->answer_shares.bytes, &n->alloc);
     open_limits(n);
     open_net(n);
     return listen_open_tls(n);
@@ -162,6 +163,7 @@ static void connections_close(struct node *n)
     VEC_CLOSE(&s->evaluations, &n->alloc);
     VEC_CLOSE(&s->physical, &n->alloc);
     map_close(&s->retry_queues);
+    map_close(&s->answer_shares.bytes);
     VEC_CLOSE(&s->waiting, &n->alloc);
     VEC_CLOSE(&s->calls, &n->alloc);
     VEC_CLOSE(&s->standing, &n->alloc);

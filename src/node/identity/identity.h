@@ -221,6 +221,8 @@ void login_clear_conn_cache(struct origin *from);
 /* Computes the SHA-256 hash that is stored in place of a secret. */
 void login_hash_secret(struct span secret, uint8_t hash[BEARER_HASH]);
 
+/* Returns the user that the connection itself authenticates, as by a certificate; may be empty. */
+struct span login_connection_user(const struct call *call);
 /* Sets the identity of a caller that the API has authenticated itself. If already_authorized is
  * set, the API has also authorized the request, so the user's roles are not checked. */
 void login_set_identity(struct call *call, struct span name, bool granted);

@@ -165,6 +165,3 @@ bool login_find_cookie(const struct http_request *head, const char *name, struct
 void login_on_code_exchanged(struct call *call, struct span token);
 /* Authenticates the call again, after it has waited for this member or for an OIDC issuer. */
 void login_retry_authentication(struct call *call);
-
-/* Returns the user that the connection itself authenticates, as by a certificate; may be empty. */
-struct span login_connection_user(const struct call *call);

@@ -93,7 +93,7 @@ static void run_stream_command(const struct net_batch *b, const struct record *r
          * thread has counted the estimate, and both threads' byte counts must agree. */
         io_thread_count_bytes_queued_on_stream(s, r->deferred->bytes);
     } else if (r->kind == ORDER_CHECK_STALL) {
-        net_stream_check_stall(&s->local, r->second_flag);
+        net_stream_check_stall(&s->local, (enum net_eviction)r->number);
     } else if (r->kind == ORDER_GRPC_RESPOND) {
         net_grpc_send_headers(&s->local);
     } else if (r->kind == ORDER_GRPC_FINISH) {
@@ -129,7 +129,7 @@ static void run_conn_command(const struct net_batch *b, const struct record *r)
         c->written++;
         transport_mark_dirty(c->transport);
     } else if (r->kind == ORDER_CHECK_STALL) {
-        net_conn_check_stall(c, r->second_flag);
+        net_conn_check_stall(c, (enum net_eviction)r->number);
     } else if (r->kind == ORDER_HANG_UP) {
         net_close_after_flush(c);
     } else {

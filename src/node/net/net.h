@@ -202,10 +202,16 @@ void net_release_closed_conn(struct net_conn *c);
 
 enum { NET_STALL_S = 10 };
 
-/* Call these once a second to track whether the client reads its output. If `evict` is set and the
- * client has read nothing for NET_STALL_S, they close the connection or reset the stream. */
-void net_conn_check_stall(struct net_conn *c, bool evict);
-void net_stream_check_stall(struct net_stream *s, bool evict);
+enum net_eviction {
+    NET_EVICT_NONE,
+    NET_EVICT_STALLED, /* if the client has read nothing for NET_STALL_S */
+    NET_EVICT_UNSENT,  /* if any output is unsent */
+};
+
+/* Call these once a second to track whether the client reads its output. They close the connection
+ * or reset the stream under the condition that `evict` names. */
+void net_conn_check_stall(struct net_conn *c, enum net_eviction evict);
+void net_stream_check_stall(struct net_stream *s, enum net_eviction evict);
 
 /* ---- deferred.c: responses that a connection's network thread encodes ----
  *

@@ -62,7 +62,7 @@ enum order_kind {
     ORDER_TEXT, /* the record's `number` is the text's offset in the batch's buffer */
     ORDER_END_TEXTS,
     ORDER_AWAIT_DRAIN,
-    ORDER_CHECK_STALL, /* for a connection or a stream; the record's `second_flag` is `evict` */
+    ORDER_CHECK_STALL, /* for a connection or a stream; the record's `number` is `evict` */
     ORDER_SECRET,
     ORDER_HANG_UP,
     ORDER_DROP,

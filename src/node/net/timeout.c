@@ -99,33 +99,34 @@ static bool is_stalled_since(const struct transport *t, uint32_t progress_at)
     return t->stall_clock - progress_at >= NET_STALL_S;
 }
 
-void net_conn_check_stall(struct net_conn *c, bool evict)
+void net_conn_check_stall(struct net_conn *c, enum net_eviction evict)
 {
     struct transport *t = c->transport;
     if (c->thread)
-        net_thread_add_command(c, ORDER_CHECK_STALL)->second_flag = evict;
+        net_thread_add_command(c, ORDER_CHECK_STALL)->number = evict;
     if (!t || t->gone)
         return;
     /* Try to send, because the kernel reports a socket as writable only when much of its buffer is
      * free, which takes a slow reader a long time. */
     t->stall_check_pending = true;
     transport_mark_dirty(t);
-    if (evict && is_stalled_since(t, t->socket_progress_at)) {
+    if ((evict && is_stalled_since(t, t->socket_progress_at)) ||
+        (evict == NET_EVICT_UNSENT && net_conn_unsent_bytes(c))) {
         net_counter_add(t->on, NET_EVICTED, 1);
         transport_abort(t);
     }
 }
 
-void net_stream_check_stall(struct net_stream *s, bool evict)
+void net_stream_check_stall(struct net_stream *s, enum net_eviction evict)
 {
     struct transport *t = s->conn->transport;
     if (!t) {
         struct record *r = net_thread_add_command(s->conn, ORDER_CHECK_STALL);
         r->stream = s->id;
-        r->second_flag = evict;
+        r->number = evict;
         return;
     }
-    net_conn_check_stall(s->conn, evict);
+    net_conn_check_stall(s->conn, evict ? NET_EVICT_STALLED : NET_EVICT_NONE);
     /* Decide whether the client has stopped reading this HTTP/2 stream. The stream does not count
      * as stalled while the socket itself has unsent output, or while the client is reading another
      * stream that this function monitors. */
@@ -135,8 +136,9 @@ void net_stream_check_stall(struct net_stream *s, bool evict)
     if (!unsent || unsent != s->checked_bytes || t->out.len)
         s->progress_at = t->stall_clock;
     s->checked_bytes = unsent;
-    if (evict && is_stalled_since(t, s->progress_at) &&
-        is_stalled_since(t, t->stream_progress_at)) {
+    bool stalled =
+        is_stalled_since(t, s->progress_at) && is_stalled_since(t, t->stream_progress_at);
+    if ((evict && stalled) || (evict == NET_EVICT_UNSENT && unsent)) {
         net_counter_add(t->on, NET_EVICTED, 1);
         h2_reset(s->h2, H2_CANCEL);
     }

@@ -126,7 +126,7 @@ static void change_answer(const struct rest_call *call, const struct kv *kv,
         jsonw_put_bool(w, "truncated", true);
     service_write_changes_json(w, c, arena);
     if (call->override_region.len)
-        flag_override_write_warning(w, call, arena);
+        rest_add_flag_override_warning(w, call, arena);
     else
         change_write_rollout_warning(w, c, arena);
     http_finish_json_response(w, call->override_region.len ? 202 : 200, arena, out);
