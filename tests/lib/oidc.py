@@ -36,6 +36,9 @@ def ask(node, method, path, body=None, token=None, status=None, args=()):
 
 
 class Shared(unittest.TestCase):
+    issuer: Issuer
+    node: Node
+
     @classmethod
     def setUpClass(cls):
         cls.issuer = Issuer()

@@ -34,8 +34,9 @@ enum {
     OIDC_WAIT_MAX = 500,   /* calls waiting for keys; more are rejected */
     OIDC_CODES_MAX = 200,  /* concurrent code exchanges */
     OIDC_CODE_THREADS = 4, /* threads for code exchanges */
-    /* Most OIDC sessions that one member renews; further sessions simply expire. */
-    OIDC_SESSIONS_MAX = 10000,
+    /* Most OIDC sessions that one member renews, at most half of them for one user. Further
+     * sessions simply expire. */
+    OIDC_SESSIONS_MAX = 20000,
 };
 
 /* Sets up the issuers; n->state.identity->oidc is NULL if oidc-issuer is not set. On failure,

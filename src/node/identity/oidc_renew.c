@@ -5,6 +5,7 @@
  * Refresh tokens exist only in the memory of the member where the user logged in. If that member
  * restarts, the session expires at its current deadline and the user logs in again. */
 #include "base/check.h"
+#include "core/config/share.h"
 #include "node/identity/oidc_int.h"
 #include "node/identity/revoke.h"
 
@@ -49,6 +50,14 @@ void oidc_free_sessions(struct oidc *o)
     VEC_CLOSE(&o->sessions, &o->node->alloc);
 }
 
+static bool share_is_used_up(const struct oidc *o, struct span user)
+{
+    size_t own = 0;
+    for (size_t i = 0; i < o->sessions.n; i++)
+        own += span_equal(buf_all(&o->sessions.items[i]->user), user);
+    return user_has_reached_fair_share(own, o->sessions.n, OIDC_SESSIONS_MAX);
+}
+
 void oidc_register_session_for_renewal(struct call *call, struct span token)
 {
     struct node *n = call->node;
@@ -58,7 +67,7 @@ void oidc_register_session_for_renewal(struct call *call, struct span token)
     slog(SLOG_INFO, "logged in by the issuer", "user=%s",
          slog_quote(arena_text(&call->arena, user)));
     if (!c->refresh.len || n->params.oidc_session_ttl || n->state.identity->logins.key ||
-        n->machine.level < MACHINE_LEVEL_ENDS || o->sessions.n >= OIDC_SESSIONS_MAX)
+        n->machine.level < MACHINE_LEVEL_ENDS || share_is_used_up(o, user))
         return;
     struct oidc_session *s = mem_zero(&n->alloc, sizeof(*s));
     s->node = n;
