@@ -3,7 +3,7 @@ import concurrent.futures
 
 import pytest
 
-from lib.discovery import SECONDS, Request
+from lib.discovery import SECONDS, DiscoveryTest, Request
 from lib.node import confman_only, wait_until
 from lib.oidc import Shared
 
@@ -29,3 +29,43 @@ class RenewalTest(Shared):
         before = issuer.count("/token")
         wait_until(lambda: issuer.count("/token") >= before + 3, SECONDS, "a session is renewed")
         self.assertEqual(issuer.refresh[beyond_share]["sub"], "busy")
+
+
+class TablesTest(DiscoveryTest):
+    def add_users(self, prefix: str) -> list[str]:
+        self.enable_auth()
+        tokens = [self.add_reader(user) for user in ("busy", "other")]
+        for user in "busy", "other":
+            self.must("PUT", "/v1/roles/" + user,
+                      dict(permissions=[dict(right="readwrite", prefix=prefix)]))
+        return tokens
+
+    def test_prepared_queries(self) -> None:
+        self.put_raw({"confman/query/%d/" % i: b"x" for i in range(4092)})
+        busy, other = self.add_users("confman/query/")
+        statuses = [self.call("POST", "query", dict(Name="q%d" % i, Service=dict(Service="web")),
+                              token)[0] for i, token in enumerate((busy, busy, busy, other))]
+        self.assertEqual(statuses, [200, 200, 500, 200])
+
+    @pytest.mark.check
+    def test_revoked_tokens(self) -> None:
+        self.put_raw({"confman/revoked/%064x" % i: 2 ** 43 for i in range(65536 - 256)})
+        busy, other = self.add_users("unused/")
+        for _ in range(256):
+            self.must("POST", "/v1/logout", {}, self.login("busy"))
+        self.assertEqual(self.call("POST", "/v1/logout", {}, busy)[0], 503)
+        self.must("POST", "/v1/logout", {}, other)
+        self.assertEqual(self.call("GET", "/v1/me", token=other)[0], 401)
+
+    @pytest.mark.check
+    def test_streamed_exports(self) -> None:
+        for i in range(160):    # more than the kernel buffers
+            self.must("PUT", "/v1/config/k%d" % i, dict(value="x" * 100_000))
+        busy, other = self.add_users("confman/config/")
+
+        def begin(token: str) -> int:
+            connection = self.send("GET", "/v1/export?format=json", token=token).connection
+            self.addCleanup(connection.close)
+            return int(self.enterContext(connection.getresponse()).status)
+        self.assertEqual([begin(busy) for _ in range(65)], [200] * 64 + [429])
+        self.assertEqual(begin(other), 200)

@@ -372,6 +372,8 @@ void kv_unpin_revision(struct kv *kv);
 typedef bool kv_scan_visit(void *context, struct span key, const struct kv_version *v);
 void kv_scan(const struct kv *kv, struct span from, int64_t revision, kv_scan_visit *visit,
              void *context);
+/* Counts the live keys below a prefix that `author` wrote last. Stops counting at `max`. */
+size_t kv_count_by_author(const struct kv *kv, struct span prefix, struct span author, size_t max);
 
 /* ---- compaction ---- */
 

@@ -22,3 +22,16 @@ void kv_scan(const struct kv *kv, struct span from, int64_t revision, kv_scan_vi
         if (!visit(context, key_span(key), revision ? kv_visible(key, revision) : kv_now(kv, key)))
             return;
 }
+
+size_t kv_count_by_author(const struct kv *kv, struct span prefix, struct span author, size_t max)
+{
+    const struct kv_key *key;
+    size_t count = 0;
+    for (struct kv_walk w = kv_keys_from(&kv->keys, prefix, true);
+         count < max && (key = kv_walk_key(&w)) != NULL && span_starts(key_span(key), prefix);
+         kv_walk_next(&w)) {
+        const struct kv_version *v = kv_now(kv, key);
+        count += v && span_equal(kv_author(kv, v), author);
+    }
+    return count;
+}

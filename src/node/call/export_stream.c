@@ -2,11 +2,13 @@
 #include "node/call/export_stream.h"
 #include "api/rest/config/export.h"
 #include "base/check.h"
+#include "core/config/share.h"
 #include "node/call/call_int.h"
 
 struct export_stream {
     struct work work;
     struct call *call;
+    struct span user; /* whose fair share a streamed export counts against; may be empty */
     struct rest_export *text;
     bool whole; /* the pages are collected in `file` instead of being streamed */
     struct buf file;
@@ -70,17 +72,23 @@ static bool collect_next_page(struct export_stream *x)
     return false;
 }
 
-static size_t count_streams(const struct serve *s)
+static void begin_stream(struct call *call, const struct reply *reply)
 {
-    size_t count = 0;
-    for (size_t i = 0; i < s->exports.n; i++)
-        count += !s->exports.items[i]->whole;
-    return count;
+    const struct serve *s = call->node->state.serve;
+    struct span user = user_name_for_fair_share_limit(call->rest->world);
+    size_t own = 0, total = 0;
+    for (size_t i = 0; i < s->exports.n; i++) {
+        total += !s->exports.items[i]->whole;
+        own += user.len && span_equal(s->exports.items[i]->user, user);
+    }
+    if (user_has_reached_fair_share(own, total, EXPORT_STREAMS_MAX))
+        call_refuse_http(call, ERR_TOO_MANY_REQUESTS, NULL);
+    else
+        open_export(call, reply)->user = arena_copy(&call->arena, user);
 }
 
 bool export_stream_try_begin(struct call *call, const struct reply *reply)
 {
-    struct node *n = call->node;
     if (!call->rest || call->rest->route != ROUTE_EXPORT)
         return false;
     if (!rest_export_needs_streaming(call->rest, reply, &call->arena)) {
@@ -101,10 +109,8 @@ bool export_stream_try_begin(struct call *call, const struct reply *reply)
         a.headers[0] =
             (struct http_header){ SPAN("content-type"), rest_export_content_type(call->rest) };
         call_answer_http(call, &a);
-    } else if (count_streams(n->state.serve) == EXPORT_STREAMS_MAX) {
-        call_refuse_http(call, ERR_TOO_MANY_REQUESTS, NULL);
     } else {
-        open_export(call, reply);
+        begin_stream(call, reply);
     }
     return true;
 }

@@ -220,6 +220,8 @@ void consul_handle_catalog_write(struct call *call); /* handles catalog/register
 /* Sets the resources and consistency in q->request. */
 void consul_keys_set_acl_resources(struct consul_query *q);
 void consul_keys_handle_request(struct consul_query *q);
+/* True if the caller has its fair share of the `limit` keys that may exist below a prefix. */
+bool consul_share_is_used_up(const struct consul_query *q, struct span prefix, size_t limit);
 bool consul_query_keys_may_have_changed(const struct consul_query *q);
 
 /* Keeps the first `limit` keys that the caller may read. */

@@ -464,37 +464,18 @@ static bool validate_session_checks(struct consul_query *q)
     return true;
 }
 
-struct session_count {
-    const struct kv *kv;
-    struct span user;
-    size_t own;
-};
-
-static bool count_session(void *context, struct span key, const struct kv_version *v)
-{
-    struct session_count *c = context;
-    if (!span_starts(key, SPAN(COORDINATE_SESSIONS)))
-        return false;
-    c->own += span_equal(kv_author(c->kv, v), c->user);
-    return true;
-}
-
-/* True if the user may not create another session. At most ENTRIES_MAX sessions can be listed, and
- * one user must not take them all. So a user is refused once it holds at least as many sessions as
- * there are free slots. That cannot happen while more than half of the slots are free, so counting
- * is skipped then. */
-static bool session_share_is_used_up(struct consul_query *q)
+/* A user is refused once it holds at least as many keys as there are free slots. That cannot happen
+ * while more than half of the slots are free, so counting is skipped then. */
+bool consul_share_is_used_up(const struct consul_query *q, struct span prefix, size_t limit)
 {
     struct node *n = q->owner->node;
-    struct session_count c = { n->machine.kv, q->request.user, 0 };
-    struct span all = SPAN(COORDINATE_SESSIONS);
-    size_t total = (size_t)kv_count(c.kv, all, kv_prefix_end(all, &n->turn));
-    if (2 * total < ENTRIES_MAX || !auth_enabled(n->machine.auth) ||
-        auth_has_role(n->machine.auth, c.user, AUTH_ROOT))
+    const struct kv *kv = n->machine.kv;
+    size_t total = (size_t)kv_count(kv, prefix, kv_prefix_end(prefix, &n->turn));
+    if (2 * total < limit || !auth_enabled(n->machine.auth) ||
+        auth_has_role(n->machine.auth, q->request.user, AUTH_ROOT))
         return false;
-    if (total < ENTRIES_MAX)
-        kv_scan(c.kv, all, 0, count_session, &c);
-    return c.own + total >= ENTRIES_MAX;
+    size_t unused = total < limit ? limit - total : 0;
+    return kv_count_by_author(kv, prefix, q->request.user, unused) == unused;
 }
 
 /* Creates a Consul session. As in Consul, a session that is not renewed may last up to twice its
@@ -523,7 +504,7 @@ static void create_session(struct consul_query *q)
     }
     if (!validate_session_checks(q))
         return;
-    if (session_share_is_used_up(q)) {
+    if (consul_share_is_used_up(q, SPAN(COORDINATE_SESSIONS), ENTRIES_MAX)) {
         consul_build_text_response(
             429,
             SPAN("Too many sessions: the remaining ones are kept for other users. "

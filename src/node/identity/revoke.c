@@ -17,6 +17,10 @@ enum {
     SCAN_MS = 120000, /* enough to scan all records */
     /* With more records, none is kept past its expiry, so that logouts are not refused. */
     CROWDED = BEARER_REVOKED_MAX / 32,
+    /* Beyond BEARER_REVOKED_MAX, records are reserved for the users who have few, so that one user
+     * cannot block everybody's logouts and OIDC logins. */
+    RECORDS_MAX = BEARER_REVOKED_MAX + BEARER_REVOKED_MAX / 2,
+    FEW_RECORDS = 256,
 };
 
 size_t revocations_count(const struct node *n)
@@ -181,7 +185,7 @@ bool revoke_sessions_of_other_regions(struct call *call, const struct revoke_ses
 {
     struct node *n = call->node;
     struct txn t = { .arena = &n->turn };
-    if (!regions_current_table(n->machine.regions) || revocations_count(n) >= BEARER_REVOKED_MAX)
+    if (!regions_current_table(n->machine.regions) || revocations_count(n) >= RECORDS_MAX)
         return false;
     put_expiry(&t, signout_key(n, *f), loop_wall_ms(n->loop) + SCAN_MS);
     struct request r = txn_to_request(&t, true);
@@ -229,12 +233,23 @@ enum err revoke_token_now(struct call *call, struct span token, int64_t expires_
     return revoke_token_at(call, token, 0, expires_ms);
 }
 
+static bool has_room_for(const struct node *n, struct span author)
+{
+    size_t total = revocations_count(n);
+    return total < BEARER_REVOKED_MAX ||
+           (total < RECORDS_MAX &&
+            kv_count_by_author(n->machine.kv, root, author, FEW_RECORDS) < FEW_RECORDS);
+}
+
 enum err revoke_token_at(struct call *call, struct span token, int64_t from_ms, int64_t expires_ms)
 {
     struct node *n = call->node;
     struct txn t = { .arena = &n->turn };
     struct buf b;
-    if (revocations_count(n) >= BEARER_REVOKED_MAX) {
+    struct span user = principal_name(call->caller.who);
+    struct span author =
+        user.len ? ARENA_JOIN(&n->turn, SPAN("server for "), user) : SPAN("server");
+    if (!has_room_for(n, author)) {
         n->metrics.revocations_full++;
         return ERR_REVOKED_FULL;
     }
@@ -247,6 +262,7 @@ enum err revoke_token_at(struct call *call, struct span token, int64_t from_ms, 
     if (from_ms && call->caller.session.len)
         note_session(call, &t, key, expires_ms);
     struct request r = txn_to_request(&t, true);
+    r.author = author;
     enum err e = request_check(&r, &n->turn);
     if (e == ERR_OK)
         call->caller.ops->propose(call, &r);
