@@ -55,8 +55,11 @@ int cli_poll_batch_until_finished(const struct options *o, json_t **batch)
         if (i % POLLS_PER_REPORT == 0 && isatty(STDERR_FILENO))
             fprintf(stderr, "%lld of %lld changes are written\n", n, n + left);
         nanosleep(&pause, NULL);
-        json_decref(*batch);
+        json_t *previous = *batch, *warning = json_object_get(previous, "warning");
         *batch = cli_send_batch_request(o, "GET", id, "", &status);
+        if (*batch && warning) /* Only the first response has it. */
+            json_object_set(*batch, "warning", warning);
+        json_decref(previous);
     }
     if (status != EXIT_DONE)
         return cli_error(status, "the batch continues on the server; see confman batch show %lld",

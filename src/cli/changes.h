@@ -35,8 +35,8 @@ void cli_warn_if_flag_overridden_in_region(const struct options *o, const char *
  * lists only some of the written changes. */
 void cli_warn_if_changed_flags_are_overridden(const struct options *o, const json_t *changes,
                                               const char *environment, bool incomplete);
-/* Does the same for the response to a transaction, import, rollback or batch, and prints the
- * server's warning. */
+/* Prints the server's warning in the response to a transaction, import, rollback or batch. Also
+ * warns about each written flag that a local override keeps switched off in this region. */
 void cli_print_change_result_warnings(const struct options *o, const json_t *result);
 
 /* Catches a mistyped --environment before a write creates it. If the name is new but resembles an

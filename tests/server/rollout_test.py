@@ -460,6 +460,8 @@ class DoorsTest(Base):
         for path, body in (("import?format=json&", {"app/a": "old"}),
                            ("import?format=json&", {"app/a": "old", **large}),  # a batch
                            ("import?format=json&", {"app/a": "old", **large}),  # no changes
+                           ("import?format=json&wait=false&",
+                            {"app/a": "old", **dict.fromkeys(large, 1)}),
                            ("import?format=json&replace=true&prefix=app/c&", {"2": 2}),
                            ("txn?", stored), ("txn?dry_run=true&", stored),
                            ("rollback?dry_run=draft&", dict(key="app/a", revision=then)),

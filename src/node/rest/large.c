@@ -482,7 +482,7 @@ static bool store(struct large *x)
     return propose(x, &txn);
 }
 
-static void respond_with_batch(struct large *x, int status)
+static void respond_with_batch(struct large *x)
 {
     struct node *n = x->node;
     struct http_answer a;
@@ -491,8 +491,7 @@ static void respond_with_batch(struct large *x, int status)
         refuse(x, ERR_BATCH_NOT_FOUND, NULL);
         return;
     }
-    rest_respond_batches(&b, 1, false, 0, n->machine.kv, &x->call->arena, &a);
-    a.status = status;
+    rest_respond_batch_started(&b, x->call->rest->change, n->machine.kv, &x->call->arena, &a);
     answer(x, &a);
 }
 
@@ -526,7 +525,7 @@ static void on_replied(struct call *call, const struct reply *reply)
         x->phase = WAITING;
         x->node->state.larges->changed = true;
         if (call->rest->returns)
-            respond_with_batch(x, 202);
+            respond_with_batch(x);
     }
 }
 
@@ -672,7 +671,7 @@ static void stop(struct node *n)
     for (size_t i = all->items.n; i-- > 0;)
         if (i < all->items.n && all->items.items[i]->phase == WAITING &&
             !all->items.items[i]->call->ended)
-            respond_with_batch(all->items.items[i], 202);
+            respond_with_batch(all->items.items[i]);
 }
 
 /* Waits for the worker thread's jobs at shutdown. All calls without such a job have already

@@ -43,15 +43,14 @@ enum err rest_parse_batch_request(const struct http_request *http, struct arena 
 
 /* ---- responses ---- */
 
-static void write_batch(struct jsonw *w, const struct batch *b, const struct kv *kv,
-                        struct arena *arena)
+static void write_batch_fields(struct jsonw *w, const struct batch *b, const struct kv *kv,
+                               struct arena *arena)
 {
     const struct kv_version *first = kv_get(kv, kv_key(b->head), kv_create_revision(b->head));
     struct span by = kv_author(kv, b->head);
     int64_t left = b->state == BATCH_DONE ? 0 : batch_changes_remaining(kv, b->id, arena);
     if (b->state == BATCH_STORING)
         left = b->changes;
-    jsonw_object(w);
     jsonw_put_number(w, "id", b->id);
     jsonw_put_text_if_set(w, "state", batch_state_name(b->state));
     jsonw_put_text_if_set(w, "kind", b->kind);
@@ -69,7 +68,17 @@ static void write_batch(struct jsonw *w, const struct batch *b, const struct kv 
         jsonw_put_time(w, "began_at", kv_updated_ms(first));
     if (b->state == BATCH_DONE)
         jsonw_put_number(w, "revision", b->head->mod_revision);
-    jsonw_object_end(w);
+}
+
+void rest_respond_batch_started(const struct batch *b, const struct change_set *c,
+                                const struct kv *kv, struct arena *arena, struct http_answer *out)
+{
+    struct jsonw *w = http_begin_json_response(arena);
+    write_batch_fields(w, b, kv, arena);
+    /* With now=true, a later step may still end the rollout. */
+    if (!c->consent->now)
+        change_write_rollout_warning(w, c, arena);
+    http_finish_json_response(w, 202, arena, out);
 }
 
 void rest_respond_batches(const struct batch *items, size_t n, bool as_list,
@@ -84,8 +93,11 @@ void rest_respond_batches(const struct batch *items, size_t n, bool as_list,
         jsonw_object(&w);
         jsonw_put_array(&w, "items");
     }
-    for (size_t i = 0; i < n; i++)
-        write_batch(&w, &items[i], kv, arena);
+    for (size_t i = 0; i < n; i++) {
+        jsonw_object(&w);
+        write_batch_fields(&w, &items[i], kv, arena);
+        jsonw_object_end(&w);
+    }
     if (as_list) {
         jsonw_array_end(&w);
         jsonw_put_number_if_set(&w, "next_before", next_page_cursor);

@@ -33,6 +33,9 @@ struct batch_request {
 void rest_respond_batches(const struct batch *items, size_t n, bool as_list,
                           int64_t next_page_cursor, const struct kv *kv, struct arena *arena,
                           struct http_answer *out);
+/* Builds the 202 response for a client that does not wait for its batch to finish. */
+void rest_respond_batch_started(const struct batch *b, const struct change_set *c,
+                                const struct kv *kv, struct arena *arena, struct http_answer *out);
 
 /* Responds to a multi-key change or a draft operation after its transaction was applied. */
 void rest_respond_change_applied(const struct rest_call *call, const struct kv *kv,
