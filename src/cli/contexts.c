@@ -1,4 +1,5 @@
-/* Reads and writes the file of contexts. */
+/* Reads and writes the file that stores the CLI's contexts. As in kubectl, a context is a named set
+ * of connection settings for one cluster. */
 #include "cli/contexts.h"
 #include <stddef.h>
 #include <stdlib.h>

@@ -85,7 +85,8 @@ static bool find_cached_type(struct merging *m)
     return found;
 }
 
-/* Caches the type of a prefix. If the cache is full, it is emptied first. */
+/* Remembers that keys which share the first `prefix_len` bytes of m->key have the CRDT type
+ * m->type, such as counter or set. If the cache is full, it is emptied first. */
 static void cache_type(struct merging *m, size_t prefix_len)
 {
     struct confman *c = m->work.c;
@@ -242,10 +243,10 @@ static void write_value(struct merging *m)
     buf_text(&call->id, m->id ? m->id : "");
     call->policy = merging_name(m->type);
     call->writes = true;
-    /* Retry only if sending the write twice is harmless. That is always true when offering a number
-     * to a max or min value (write_number). Other writes rely on an idempotency ID, which only the
-     * region that received the write knows. They are therefore not retried if the client has
-     * fallback endpoints, which may be in another region. */
+    /* Retry only if sending the write twice is harmless. It always is for a key that keeps the
+     * highest or lowest number written to it (write_number). Any other write needs an idempotency
+     * ID, and only the region that got the first attempt recognizes that ID. So such a write is not
+     * retried if the client has fallback endpoints, which may be in another region. */
     call->repeats = m->write == write_number || (m->id && c->n_preferred == c->n_endpoints);
     if (call_succeeded(m, call))
         decode_value(m, call);

@@ -70,8 +70,8 @@ void agent_fail_over_from_server(struct agent_servers *s, size_t server_index);
 /* One HTTP request to the cluster, which is tried at one member after another. The caller zeroes
  * the struct and sets the first five fields. */
 struct upstream_request {
-    /* Receives the response. If no member has answered, r is NULL and x->why has the last error.
-     * The response is valid only during the callback, which may restart or free the exchange. */
+    /* Receives the response. If no member has answered, `r` is NULL and x->why has the last error.
+     * The response is valid only during the callback, which may restart or free `x`. */
     void (*done)(struct upstream_request *x, const struct http1_response *r);
     void *context;
     int64_t timeout_ms; /* applies to each member that is tried */
@@ -281,8 +281,9 @@ struct agent_registration *maintenance_mode_find_for_service_or_node(const struc
 /* True if the agent knows that the cluster has this node, or one of its services, in
  * maintenance. */
 bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a);
-/* Compares the agent's maintenance entries with a response to health/node. Call
- * maintenance_mode_end_or_resend_if_not_in_catalog afterwards. */
+/* Compares the agent's copy of the maintenance mode of its node and services with the cluster's, as
+ * reported by GET /v1/health/node. Call maintenance_mode_end_or_resend_if_not_in_catalog
+ * afterwards. */
 void maintenance_mode_reconcile_with_catalog(struct agent *a,
                                              const struct http1_response *node_health_response,
                                              const struct jdoc *checks);
@@ -409,8 +410,9 @@ struct agent_sync {
     /* The cluster's ID and revision when the agent last read the maintenance state from it. A
      * different ID or a lower revision later on means that the cluster was restored. */
     struct agent_history history;
-    /* Incremented whenever the agent's maintenance entries change. Each cached response stores this
-     * value, which shows whether the entries have changed since it was cached. */
+    /* Incremented whenever the agent's copy of the maintenance mode of its node or services
+     * changes. A cached response that was stored with an older value may show an outdated
+     * maintenance mode. */
     uint64_t marks_version;
     /* A hash of each maintenance check that the agent has seen in the catalog, oldest first. They
      * let the agent recognize an old maintenance that a restore from a backup brings back. */
@@ -502,8 +504,8 @@ struct agent {
     /* Index in `servers` of the member whose host is preferred for DNS queries, because it has a
      * quorum; see agent_dns_prefer_server. */
     size_t dns_followed;
-    /* If DNS queries have failed over to another host, they do not return to the host of
-     * `dns_followed` before this time. */
+    /* If DNS queries have failed over from the preferred member (`dns_followed`) to another host,
+     * they do not switch back before this time. */
     int64_t dns_follow_ms;
     struct tls_context *tls, *check_tls[2][2];
     struct worker *lookups[2];

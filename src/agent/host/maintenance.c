@@ -166,9 +166,10 @@ static bool replace_restored_mark(struct agent *a, const struct jdoc *check, str
     return mark->gone || (mark->unsent && !span_equal(mark->is.check.notes, reason));
 }
 
-/* Checks whether the maintenance `check` was turned on by an unanswered write that the cluster
- * applied late, after a client had turned maintenance off. If so, queues a request to turn it off
- * again and returns true. */
+/* Undoes a request to enable maintenance mode that took effect too late. For example, the request
+ * times out, a client then disables maintenance, and only then does the cluster apply the first
+ * request. If the catalog's maintenance check `check` arose that way, queues a request to disable
+ * it again and returns true. */
 static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span token,
                           bool renamed)
 {
@@ -262,9 +263,9 @@ static void load_history(struct agent *a)
             (void)remember_mark(&a->sync, hash);
 }
 
-/* Records the cluster ID and revision from the response `r`. Returns true if they show that the
- * cluster was restored from a backup. After a restart of the agent, they are compared with the
- * values saved on disk. */
+/* Records the cluster ID and revision from the response `r`. Returns true if the cluster was
+ * restored from a backup, as shown by a new ID or a lower revision than before. After the agent
+ * restarts, the previous values come from disk. */
 static bool advance_history(struct agent *a, const struct http1_response *r)
 {
     struct agent_history now = parse_history(http1_response_header(r, CONSUL_HISTORY_HEADER));
@@ -308,10 +309,10 @@ static void save_history(struct agent *a)
         AGENT_LOG("cannot write %s: %s", path, strerror(errno));
 }
 
-/* Calls free_or_resend for the agent's maintenance entries that are known to be off in the catalog.
- * Absence from the catalog's last list of checks is enough in two cases. One is the maintenance of
- * the node itself. The other is a maintenance that the agent was about to turn off, which now needs
- * no request. */
+/* Calls free_or_resend for the agent's maintenance mode entries that the cluster no longer has. An
+ * entry qualifies if the catalog's last list of checks lacked it, and one of two conditions holds.
+ * Either it is for the whole node and has already been sent. Or the agent was about to turn it off
+ * anyway, which now needs no request. */
 static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {

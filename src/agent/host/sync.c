@@ -151,8 +151,9 @@ static const char *reason_of(struct agent *a, const struct upstream_request *x,
 
 /* ---- heartbeats ---- */
 
-/* Compares with the catalog a second time after the quorum has returned. The first comparison may
- * have seen provisional writes that were later dropped instead of committed. */
+/* Schedules a second comparison of the agent's services and checks with the catalog, after the
+ * cluster has regained its quorum. The first comparison may have seen writes that a member had
+ * accepted without a quorum, and that were later dropped instead of committed. */
 static void compare_after_merge(void *context)
 {
     struct agent *a = context;
@@ -849,9 +850,10 @@ static void leave(struct agent *a)
     }
 }
 
-/* Decides whose request is sent next: true for a client's write, false for the agent's own. They
- * normally alternate. While `holds_writes` is set, clients wait until the agent has repaired the
- * catalog. `next` is the entry that the agent would send, or NULL. */
+/* Decides what the agent sends to the cluster next: true for a local client's write, false for one
+ * of its own anti-entropy requests. The two normally alternate. While s->holds_writes is set,
+ * clients wait until the agent has repaired the catalog. `next` is the registration that the agent
+ * would send, or NULL. */
 static bool take_clients_turn(struct agent_sync *s, const struct agent_registration *next)
 {
     bool compares = s->step != STEP_NONE;

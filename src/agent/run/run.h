@@ -74,8 +74,8 @@ struct last_good_cache {
 int last_good_cache_open(struct last_good_cache *cache, const struct options *o);
 void last_good_cache_close(struct last_good_cache *cache);
 void last_good_cache_save(const struct last_good_cache *cache, const struct rendered_output *r);
-/* Fills r, which must be empty, from the encrypted cache file that includes secrets. Returns false
- * if there are no such saved values. */
+/* Loads the last saved configs and secrets from the encrypted cache file into `out`, which must be
+ * empty. Returns false if there are no such saved values. */
 bool last_good_cache_load_encrypted(const struct last_good_cache *cache,
                                     struct rendered_output *out);
 

@@ -130,8 +130,8 @@ int sidecar_write_envoy_bootstrap_and_set_env(struct sidecar *s);
 int sidecar_write_grpc_bootstrap(const struct cert_renewer *renewer, struct arena *arena);
 
 /* ---- instance.c ---- */
-/* Makes a blocking HTTP request and returns the status code, or 0 on failure. If method is NULL,
- * only connects. If body is not NULL, the response body is appended to it. */
+/* Makes a blocking HTTP request and returns the status code, or 0 on failure. If `method` is NULL,
+ * only connects. The response's body is appended to `response_body`, unless that is NULL. */
 int sidecar_send_http(const char *address, const char *method, const char *path,
                       struct buf *response_body);
 /* Checks the application's health, registers the instance and sends a heartbeat, each when it is

@@ -31,9 +31,10 @@ static void on_position_record(void *context, const struct kafka_record *record)
     s->reached = s->reached || span_equal(value, s->barrier);
 }
 
-/* Reads the whole position topic if its last records contained no feed position. That can happen
- * when the sink is idle: it writes no new position, but each comparison with the cluster appends a
- * barrier record. */
+/* Searches the whole Kafka topic for the sink's saved position in the change feed, if the topic's
+ * last records did not have it. That can happen to an idle sink. It saves no new position, but
+ * still appends a marker record (see read_position) each time it compares Kafka's data with the
+ * cluster's. */
 static bool search_whole_topic(struct sink_target *t, struct position_search *s)
 {
     return t->position[0] ||

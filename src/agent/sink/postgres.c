@@ -111,7 +111,8 @@ static bool inspect_tables(struct sink_target *t)
     return postgres_run_query(t->connection, &q);
 }
 
-/* Checks the tables by writing a config and a flag, and rolling both back. */
+/* Checks that the PostgreSQL tables accept the sink's writes. It writes a dummy config, and a dummy
+ * flag if flags are exported, and then rolls back. */
 static bool try_tables(struct sink_target *t)
 {
     const struct sink_settings *s = t->settings;

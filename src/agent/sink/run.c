@@ -280,8 +280,9 @@ static void advance_within_page(struct runner *r, const struct feed_change *chan
     r->written += (int64_t)(n - whole);
 }
 
-/* Writes a page's changes in as many batches as the target needs. For PHASE_CHANGES, r->cursor
- * advances with each batch, and equals page.cursor after the last one. */
+/* Writes one page of the change feed to the sink's target, in several batches if it is too large
+ * for one. When the sink follows ongoing changes (PHASE_CHANGES), its feed position r->cursor
+ * advances with each batch, up to page.cursor. */
 static int write_page(struct runner *r, enum sink_phase phase, struct feed_page page)
 {
     struct sink_target *t = &r->target;
@@ -419,10 +420,10 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
     return status;
 }
 
-/* Compares the target's entries with the cluster's data at r->cursor's revision (0 means the
- * newest). Marks an entry as `verified` if a sink wrote it from that data. With `any_version`, it
- * is enough that the cluster has a config or flag of the same name. Sets *gaps if the target lacks
- * a config or flag. */
+/* Compares the entries in the sink's target, such as a Redis database, with the cluster's configs
+ * and flags at r->cursor's revision (0 means the newest). Sets an entry's `verified` field if a
+ * sink wrote it from the version that the cluster has. With `any_version`, a matching name is
+ * enough. Sets *gaps if the target lacks a config or flag. */
 static int compare(struct runner *r, bool any_version, bool *gaps)
 {
     const struct sink_entries *content = &r->target.content;
@@ -448,14 +449,14 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
     return EXIT_DONE;
 }
 
-/* Allows a snapshot to delete the target's entries that the cluster has deleted since the feed
- * position `position`, by marking them `verified`. The sink would have deleted them anyway if it
- * had followed the change feed.
+/* Before a full copy to the sink's target, finds the entries that the copy may delete there, and
+ * sets their `verified` field. These are the entries that the cluster has deleted since `position`
+ * in the change feed. The sink would have deleted them anyway if it had followed the feed.
  *
  * The cluster may be unable to list its deletions, for example if its data directory was replaced
- * by an older copy. Every entry that has a version and is not newer than `position` is then assumed
- * to be this sink's own. That assumption is not made if the last comparison found entries that only
- * the target had. */
+ * by an older copy. Then every entry that has a version and is not newer than `position` is assumed
+ * to come from this sink, and is marked. That is skipped if the last comparison found entries that
+ * only the target had. */
 static int mark_deleted(struct runner *r, const struct feed_cursor *position)
 {
     struct feed_page page = { .more = true };
@@ -583,7 +584,9 @@ static int copy_page(struct runner *r)
         if (r->resync || !sink_entry_is_up_to_date(&r->target, e, c))
             page.changes[n++] = *c;
         if (e)
-            e->present = false; /* entries left `present` are deleted later */
+            /* The cluster has this config or flag. Entries that are still marked `present` after
+             * the last page exist only at the target, and are then deleted. */
+            e->present = false;
     }
     if (!page.more) {
         r->stage = SNAPSHOT_DELETES;
@@ -655,7 +658,9 @@ static int repair_page(struct runner *r, struct feed_page *page, bool *repaired)
         if (!sink_entry_is_up_to_date(&r->target, e, &page->changes[i]))
             page->changes[n++] = page->changes[i];
         if (e)
-            e->present = false; /* only entries that the cluster lacks keep this flag */
+            /* The cluster has this entry. After the last page, `present` is set only on the entries
+             * that exist at the target but not in the cluster. */
+            e->present = false;
     }
     if (n && r->confirming)
         snprintf(r->unrepaired, sizeof(r->unrepaired),

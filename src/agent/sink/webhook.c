@@ -194,8 +194,8 @@ static bool write_webhook(struct sink_target *t)
         sink_encode_message(&batch->changes[i], &b);
     }
     buf_put(&b, "]}", 3);
-    /* This write counts as a check of the receiver's feed position, so the next query can wait. The
-     * receiver compares the request's "previous" field with the position that it has stored. */
+    /* Postpone the next query for the webhook's stored feed position, because this write checks it
+     * too: the webhook compares that position with the request's "previous" field. */
     t->asked_ms = loop_lasting_ms();
     bool good = post(t, (const char *)b.data, &answer);
     buf_close(&b);

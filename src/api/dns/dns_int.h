@@ -54,11 +54,12 @@ enum dns_code dns_zone_lookup(struct dns_lookup *l);
 bool dns_zone_find_domain_of_query_name(struct dns_lookup *l);
 /* True if the query asks for this type or for ANY. */
 bool dns_zone_query_wants_type(const struct dns_lookup *l, enum dns_type type);
-/* Joins the name's first n labels with dots. */
+/* Joins the first `n_labels` labels of the queried name with dots. */
 struct span dns_zone_join_first_query_labels(const struct dns_lookup *l, size_t n_labels,
                                              char out[DNS_NAME_MAX]);
 
-/* Looks up a service. The first n labels of the queried name are "tag.name" or "_name._tag". */
+/* Looks up a service. The first `n_labels` labels of the queried name are "tag.name" or
+ * "_name._tag". */
 enum dns_code dns_zone_lookup_service(struct dns_lookup *l, size_t n_labels);
 /* Looks up a service in the region that is best for the client's address (GeoDNS). */
 enum dns_code dns_zone_lookup_service_with_geodns(struct dns_lookup *l, size_t n_labels);

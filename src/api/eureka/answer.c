@@ -392,7 +392,8 @@ static bool within_budget(const struct response_writer *t)
     return !t->view->charge || t->view->charge(t->view->context, t->b->len + copied);
 }
 
-/* Writes an instance of a list. The first instance opens its application element. */
+/* Writes one service instance into a Eureka list response. For an application's first instance, it
+ * also opens the enclosing "application" element. */
 static void write_listed(struct response_writer *t, struct eureka_info *info, bool deleted)
 {
     if (deleted)
@@ -440,7 +441,8 @@ static void begin_remainder_if_large(struct response_writer *t)
     r->comma = t->w.comma;
 }
 
-/* Writes or copies an instance if it matches the request. */
+/* Adds an instance to the response if it matches the request. Once the response is large, the
+ * instance is only copied, to be encoded later on a worker thread. */
 static void write_instance(struct response_writer *t, const struct catalog_instance *i,
                            bool deleted)
 {

@@ -49,8 +49,9 @@ bool rest_request_modifies_state(const struct rest_call *c, const struct http_re
     return !http_method_in_list("GET, HEAD, LIST", http->method);
 }
 
-/* Converts a draft's ?revision= to an If-Match header with the draft's edit number. Unlike a
- * revision, that number is the same in all regions. */
+/* Rewrites the precondition ?revision= of a draft request as an If-Match header with the version of
+ * the draft's key. Store revisions differ between regions, but that version is the same in all of
+ * them. */
 static enum err draft_by_edit(const struct draft_request *d, const struct kv *kv,
                               struct arena *arena, struct http_request *http, const char **detail)
 {

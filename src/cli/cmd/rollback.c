@@ -54,8 +54,9 @@ static bool rollback_body(const struct options *o, struct buf *b, struct arena *
     return true;
 }
 
-/* Reports names that never existed, which the server accepts silently. Fails if that is true of all
- * names, because the user would otherwise believe that the bad value was rolled back. */
+/* Reports the keys on the command line that have no history, such as mistyped ones, which the
+ * server accepts silently. Fails if none of the keys has a history, because the user would
+ * otherwise believe that the bad value was rolled back. */
 static int check_names(const struct options *o, int64_t changed)
 {
     const char *environment = option_text_or(o, "environment", "default");

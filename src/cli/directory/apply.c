@@ -120,8 +120,9 @@ static void report_conflicts(struct directory_command *r, struct plan_step step,
                           label_of(r, step.changes[i]));
 }
 
-/* True if the undo has already printed this kind of error. Each kind is printed once, and the final
- * summary names the objects. */
+/* True if the server's last error code has already occurred while undoing a failed apply. Otherwise
+ * remembers the code. Each code is printed only once; the final summary names the affected
+ * objects. */
 static bool repeats_refusal(struct directory_command *r)
 {
     for (size_t i = 0; i < r->undo_refusals.n; i++)
@@ -287,9 +288,9 @@ static bool undo_steps(struct directory_command *r)
     return answers;
 }
 
-/* Undoes the apply, and retries refused changes for as long as that makes progress. The steps were
- * ordered for the new schemas; under the old ones, a value may be valid only after others are
- * restored. */
+/* Restores the old values after a failed apply, and retries refused writes for as long as that
+ * makes progress. Retries are needed because the order of the writes was chosen to satisfy the new
+ * schemas. Under the old schemas, a value may be valid only after others have been restored. */
 static void undo_all(struct directory_command *r)
 {
     const struct plan_step all = { r->changes.items, r->changes.n };

@@ -390,7 +390,8 @@ size_t directory_find_plan_step_split_index(struct plan_step step);
 /* True if the last request may have been refused because the step is too large, and the step can be
  * split. */
 bool directory_should_split_rejected_step(const struct directory_command *r, struct plan_step step);
-/* Splits step i in two, unless all its changes must share a transaction. May send requests. */
+/* Splits the plan's transaction at `step_index` in two, unless all its changes must be applied
+ * together. May send requests to the server. */
 void directory_split_plan_step_in_two(struct directory_command *r, size_t step_index);
 
 /* ---- parents.c ---- */

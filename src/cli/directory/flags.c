@@ -84,10 +84,10 @@ static bool has_target(struct view *v, struct span at, struct target t)
     return false;
 }
 
-/* True if a flag in the environment `at` can use `t`, a shared rule or prerequisite flag that it
- * depends on. Either `at` has `t`, or `at` has child environments that all have `t`. The second
- * case is enough, because a child evaluates an inherited flag with the child's own rules and
- * flags. */
+/* True if the dependency `t` of a flag in the environment `at` exists where it is needed. `t` is a
+ * shared rule or a prerequisite flag. It must exist in `at`, or else in each of its child
+ * environments, of which there must be at least one. The children are enough, because each
+ * evaluates an inherited flag with its own rules and flags. */
 static bool is_provided(struct view *v, struct span at, struct target t, int depth)
 {
     const struct directory_objects *lists[] = { &v->run->desired, &v->run->environments };
@@ -121,8 +121,9 @@ static const char *describe_missing(struct target t, struct arena *arena)
     return arena_format(arena, "there is no shared rule %s", quote(t.name, arena));
 }
 
-/* Reports a missing shared rule or prerequisite, unless the flag is unchanged and already lacked it
- * before the apply. */
+/* Reports an error if the flag `x` refers to a shared targeting rule or prerequisite flag `t` that
+ * will not exist after `confman apply`. There is no error if `x` is unchanged and `t` was already
+ * missing. */
 static void check_target(struct view *v, const struct managed_object *x, const struct jdoc *node,
                          struct target t)
 {

@@ -1,5 +1,6 @@
-/* Checks the limits on the number of objects and on the nesting of quotas. A dry run sees
- * only one step, and so misses a limit that several steps exceed together. */
+/* Checks a directory's plan against the server's limits on the number of objects and on the nesting
+ * of quotas. The plan is applied in several requests, and the server's dry run checks each one
+ * alone. It would miss a limit that they exceed only together. */
 #include "cli/directory/directory_int.h"
 #include "core/config/config.h"
 #include "core/limit/limit.h"

@@ -63,7 +63,7 @@ struct orderer {
     struct directory_command *run;
     struct plan_simulation state;
     VEC(struct planned_change *) waiting;
-    struct planned_change **taken; /* where the next scheduled change is stored in run->changes */
+    struct planned_change **taken; /* the next slot to fill in run->changes, in execution order */
     struct planned_change *group[CHANGES_MAX + 1];
     size_t n_group, pass;
     enum tolerance tolerance, reported;
@@ -87,8 +87,8 @@ static void watch(struct orderer *o, struct tracked *t, struct planned_change *c
     c->watches = t->watches = w;
 }
 
-/* Validates a value in the simulated state. Sets *next to the first pending change that can alter
- * the result, or to NULL. */
+/* Validates the config or flag `t` as if the changes ordered so far had been applied. Sets *next to
+ * the first remaining change that could alter the result, or to NULL. */
 static struct simulation_result evaluate(struct orderer *o, struct tracked *t,
                                          struct planned_change **next)
 {
@@ -102,9 +102,9 @@ static struct simulation_result evaluate(struct orderer *o, struct tracked *t,
     return e;
 }
 
-/* Rates how serious a value's validation errors are, by returning the strictest `enum tolerance`
- * level that allows them. Errors that the value already had are ignored, unless the current step
- * writes that value. */
+/* Returns the lowest `enum tolerance` level that allows the validation errors `e`, which a config
+ * or flag would have partway through the apply. Errors that it already had are ignored, unless the
+ * transaction being planned writes that config or flag. */
 static enum tolerance tolerance_for(const struct tracked *t, struct simulation_result e)
 {
     bool written = e.source && e.source->after && e.source->simulated && !e.source->ordered;
@@ -116,8 +116,9 @@ static enum tolerance tolerance_for(const struct tracked *t, struct simulation_r
 
 /* ---- groups ---- */
 
-/* Returns a pending change that may make the value `t` valid again, and so should join the
- * transaction that is being formed. Returns NULL if the value's errors, if any, are tolerated. */
+/* Returns a planned change that may fix the validation errors of the config or flag `t`, and so
+ * should be added to the current transaction. Returns NULL if `t` has no errors beyond those that
+ * o->tolerance allows. */
 static struct planned_change *find_needed(struct orderer *o, struct tracked *t)
 {
     struct planned_change *next;
@@ -132,10 +133,10 @@ static void join_group(struct orderer *o, struct planned_change *c, struct load 
     plan_simulate_or_undo_change(&o->state, c, true);
 }
 
-/* Tries to make the config or flag `t` valid again, by adding pending changes to the transaction
- * that is being formed (o->group). Returns false if `t` stays invalid or the transaction becomes
- * too large. It gives up early if it needs a change that could not be scheduled earlier in this
- * pass. */
+/* The transaction being assembled (o->group) may leave the config or flag `t` invalid. This adds
+ * further planned changes to the transaction until `t` is valid. Returns false if `t` stays invalid
+ * or the transaction becomes too large. It gives up early if it needs a change that already could
+ * not be scheduled in this pass. */
 static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, struct load *load)
 {
     for (struct planned_change *c; (c = find_needed(o, t)) != NULL;) {
@@ -148,7 +149,8 @@ static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, st
     return true;
 }
 
-/* Calls repair_value for each config or flag that the change `c` can affect; c->watches lists them.
+/* Checks each config or flag that the change `c` can affect (c->watches). If one would be invalid
+ * and `may_grow` is set, tries to fix it by adding other planned changes to the same transaction.
  * Returns false if one stays invalid. Those that were invalid move to the front of the list, so
  * that the next attempt to schedule `c` tests the likely failures first. */
 static bool repair_values(struct orderer *o, struct planned_change *c, bool may_grow,

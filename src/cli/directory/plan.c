@@ -303,9 +303,10 @@ static bool may_need_earlier_steps(const struct directory_command *r)
            r->http_status == 422;
 }
 
-/* Repeats the dry run of a step that may have failed only because earlier steps have not been
- * applied. This time it sends only the config changes that do not depend on an earlier step. If
- * `strictly` is set, it also leaves out each change that can affect the same value as another.
+/* Repeats a failed dry run of one transaction (`step`) with fewer changes. It may have failed only
+ * because the plan's earlier transactions are not applied yet, so this sends just the config
+ * changes that do not need them. If `strictly` is set, it also leaves out changes that can affect
+ * the same value as another change.
  *
  * Deletions are sent with force=true. Otherwise references to the deleted configs would fail the
  * request before the guards are checked. */
@@ -473,8 +474,9 @@ static int check_deletion_limits(const struct checker *k)
             !jdoc_get(jdoc_get(answer, "guard"), "max_deleted_percent"))
             continue;
         r->http_status = 0;
-        /* Forbid splitting a step later: each half could pass the guard's deletion limit although
-         * together they exceed it. */
+        /* A guard may limit the percentage of configs that one transaction deletes. So forbid
+         * splitting the plan's transactions any further: two halves could each pass the limit
+         * although together they exceed it. */
         r->keeps_steps = true;
         if (k->deleting_steps < 2)
             return EXIT_DONE;

@@ -1,5 +1,6 @@
-/* Checks that all steps of an apply fit into the quotas, since a dry run sees only one step. Warns
- * if their undo would exceed a quota or a guard's size limit. */
+/* Checks an apply as a whole against the quotas. An apply can take several requests, and the
+ * server's dry run checks only one at a time. Also warns if undoing a failed apply would exceed a
+ * quota or a guard's size limit. */
 #include "cli/directory/directory_int.h"
 #include "core/kv/kv.h"
 

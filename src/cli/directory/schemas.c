@@ -101,8 +101,9 @@ static bool stays_as_stored(const struct directory_command *r, const struct mana
            !directory_manages_object(r, x->kind, x->name);
 }
 
-/* Reads the stored configs that a schema covers. Returns false if some could not be read. If the
- * caller cannot list environments, only those named in the schema's dry run (`survey`) are read. */
+/* Reads the stored configs that the schema `name` covers. Returns false if some could not be read.
+ * `survey` is the server's result for a dry run of the schema. If the user cannot list
+ * environments, only the environments that its errors name are read. */
 static bool read_covered(struct directory_command *r, struct span name, const struct jdoc *survey,
                          struct directory_objects *out)
 {

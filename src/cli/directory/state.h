@@ -11,7 +11,7 @@ enum {
     FAULT_REFERENCE = 4,
     FAULT_CYCLE = 8,
     FAULT_RULE = 16,   /* a shared rule selects a variant that the flag does not define */
-    FAULT_SCHEMA = 32, /* the first of the bits for schema violations, one for each schema */
+    FAULT_SCHEMA = 32, /* FAULT_SCHEMA << i means that the value violates schema number i */
 };
 
 struct environment_node {

@@ -13,6 +13,7 @@ int secret_import(const struct options *o, struct arena *arena);
  * failure. */
 int flag_convert(const char *format, const json_t *file, const json_t *known_rules, json_t *flags,
                  json_t **shared);
-/* Removes and reports the flags that depend on a flag in `gone`. Returns their number. */
+/* `gone` holds the flags that are left out of the import. Removes the flags that depend on them
+ * from `flags` too, and reports each. Returns the number removed. */
 int flag_heirs(json_t *flags, json_t *gone);
 int flag_import(const struct options *o, struct arena *arena);

@@ -47,9 +47,9 @@ struct repository {
      * them all. Its form is index[profile][root][application][name]. `name` is a property name such
      * as "hosts[0].port", and `root` is its part before the first list index, "hosts". */
     json_t *index;
-    /* The properties that were set by documents with a profile condition. Keyed by application (or
-     * ANY), then by the property name before its first list index, such as "hosts" for
-     * "hosts[0].port". */
+    /* The properties that are set in a section of a Spring file that has
+     * "spring.config.activate.on-profile". The form is conditional[application or ANY][name], where
+     * `name` ends before the first list index: "hosts" for "hosts[0].port". */
     json_t *conditional;
     /* Keyed like `values`: the number of the document that set each property. See record_number. */
     json_t *numbers;
@@ -254,9 +254,9 @@ static void remove_overridden(json_t *properties, json_t *indexed, const char *n
         json_object_clear(indexed);
 }
 
-/* Removes the values that the property `name` overrides from every application of one Spring
- * profile. Used for a property that all applications share, because it overrides the value that
- * each application has set so far. */
+/* Call when the property `name` is set for all applications of a Spring profile. It takes
+ * precedence over what each application has set so far, so this removes the overridden values from
+ * every application. */
 static void remove_from_all(json_t *applications, json_t *holders, const char *name)
 {
     const char *application;
@@ -599,11 +599,12 @@ static void add_configs(struct import_session *h, const char *profile, const cha
     json_decref(slashed);
 }
 
-/* Adds the config "@on-profile", which maps properties to the number of the YAML or properties
- * document that set them. It lists only properties whose precedence depends on that number.
+/* Adds the config "@on-profile". A Spring file can hold several documents, and their order affects
+ * which value of a property wins. This config maps each property for which the order matters to the
+ * number of the document that set it.
  *
- * If the application has documents with a profile condition, the config is written to the
- * environment "default" even if it is empty. Its presence tells the /spring routes that such
+ * If any of the application's documents is limited to certain profiles, the config is written to
+ * the environment "default" even if it is empty. Its presence tells the /spring routes that such
  * documents exist. */
 static void add_numbers(struct repository *r, const char *profile, const char *application,
                         json_t *own)

@@ -67,7 +67,8 @@ size_t ca_signer_count(const struct ca_state *a);
 const struct ca_signer *ca_active_signer(const struct ca_state *a);
 struct ca_trust_bundle {
     struct span roots, revocations, issuers;
-    /* Issuers whose certificates can be renewed, including the retired issuer. */
+    /* The intermediate CAs, in PEM, whose certificates a service may present to get a renewal.
+     * Unlike `issuers`, this includes the CA that a rotation has retired. */
     struct span renewers;
     int64_t version; /* increases whenever the roots, revocation lists or issuers change */
 };
@@ -190,14 +191,16 @@ struct ca_serial_list ca_list_revoked_serials(const struct ca_state *a,
                                               const struct ca_region_records *regions,
                                               struct arena *arena);
 
-/* Removes obsolete entries from a region's CA record. A regional issuer is obsolete once the
- * all-region issuer that it belongs to is gone from `ca`. A revoked serial is obsolete once the
- * home region has stored it in `ca`. */
+/* Removes obsolete entries from one region's CA record, `regional`. The region has its own
+ * intermediate CA for each intermediate CA in the shared state `ca`, and drops its own once the
+ * shared one is gone. It drops a revoked certificate's serial number once the home region has
+ * copied that number to `ca`. */
 void ca_prune_obsolete_issuers_and_serials(const struct ca_state *ca,
                                            struct ca_region_record *regional);
-/* Updates this region's CA record from the shared CA state `ca` and the other regions' records.
- * Returns true if this region's waiting time for the current CA rotation step is over, but the step
- * is not marked as done yet. The step is done once the region's sidecars have received it. */
+/* Updates this region's progress in a CA rotation, from the shared CA state `ca` and the other
+ * regions' records. A rotation step is done here once its waiting time is over and this region's
+ * sidecars have received the change. Returns true if the waiting time is over but the step is not
+ * marked as done yet. */
 bool ca_update_local_region_rotation_state(const struct ca_state *ca,
                                            struct ca_region_records *regions, int64_t now_s);
 /* True if a rotation is waiting for this region. */

@@ -38,7 +38,7 @@ struct balance_table {
     /* The child tables of a table that splits traffic; such a table has no slots of its own. */
     struct balance_table *parts, *next_part;
     uint32_t part_share;
-    uint64_t shares; /* sum of all shares */
+    uint64_t shares; /* sum of the weights (shares) from which this table picks */
 };
 
 /* Hashes a number, so that similar inputs, such as user IDs, land far apart on the hash ring. */

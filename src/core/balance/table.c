@@ -49,8 +49,9 @@ static struct zones zone_multipliers(struct balance_target *const *targets, size
 
 static void make_alias(struct balance_table *t, struct alloc *alloc)
 {
-    /* left[i] is the part of slot i's share that has not been assigned yet. It is multiplied by the
-     * number of slots, so that an average slot has exactly t->shares. */
+    /* left[i] is how much of target i's weight has yet to be placed in the alias table. All weights
+     * are multiplied by the number of targets, so that their average is exactly t->shares, the sum
+     * of the original weights. */
     uint64_t *left = mem_alloc(alloc, t->n * sizeof(*left));
     uint32_t *work = mem_alloc(alloc, t->n * sizeof(*work));
     /* `work` holds two stacks: small shares from the front, large ones from the back. */

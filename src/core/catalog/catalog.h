@@ -191,12 +191,14 @@ struct catalog_instance {
     uint8_t n_checks;
     bool hidden;
     uint8_t
-        held; /* the highest enum catalog_status_delay_reason value among the instance's checks */
+        /* Why a check's status change is being delayed (enum catalog_status_delay_reason); the
+         * highest value among the checks. */
+        held;
     /* True if the instance has exactly one check, with the ID "service:<instance ID>". */
     bool plain;
-    /* True if the instance is known to have no name other than that of its service, so any Eureka
-     * VIP address in its record equals the service's name. Eureka's lists then need not parse the
-     * record to check the names. */
+    /* True if the instance's registered name and its Eureka VIP addresses (alternative lookup
+     * names) are all known to equal its service's name. Eureka lookups can then match the instance
+     * without parsing its registration. */
     bool has_only_service_name;
     struct catalog_check_timer *ttl; /* linked list of the timers of its checks */
     /* passing and warning are the load-balancing weights for those two statuses. */
@@ -692,14 +694,14 @@ struct catalog_probe_result {
     struct span check;
     enum catalog_status status;
     struct span output;
-    /* If too many instances are unresponsive at once, a second member must confirm this failure,
-     * and this is its ID. 0 if the result counts without confirmation. */
+    /* The ID of another member that must confirm this failed probe, or 0 if no confirmation is
+     * needed. It is needed when too many instances are unresponsive at once. */
     uint64_t second;
     bool damps; /* true if the recovery of a flapping check may be delayed */
     /* If not empty, this is the store key that assigns probes to members. The transaction commits
      * only if that key still has the revision `assigned`. */
     struct span assignment;
-    int64_t assigned; /* the expected revision of the assignment key */
+    int64_t assigned; /* the revision that the key `assignment` must still have */
 };
 /* Builds the transaction that stores a probe result. The check's status changes only once enough
  * consecutive results agree (see `failures`, `warnings` and `successes` in struct
@@ -807,7 +809,7 @@ void catalog_build_purge_tombstones_txn(const struct catalog_write_context *cont
                                         struct txn *out);
 /* Adds a write to the transaction for each namespace whose stored service list hash is outdated. */
 void catalog_add_service_list_hash_updates(struct catalog *c, struct txn *out);
-/* Provisional writes can leave this member with a higher blocking-query index than the other
- * members. Adds writes to the empty transaction `out` that make the indexes equal again. Call it
- * periodically. */
+/* Adds writes to the empty transaction `out` that make X-Consul-Index equal on all members again.
+ * Registry writes that this member accepted without a quorum can leave its index higher than
+ * theirs. Call it periodically. */
 void catalog_build_txn_to_sync_consul_indexes(struct catalog *c, struct txn *out);

@@ -21,12 +21,15 @@ enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_p
 /* The JSON prefix of a value that was accepted without a quorum and committed later. The field
  * holds the milliseconds from the client's request to the commit. */
 #define CATALOG_LATE "{\"late_ms\":"
-/* Used instead of CATALOG_LATE for a write that only edited checks. The separate field keeps such a
- * write from counting as a newer registration when conflicts are resolved. */
+/* The JSON prefix of a health check edit that was accepted without a quorum and committed later. As
+ * in CATALOG_LATE, the field holds the delay in milliseconds. Its name differs, so that conflict
+ * resolution does not mistake the edit for a newer registration. */
 #define CATALOG_CHECK_LATE "{\"check_late_ms\":"
 #define CATALOG_AGE_MS_MAX (INT64_C(1) << 48)
-/* Returns the commit delay in a stored value's first field, "late_ms" or "check_late_ms", or 0 if
- * it has neither. Sets *rest to the remaining JSON fields and the closing brace. */
+/* Returns the time from a client's request to its commit, for a value that was accepted without a
+ * quorum and committed later. That time is the value's first JSON field, "late_ms" or
+ * "check_late_ms". Returns 0 if it has neither. Sets *rest to the remaining fields and the closing
+ * brace. */
 int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest);
 /* Compares two values, ignoring "late_ms" and "check_late_ms" in the stored one. */
 bool catalog_values_equal_ignoring_delay_fields(struct span stored, struct span value);
@@ -246,7 +249,8 @@ bool catalog_address_from_node_name(struct span name,
                                     struct catalog_address *out); /* parses "ip-10-0-0-5" */
 /* Returns NULL if the namespace is unknown. */
 const struct catalog_ns *catalog_find_namespace(const struct catalog *c, struct span name);
-/* Finds an agent by its address, or returns NULL. ns must already be escaped as in keys. */
+/* Finds an agent by its address, or returns NULL. `escaped_ns` is the agent's namespace, escaped as
+ * it is in store keys. */
 const struct catalog_agent *catalog_find_agent_in_escaped_ns(const struct catalog *c,
                                                              struct span escaped_ns,
                                                              struct span address);

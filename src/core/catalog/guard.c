@@ -30,7 +30,8 @@ struct catalog_mass_failure_guard *catalog_mass_failure_guard_open(struct alloc 
     return g;
 }
 
-/* Frees the bursts whose last timeout was before before_ms. */
+/* Frees the per-service records of health check timeouts, for services whose last timeout was
+ * before before_ms. */
 static void end_bursts(struct catalog_mass_failure_guard *g, int64_t before_ms)
 {
     for (struct burst **at = &g->first, *b; (b = *at) != NULL;) {
@@ -71,8 +72,9 @@ static bool failed_since(const struct catalog_instance *i, int64_t since_ms, str
     return false;
 }
 
-/* Initializes the counts of a burst of timeouts from the failures that were stored recently,
- * because a new leader does not have the old leader's counts. */
+/* Initializes `b`, which counts the instances of service `s` that fail during a series of health
+ * check timeouts. Failures stored in the last BURST_MS are included, because a new leader does not
+ * have the old leader's counts. */
 static void count_recent_failures(struct catalog_mass_failure_guard *g,
                                   const struct catalog_service *s, int64_t wall_ms, struct burst *b)
 {

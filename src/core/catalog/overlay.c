@@ -1,19 +1,21 @@
-/* The overlay holds uncommitted values (shadows). The index and the functions that build write
- * transactions see them in place of the store's values.
+/* The overlay holds service registry values that were accepted without a quorum and are not
+ * committed yet. The code calls them shadows, because the catalog's index and its transaction
+ * builders see them instead of the stored values.
  *
- * A transaction that was built from an uncommitted value must never commit. To ensure that, it
- * compares against a revision that no key can have. */
+ * A transaction that was built from such a value must never commit. To ensure that, it compares
+ * against a revision that no key can have. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/catalog/catalog_int.h"
 
-/* Tracks the blocking-query index of a service, or of a whole namespace, while its responses
- * include uncommitted writes. `shadows` is the number of uncommitted values. */
+/* Tracks the X-Consul-Index of a service or namespace while its responses include writes that were
+ * accepted without a quorum. `shadows` is the number of such uncommitted values. */
 struct mark {
     size_t shadows;
     uint64_t index;   /* the blocking-query index when the uncommitted values last changed */
     int64_t revision; /* the namespace's newest revision at the last uncommitted write */
-    /* Number of uncommitted values removed since the last uncommitted write, up to REMOVALS_MAX. */
+    /* How many uncommitted values have been removed since one was last written, up to REMOVALS_MAX.
+     * It is added to the blocking-query index, so that a removal raises the index too. */
     uint8_t removals;
 };
 
@@ -90,14 +92,13 @@ static uint64_t mark_key(struct span ns, struct span service)
     return catalog_stable_hash(service, catalog_stable_hash(ns, ns.len));
 }
 
-/* Returns the blocking-query index (X-Consul-Index) of a response that has this revision and
- * includes uncommitted values.
+/* Returns the X-Consul-Index of a response that combines committed data at `revision` with
+ * uncommitted writes, which were accepted without a quorum.
  *
- * A committed revision R normally has index(R) = R << INDEX_SHIFT. If R was committed after the
- * last uncommitted write, the result lies between index(R - 1) and index(R). It must exceed index(R
- * - 1), because a client may have received that index from another member for an older response. It
- * stays below index(R), so that the index rises again when the last uncommitted value is
- * removed. */
+ * A revision R normally has index(R) = R << INDEX_SHIFT. If R was committed after the last
+ * uncommitted write, the result lies between index(R-1) and index(R). It must exceed index(R-1),
+ * which another member may have given the client for older data. It stays below index(R), so that
+ * the index rises again once no uncommitted write remains. */
 static uint64_t mark_index(const struct mark *m, int64_t revision)
 {
     if (revision <= m->revision)
@@ -147,9 +148,9 @@ static void mark(struct catalog *c, struct span key, int more)
     if (more >= 0 && c->overlay.index < lowest)
         c->overlay.index = lowest;
     c->overlay.index++;
-    /* Update two blocking-query indexes: the namespace's (i = 0) and then the service's. The
-     * namespace's index is saved in `highest`, because services can report it too. They do so while
-     * a host's own checks or maintenance are uncommitted, and their indexes must not fall
+    /* Update the X-Consul-Index of the namespace (i = 0), and then that of the service. While a
+     * host's own checks or maintenance mode are uncommitted, service queries return the namespace's
+     * index. So save that index in `highest`: those queries must not return a lower one
      * afterwards. */
     uint64_t highest = 0;
     for (int i = 0; i < 2; i++) {
@@ -171,8 +172,8 @@ static void mark(struct catalog *c, struct span key, int more)
     }
 }
 
-/* Returns the key in overlay.marks for a service, or for the whole namespace if the service is
- * empty. */
+/* Returns the hash key under which the map overlay.marks tracks the blocking-query index of a
+ * service with uncommitted changes. An empty `service` stands for the whole namespace. */
 static uint64_t query_key(const struct catalog_ns *in, struct span service)
 {
     uint8_t bytes[3 * CATALOG_NAME_MAX];
@@ -196,12 +197,13 @@ uint64_t catalog_blocking_query_index_if_provisional(const struct catalog *c, st
     return mark_index(m, service.len ? catalog_service_revision(c, ns, service) : in->newest);
 }
 
-/* Returns the lowest blocking-query index that a response with this revision may report. That is
- * the saved minimum f->index, plus 1 for each revision committed since it was saved.
+/* Returns the lowest X-Consul-Index that a response at this revision may report: the saved minimum
+ * f->index, plus 1 for each revision committed since it was saved.
  *
- * The increment matters after more than 255 uncommitted changes. A commit normally raises the index
- * by only 256, so the next commits would stay below f->index. The reported index would then not
- * change, and blocking queries would not wake. */
+ * The index is normally the revision times 256, and each write accepted without a quorum raises it
+ * further. After more than 255 such writes, f->index is above the normal index of the next
+ * revisions. Without the added 1, their commits would not change the reported index, and blocking
+ * queries would not wake. */
 static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 {
     return f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
@@ -233,9 +235,9 @@ static bool floor_is_ahead(const struct index_floor *f, int64_t revision)
     return floor_index(f, revision) > (uint64_t)revision << INDEX_SHIFT;
 }
 
-/* Returns the lowest revision that queries about `service` report. If `service` is ALL_SERVICES,
- * the result is for namespace-wide queries, except the list of services. If `service` is empty, the
- * result is a lower limit that holds for every service. */
+/* Returns the lowest revision from which a blocking query on `service` can derive its
+ * X-Consul-Index. ALL_SERVICES stands for the queries on the whole namespace, except the list of
+ * services. An empty `service` gives a lower limit that holds for every service. */
 static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
 {
     if (span_equal(service, ALL_SERVICES))
@@ -257,9 +259,9 @@ void catalog_build_txn_to_sync_consul_indexes(struct catalog *c, struct txn *out
         if (map_get(&c->overlay.marks, mark_key(ns, ALL_SERVICES)))
             continue;
         const struct catalog_ns *in = catalog_find_or_add_namespace(c, ns);
-        /* Raise the blocking-query index of the list of services on all members. That index comes
-         * from the revision of the key that stores the list's hash, so write that key again with
-         * the same value. If the stored hash is outdated, the leader corrects it later. */
+        /* Raise X-Consul-Index for the list of services on all members. That index is the revision
+         * of the key that stores a hash of the list, so rewrite that key with its current value. If
+         * the hash is outdated, the leader corrects it later. */
         if (span_equal(service, ALL_SERVICES) && floor_is_ahead(f, in->list))
             catalog_add_service_list_hash_to_txn(in, in->told, out);
         if (floor_is_ahead(f, lowest_revision(in, service)))

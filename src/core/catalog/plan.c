@@ -231,7 +231,8 @@ static enum err remove_adopted_checks(const struct catalog_write_context *x,
 
 /* ---- planning functions ---- */
 
-/* Deregisters the agent's instances that have the same ID under other services. */
+/* Deregisters every instance on this host that has the instance ID `id` but belongs to a service
+ * other than `service`. */
 static enum err deregister_duplicates(const struct catalog_write_context *x, struct span service,
                                       struct span id, struct txn *p)
 {

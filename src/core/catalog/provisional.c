@@ -146,12 +146,13 @@ static bool may_replace(const struct provisional *p, const struct provisional_en
            !(e->op == CATALOG_REGISTER && e->names_service && !old->names_service);
 }
 
-/* Removes the instance's older pending writes that the write at index `at` makes unnecessary.
+/* Removes an instance's older uncommitted writes that the write at index `at` makes unnecessary.
+ * The same client's first registration is kept, because its later writes need the instance to
+ * exist.
  *
- * The caller's first registration is kept, because later writes need the instance to exist. If the
- * write at `at` is a deregistration that names its service, the last registration that names no
- * service is kept too. That registration may have taken over the instance ID from another service,
- * and the deregistration alone would leave the other service's instance in place. */
+ * A deregistration that is limited to a named service also keeps the last registration that has no
+ * such limit. That registration may have moved the instance ID from service A to B. Without it,
+ * deregistering from B would leave A's instance in place. */
 static void supersede(struct provisional *p, struct provisional_instance_writes *g, size_t at)
 {
     const struct provisional_entry *e = g->entries.items[at];
@@ -181,9 +182,9 @@ static bool is_full(const struct provisional *p, const struct provisional_instan
     return p->stats.entries >= PROVISIONAL_ENTRIES_MAX || p->stats.bytes >= PROVISIONAL_BYTES_MAX;
 }
 
-/* True if this member already has a copy of the pending write `head`. The exception is when our
- * copy has only an estimate of when the write was accepted, and `head` has the exact time. Our copy
- * is then removed and the result is false, so that the caller stores `head` instead. */
+/* True if this member already has a copy of `head`, a registry write that was accepted without a
+ * quorum. If our copy has only an estimate of when the write was accepted, and `head` has the exact
+ * time, this removes our copy and returns false. The caller then stores `head` instead. */
 static bool is_known(struct provisional *p, struct provisional_instance_writes *g,
                      const struct provisional_entry *head)
 {

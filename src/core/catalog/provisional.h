@@ -52,8 +52,9 @@ struct provisional_origin {
     /* When this member accepted the write, on the monotonic clock
      * (provisional_context.clock_ms). */
     int64_t accepted_ms;
-    /* If this write was also proposed to Raft, `stamp` is the wall clock time in the proposed
-     * command. It is used to recognize the write if that proposal commits. Otherwise it is 0. */
+    /* A write that was accepted without a quorum may also have been proposed to Raft. `stamp` is
+     * then the wall clock time in that proposal, which identifies the write if the proposal
+     * commits. It is 0 if there was no proposal. */
     int64_t stamp;
     /* True to store two more facts with the pending write: `credential`, and whether the client's
      * request included the service name. Set this only from cluster version MACHINE_LEVEL_CALLERS
@@ -79,16 +80,19 @@ void provisional_record_leaderless_probe_result(struct provisional *p,
 
 /* ---- tracking the committed state ---- */
 
-/* Updates the pending writes after a commit; call it after catalog_apply_kv_changes. just_committed
- * is false during log replay. For each committed write that this member accepted, appends to
- * `write_ages_out` how long ago it was accepted. The caller sends that to the other members. */
+/* Updates the writes that were accepted without a quorum, to account for the committed `changes`.
+ * Call it after catalog_apply_kv_changes. `just_committed` is false during log replay.
+ *
+ * For each committed write that this member received from a client, appends the time since then to
+ * `write_ages_out`. The caller sends these times to the other members. */
 void provisional_update_writes_after_commit(struct provisional *p, const struct kv_change *changes,
                                             size_t n, bool just_committed,
                                             struct buf *write_ages_out);
 void provisional_reset_overlay_for_catalog_rebuild(
     struct provisional *p); /* call after catalog_begin_rebuild */
-/* Updates the catalog to show the pending writes. Drops all local probe results if there is a
- * leader. */
+/* Updates the catalog to show the writes that were accepted without a quorum and are not committed
+ * yet. If `has_leader` is set, drops the health check results that this member has recorded only
+ * locally. */
 void provisional_refresh_overlay(struct provisional *p, bool has_leader);
 
 /* ---- encoding of entries, for the journal and for other members ---- */
@@ -97,16 +101,18 @@ void provisional_refresh_overlay(struct provisional *p, bool has_leader);
  * Returns the value of `after_sequence` for the next call. */
 uint64_t provisional_encode_pending_writes(const struct provisional *p, uint64_t after_sequence,
                                            size_t max_bytes, struct buf *out);
-/* Decodes the entries in `in`, and adds those that this member does not have yet. `since_ms` is the
- * time that has passed since they were encoded. Set `estimated` if that time was measured with a
- * wall clock. On ERR_CORRUPT or ERR_JOURNAL_FULL, the entries before the error are kept. */
+/* Decodes a list of writes that were accepted without a quorum, and adds those that this member
+ * lacks. Each write stores its age, to which `since_ms`, the time since the list was encoded, is
+ * added. Set `estimated` if `since_ms` was measured with a wall clock. On ERR_CORRUPT or
+ * ERR_JOURNAL_FULL, the writes before the error are kept. */
 enum err provisional_load_entries(struct provisional *p, struct span in, int64_t since_ms,
                                   bool estimated) MUST_CHECK;
 
 /* ---- ages of committed versions: how long ago the client write behind each was accepted ---- */
 
-/* Records the time at which a client's write was accepted, once the write has committed or turned
- * out to change nothing. If out is not NULL, appends the write's age for other members. */
+/* Records when a client's registry write was accepted, so that it can be ordered against writes
+ * accepted without a quorum. Call it once the write has committed or turned out to change nothing.
+ * If `write_ages_out` is not NULL, appends a report of the write's age for the other members. */
 void provisional_record_when_write_was_accepted(struct provisional *p, enum catalog_op op,
                                                 const struct catalog_key_parts *key_parts,
                                                 int64_t accepted_ms, struct buf *write_ages_out);
@@ -125,9 +131,10 @@ void provisional_record_when_check_was_edited(struct provisional *p, const struc
  * and this order ensures that the check sees every revocation that was acknowledged before the
  * write was accepted. */
 void provisional_limit_merge_to_existing_writes(struct provisional *p);
-/* Selects the next batch of pending writes to merge, and appends a request for the other members to
- * `peer_request`. The request names the committed writes that may conflict with the batch, and asks
- * how long ago each was accepted. */
+/* Starts committing the next batch of registry writes that were accepted without a quorum.
+ * Resolving their conflicts with committed writes requires knowing which came later. So this
+ * appends a request to `peer_request`, which asks the other members how long ago they accepted each
+ * possibly conflicting write. */
 void provisional_begin_merge(struct provisional *p, struct buf *peer_request);
 void provisional_encode_write_ages_for_peer(const struct provisional *p, struct span request,
                                             struct buf *out);
@@ -141,11 +148,14 @@ void provisional_record_write_ages_from_peer(struct provisional *p, struct span 
 
 struct provisional_merge {
     struct span group, author;
-    uint64_t newest; /* the merge covers the instance's pending writes up to this sequence number */
+    /* sequence number of the instance's last uncommitted write that `txn` covers */
+    uint64_t newest;
     size_t losers;
     struct txn txn; /* has no operations if nothing needs to be written */
 };
-/* A key that the merge would write on behalf of a client. */
+/* The input for checking permissions again before committing a write that was accepted without a
+ * quorum. `author` is the user who sent the write, and `key` is a store key that it would
+ * change. */
 struct provisional_access {
     struct span author, credential, key;
     int64_t accepted_wall_ms;
@@ -153,7 +163,8 @@ struct provisional_access {
 struct provisional_authorizer {
     void *context;
     enum err (*authorize)(void *context, const struct provisional_access *a);
-    /* Called once for each entry that is dropped because `authorize` returned the error e. */
+    /* Called once for each write that was accepted without a quorum and is now dropped, because
+     * `authorize` refused it with the error `e`. */
     void (*dropped)(void *context, const struct provisional_access *a, enum err e);
 };
 /* Builds the transaction that merges the next instance's pending writes in the current batch.
@@ -161,6 +172,7 @@ struct provisional_authorizer {
 bool provisional_build_next_merge_txn(struct provisional *p,
                                       const struct provisional_authorizer *authorizer,
                                       struct arena *arena, struct provisional_merge *out);
-/* Removes the merged entries. Call it after the transaction was applied, or if it was empty. */
+/* Forgets an instance's writes that were accepted without a quorum, up to `up_to_sequence`. Call it
+ * once the transaction that commits them was applied, or turned out to be empty. */
 void provisional_remove_merged_writes(struct provisional *p, struct span instance_key,
                                       uint64_t up_to_sequence);

@@ -1,12 +1,13 @@
-/* Tracks when the client write behind each committed version was accepted, to resolve conflicts
- * with provisional writes.
+/* Tracks when each committed service registry write was accepted from its client. If it conflicts
+ * with a write that was accepted without a quorum (a provisional write), the one accepted later
+ * wins.
  *
  * Only the member that accepted a write knows the exact time. The others estimate it when they
  * apply the write, as the current time minus the delay stored in the value (late_ms). The estimate
  * can be too late, because a proposal may commit long after it was made.
  *
- * A write that changes nothing creates no new version. The member that accepted it advances the
- * existing version's time instead. */
+ * A write that changes nothing creates no new version of its key. The member that accepted it
+ * advances the existing version's time instead. */
 #include "base/take.h"
 #include "core/catalog/provisional_int.h"
 
@@ -263,9 +264,10 @@ bool provisional_only_health_checks_changed(struct provisional *p, const struct 
     return same;
 }
 
-/* A write that was accepted provisionally may still commit through its original Raft proposal. If
- * version `v` is such a commit, this removes the write from the pending list. Later pending writes
- * to the same key are marked as having seen `v`, so that they do not conflict with it. */
+/* A registry write whose Raft proposal got no quorum in time is kept as a pending write, but the
+ * proposal may still commit. If the key version `v` is such a commit, this removes the pending
+ * write. Later pending writes to the same key are marked as having seen `v`, so that they do not
+ * conflict with it. */
 static void match_own_proposal(struct provisional *p, struct provisional_instance_writes *g,
                                const struct kv_version *v, struct provisional_write_time *a)
 {
@@ -289,10 +291,12 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
     p->stats.merges++;
 }
 
-/* A write becomes provisional when its Raft proposal takes too long, but that proposal can still
- * commit. `v` is the result of such a late commit. If it changed the instance's stored health
- * status, the provisional check updates that followed the write would seem to conflict with it.
- * This function prevents that, by recording that those updates are based on `v`. */
+/* If a registry write's Raft proposal takes too long, the member accepts the write locally, without
+ * a quorum. The proposal can still commit later, and `v` is the version that it then wrote.
+ *
+ * Check updates that were accepted locally in the meantime come after that write. But if the commit
+ * changed the instance's stored health, they would seem to conflict with it. To prevent that, this
+ * records that they are based on `v`. */
 static void rebase_check_updates(struct provisional *p, struct provisional_instance_writes *g,
                                  const struct kv_version *v, const struct catalog_key_parts *at)
 {

@@ -98,7 +98,8 @@ provisional_key_parts_with_committed_service(struct provisional *p,
     const struct catalog_instance *const *all = NULL;
     size_t n = a ? catalog_find_instances_by_id(a, key_parts.id, &all) : 0;
     for (size_t i = 0; i < n; i++) {
-        /* Copy the name, because a change to the uncommitted values can free the service. */
+        /* Copy the service's name, because the catalog can free the service when an uncommitted
+         * write is applied or dropped. */
         struct span service = arena_copy(&p->scratch, all[i]->service->key);
         struct catalog_key_parts other = { key_parts.ns, service, key_parts.agent, key_parts.id };
         const struct kv_version *v = committed(p, CATALOG_REGISTER, &other);
@@ -108,9 +109,10 @@ provisional_key_parts_with_committed_service(struct provisional *p,
     return key_parts;
 }
 
-/* True if a tombstone in the record's history is a real deregistration, which cancels the pending
- * write `e`. For a service instance it always is. A host's record, however, also gets a tombstone
- * when its last check or its maintenance is removed, and that must not cancel unrelated writes. */
+/* True if the deletion of the catalog record `before` was a real deregistration. That cancels `e`,
+ * a write that was accepted without a quorum. For a service instance, every deletion counts. But a
+ * node's record is also deleted when its last check or its maintenance mode is removed, and that
+ * must not cancel unrelated writes. */
 static bool is_deregistration(const struct provisional_entry *e, const struct catalog_key_parts *at,
                               const struct catalog_record *before)
 {
@@ -131,20 +133,20 @@ provisional_read_instance_history(struct provisional *p, const struct provisiona
                               &(struct catalog_health){ .hidden = false });
     h.health_changed = health && health->mod_revision != e->seen;
     for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++, v = before) {
-        /* Step back to the version of the registration before `v`. If the instance has changed its
-         * service name, its history spans two keys, and `own` is the last version under the old
-         * name.
+        /* Find the version of the registration before `v`. The service name is part of the key, so
+         * an instance that moved from "web" to "api" has history under both keys. `own` is then the
+         * last version under "web", a tombstone.
          *
-         * If `own` and `v` have the same revision, that write was the rename, so continue with the
-         * version before `own`. If `v` is the first version of its key and `own` is older, continue
-         * with `own`, which is the old name's tombstone. */
+         * If `v` has the same revision as that tombstone, `v` was the rename, so continue with the
+         * version before the tombstone. If `v` is the first version under "api" and the tombstone
+         * is older, continue with the tombstone. */
         before = previous_version(p, own && own->mod_revision == v->mod_revision ? own : v);
         if (!before && own && own->mod_revision < v->mod_revision)
             before = own;
-        /* If the pending write `e` is a registration, stop at the first committed version that
-         * changed more than health checks. Conflict resolution has already decided that `e` wins
-         * over that version. So the version must not count as newer than `e`, whatever its
-         * timestamp says. */
+        /* This loop goes from the newest committed version to the oldest, looking for changes made
+         * after the uncommitted write `e`. If `e` is a registration, stop at the first version that
+         * changed more than health checks. `e` has already won its conflict with that version, so
+         * the version counts as older whatever its timestamp says. */
         if (e->op == CATALOG_REGISTER && !provisional_only_health_checks_changed(p, before, v))
             break;
         if (!provisional_is_stored_version_newer(p, v, e))

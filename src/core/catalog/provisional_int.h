@@ -27,7 +27,8 @@ struct provisional_entry {
     /* True if accepted_ms is only an estimate from the wall clock, because of a restart. */
     bool estimated;
     bool verdict;
-    /* True if the client named the instance's service (see struct provisional_write). */
+    /* True if the client's request gave the service name as well as the instance ID (see struct
+     * provisional_write). */
     bool names_service;
     /* For a local probe result: consecutive failures that have not changed the status yet. */
     uint16_t failures;
@@ -49,8 +50,9 @@ struct provisional_instance_writes {
     VEC(struct provisional_entry *) entries; /* oldest first */
     struct catalog_overlay_entry *shadows;
     int64_t alive_ms;   /* time of the last heartbeat or passed check */
-    /* When the pending registration began to wait for a heartbeat, as proof that its instance is
-     * still alive. PROVISIONAL_NEVER if no wait has begun. */
+    /* A registration that was accepted without a quorum may need a heartbeat before it is
+     * committed, to prove that the instance is still alive. This is when that wait began, or
+     * PROVISIONAL_NEVER. */
     int64_t waiting_ms;
     /* Wall clock time and monotonic time at which the last merge transaction was built. */
     int64_t merge_stamp, merged_ms;
@@ -74,11 +76,12 @@ struct provisional {
     struct map arrivals;
     struct buf round; /* names of the groups (one per instance) in the current batch of merges */
     size_t round_at;
-    uint64_t round_newest; /* the batch covers the entries up to this sequence number */
+    /* Sequence number of the newest pending write in the batch that is being committed. */
+    uint64_t round_newest;
     /* Set only while a merge transaction is being built. */
     const struct provisional_authorizer *authorizer;
-    /* The first entry that the authorizer refused while the merge transaction was being built.
-     * `entry` is NULL if it refused none. */
+    /* The first pending write that failed its permission check while the transaction to commit it
+     * was being built. `entry` is NULL if none failed. */
     struct {
         const struct provisional_entry *entry;
         struct provisional_access access;
@@ -97,7 +100,8 @@ enum err provisional_insert_entry(struct provisional *p, struct provisional_entr
                                   struct span body) MUST_CHECK;
 void provisional_remove_entry(struct provisional *p, struct provisional_instance_writes *writes,
                               size_t index);
-/* Updates the catalog to show one instance's pending writes. Frees the group if it has none. */
+/* Updates the catalog to show one instance's writes that were accepted without a quorum. Frees
+ * `writes` if it is empty. */
 void provisional_refresh_instance_overlay(struct provisional *p,
                                           struct provisional_instance_writes *writes);
 /* Returns the store key that an operation writes, and on which it may conflict with a committed
@@ -152,8 +156,9 @@ struct provisional_history {
     struct catalog_record record; /* as committed now, with statuses; empty if there is none */
     const struct provisional_edit *edits;
     bool deregistered;
-    /* True if the health key was written after the pending write was accepted. Meaningful only if
-     * that write is a check update. */
+    /* True if the instance's stored check statuses were written after a member accepted the
+     * uncommitted write that is being examined. Meaningful only if that write updates a check's
+     * status. */
     bool health_changed;
 };
 struct provisional_history
@@ -179,12 +184,13 @@ int64_t provisional_entry_accepted_at_unix_ms(const struct provisional *p,
 bool provisional_is_stored_version_newer(const struct provisional *p, const struct kv_version *v,
                                          const struct provisional_entry *e);
 
-/* Applies one instance's pending writes to the catalog's overlay. If merging is set, applies only
- * the writes that win against the committed state. */
+/* Applies one instance's uncommitted writes on top of the committed catalog, in memory. If
+ * `only_winning_writes` is set, skips those that lose a conflict with a committed write. */
 void provisional_replay_writes_into_overlay(struct provisional *p,
                                             struct provisional_instance_writes *writes,
                                             bool only_winning_writes);
-/* True if the instance's pending writes can be merged now; false while they wait for a heartbeat or
- * a passed check. */
+/* True if the instance's writes that were accepted without a quorum can be committed or dropped
+ * now. False while they wait for a heartbeat or a passing check to show that the instance is still
+ * alive. */
 bool provisional_is_ready_to_merge(const struct provisional *p,
                                    const struct provisional_instance_writes *writes);

@@ -22,8 +22,9 @@ static bool was_written_later(const struct provisional *p, struct span key,
                                       : at_ms > e->accepted_ms;
 }
 
-/* True if e is a pending registration, and all later committed writes to its record only edited
- * checks. Such edits update the record's timestamp, but do not override a registration. */
+/* True if `e` is an uncommitted registration, and the writes to `key` that were committed since
+ * then only edited health checks. Such edits make the stored registration look newer than `e`, but
+ * must not cause `e` to be dropped. */
 static bool has_only_later_check_edits(struct provisional *p, struct span key,
                                        const struct provisional_entry *e)
 {
@@ -44,9 +45,10 @@ static int64_t last_activity_ms(const struct provisional_instance_writes *g)
     return last;
 }
 
-/* Decides whether to merge a pending registration whose instance may have died since. It is merged
- * if the instance was active recently. Otherwise it waits for a heartbeat, and is dropped if none
- * comes. A new client write also counts as activity, so the wait never delays one. */
+/* Decides whether to commit a registration that was accepted without a quorum, given that its
+ * instance may have died since. It is committed if the instance was active recently. Otherwise it
+ * waits for a heartbeat, and is dropped if none comes. A new write from the client also counts as
+ * activity, so the wait never delays such a write. */
 static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
                                                const struct provisional_instance_writes *g,
                                                const struct provisional_entry *e)
@@ -95,8 +97,8 @@ static bool is_check_edit(const struct provisional_entry *e)
     return e->op == CATALOG_CHECK_ADD || e->op == CATALOG_CHECK_REMOVE;
 }
 
-/* True if a pending write before `e` registered the same instance or added a check to it, but lost
- * its conflict with a committed write. */
+/* `g` lists one instance's uncommitted writes. Returns true if a registration or an added health
+ * check precedes `e` there, and is being dropped because it lost to a committed write. */
 static bool follows_lost_definition(const struct provisional_instance_writes *g,
                                     const struct provisional_entry *e)
 {
@@ -128,9 +130,10 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
         return h.deregistered || provisional_history_has_health_check_edit(&h, id);
-    /* Drop a pending status update if its check has since been removed or redefined. Only the
-     * registration's history shows that. The health key does not, because a redefined check gets
-     * its initial status without a write to that key. */
+    /* Drop an uncommitted status update if its health check has since been removed or redefined.
+     * Look for that in the past versions of the instance's registration. The key that stores the
+     * check results would not show it, because redefining a check resets its status without writing
+     * that key. */
     if ((h.deregistered && !registered) ||
         (provisional_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
         return true;
@@ -156,10 +159,10 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_instan
     return c && age_ms < c->ttl_ms && age_ms < CATALOG_TOMBSTONE_MS;
 }
 
-/* True if `e` is a pending update of a check's status that must be dropped, for one of three
- * reasons. A later update reported another status. Or `e` is too old. Or the instance was
- * registered again after `e` and its health key has changed, so that the status may have been
- * reset. is_outdated handles the other conflicts. */
+/* True if `e` is an uncommitted update of a health check's status that must be dropped. It must if
+ * a later update reported another status, or if `e` is too old. It also must if, since `e`, the
+ * instance was registered again and its stored statuses have changed, because the registration may
+ * have reset the status. is_outdated handles the other conflicts. */
 static bool is_stale_update(struct provisional *p, const struct provisional_instance_writes *g,
                             const struct provisional_entry *e, const struct provisional_write *b,
                             bool registered)
@@ -178,9 +181,12 @@ static bool is_stale_update(struct provisional *p, const struct provisional_inst
     return !is_within_ttl(p, g, e, b) || was_written_later(p, record, e);
 }
 
-/* Decides for each of an instance's pending writes whether it wins against the committed state.
- * Returns true if the merge must wait for a heartbeat. Before the merge the decision is tentative,
- * so a pending write stays visible in the catalog unless it is certain to lose. */
+/* Decides which of an instance's writes that were accepted without a quorum win against the
+ * committed state. Returns true if committing them must wait for a heartbeat that shows that the
+ * instance is still alive.
+ *
+ * If `merging` is false, the decision only selects what the catalog shows for now, so a write stays
+ * visible unless it is certain to lose. */
 static bool decide(struct provisional *p, struct provisional_instance_writes *g, bool merging)
 {
     bool registered = false, waits = false, sure;
@@ -238,8 +244,9 @@ static void authorize(struct provisional *p, const struct provisional_entry *e,
         p->refused.entry = e;
 }
 
-/* Authorizes the keys that `e` writes in the current state. They can differ from those that it
- * wrote when it was accepted, for example if its instance ID now belongs to another service. */
+/* Checks that the user who sent the uncommitted write `e` may change every key in `t`, the
+ * transaction that will commit it. These keys can differ from those checked when `e` was accepted,
+ * for example if its instance ID now belongs to another service. */
 static void authorize_txn(struct provisional *p, const struct provisional_entry *e,
                           const struct provisional_write *b, const struct txn *t)
 {
@@ -278,8 +285,8 @@ static int64_t delay_ms(const struct provisional *p, int64_t accepted_wall_ms)
     return p->now.wall_ms > accepted_wall_ms ? p->now.wall_ms - accepted_wall_ms : 1;
 }
 
-/* Stores the transaction's writes as uncommitted values in the catalog. Skips keys that belong to
- * an instance other than g's. */
+/* Makes the writes of `t` visible in this member's catalog without committing them. Skips keys that
+ * do not belong to the service instance w->id. */
 static void apply_to_overlay(struct provisional *p, struct provisional_instance_writes *g,
                              const struct catalog_write_context *x, const struct catalog_write *w,
                              const struct txn *t)
@@ -301,9 +308,9 @@ static void apply_to_overlay(struct provisional *p, struct provisional_instance_
     }
 }
 
-/* Rewrites `key` for the pending write `e`, which has won its conflict. The key is written even if
- * its value is unchanged, so that older pending writes on other members see a newer write and
- * lose. */
+/* Writes `key` on behalf of `e`, a registry write that was accepted without a quorum and has won
+ * against the committed writes. The key is written even if its value stays the same. Other members
+ * may hold older uncommitted writes to it, and those must find a newer write and lose. */
 static void rewrite_winner(struct provisional *p, struct provisional_instance_writes *g,
                            const struct catalog_write_context *x, const struct provisional_entry *e,
                            struct span key)
@@ -327,12 +334,13 @@ static bool is_final_removal(const struct provisional_instance_writes *g,
     return e->op == CATALOG_DEREGISTER;
 }
 
-/* Keeps the transaction `t`, which merges the pending write `e`, from overwriting newer committed
- * data. Only the main key of `e` has been checked for conflicts, but `t` can write other keys too.
+/* `t` is the transaction that commits `e`, a registry write that was accepted without a quorum.
+ * This keeps `t` from overwriting newer data, because `t` can write more keys than the one that was
+ * checked for conflicts.
  *
- * If the instance's maintenance was set after `e`, the operation on that key is removed from `t`.
- * If the same instance ID was written later under another service name, this returns false, and `e`
- * must be dropped. */
+ * If the instance's maintenance mode was set after `e`, the operation on that key is removed from
+ * `t`. If the same instance ID was written later under another service name, this returns false,
+ * and `e` must be dropped. */
 static bool keep_later_writes(const struct provisional *p,
                               const struct provisional_instance_writes *g,
                               const struct provisional_entry *e,
@@ -370,9 +378,10 @@ static void apply(struct provisional *p, struct provisional_instance_writes *g,
     const struct catalog_write *w = &b->write;
     struct catalog_write_context x = scope_of(p, e, &b->place);
     struct txn t;
-    /* If the instance ID now belongs to another service, the write must not change that instance. A
-     * deregistration still writes a tombstone under the service that it names, so that an older
-     * pending registration on another member loses. */
+    /* The client may have named service A, while the instance ID now belongs to service B. The
+     * write must not change B's instance. A deregistration still writes a tombstone under A, so
+     * that an older registration that another member has yet to commit cannot bring A's instance
+     * back. */
     bool foreign = is_for_other_service(p, b);
     if (merging && foreign && e->op != CATALOG_DEREGISTER)
         e->fate = PROVISIONAL_LOSES;
@@ -449,9 +458,10 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
     }
 }
 
-/* Preserves a newer maintenance setting when pending writes move an instance to another service
- * name. The setting is stored under the old name (`committed`), so the conflict check of `e` did
- * not see it. If it was written after `e`, it is applied again under the new name. */
+/* Keeps `e`, a write that was accepted without a quorum, from undoing a newer change of maintenance
+ * mode when the instance moves to another service name. The mode is stored under the old name
+ * (`committed`), where the conflict check did not look. If it was set after `e`, it is applied
+ * again under the new name. */
 static void restore_later_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                       const struct provisional_entry *e, struct provisional_write b,
                                       const struct catalog_key_parts *committed)
@@ -466,9 +476,10 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
     apply(p, g, &step, &b, true);
 }
 
-/* Handles a deregistration, or a registration with `replace`, that has lost to a newer write. Had
- * `e` committed in time, it would have ended the instance's maintenance, so that effect is still
- * applied. A maintenance that began after `e` is kept. */
+/* Ends the instance's maintenance mode on behalf of `e`, an uncommitted write that has lost to a
+ * newer one. This applies if `e` is a deregistration, or a registration with `replace`. Either
+ * would have ended maintenance mode had it committed in time. Maintenance that began after `e` is
+ * kept. */
 static void end_earlier_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                     const struct provisional_entry *e, struct provisional_write b)
 {
@@ -486,8 +497,8 @@ static void end_earlier_maintenance(struct provisional *p, struct provisional_in
     apply(p, g, &off, &b, true);
 }
 
-/* Hides an instance whose pending registration waits for a heartbeat. The instance stays in the
- * index so that a heartbeat can find it. */
+/* Hides an instance from lookups while its uncommitted registration `e` waits for a heartbeat from
+ * the instance. The instance stays in the catalog's index, so that the heartbeat can find it. */
 static void hide(struct provisional *p, struct provisional_instance_writes *g,
                  const struct provisional_entry *e)
 {
@@ -562,8 +573,9 @@ static bool guard_key(const struct provisional *p, struct span key, struct txn *
     return true;
 }
 
-/* Adds the write of the uncommitted value `s` to the transaction, with compares on all keys of its
- * instance. Returns false if the transaction is full. */
+/* Adds to `t` the operation that commits `s`, a catalog value that was accepted without a quorum.
+ * Also adds compares on all keys of its service instance. Returns false if the transaction is
+ * full. */
 static bool write_shadow(const struct provisional *p, const struct catalog_overlay_entry *s,
                          int64_t check_late_ms, struct txn *t)
 {
@@ -671,9 +683,9 @@ static enum merge_step plan_batch_entries(struct provisional *p,
     size_t all = g->entries.n, covered = count_in_batch(p, g);
     if (!covered)
         return MERGE_POSTPONED;
-    /* Only the first `covered` pending writes are committed now, so the list is cut to that length
-     * while the transaction is built. The later writes still prove that the instance is alive, so
-     * first save the time of its last activity. */
+    /* This transaction commits only the instance's first `covered` writes, so hide the rest while
+     * it is built. The hidden writes still prove that the instance is alive, so first save the time
+     * of its last activity. */
     if (covered < all)
         g->alive_ms = last_activity_ms(g);
     g->entries.n = covered;

@@ -80,10 +80,12 @@ static void write_node(const struct catalog_agent *a, struct arena *scratch, str
     write_entry(a->text, SPAN_NONE, CATALOG_PASSING, &r, out);
 }
 
-/* Returns the number of keys (pieces) over which the service is published, or 0 if it has no
- * instance. The number is a power of two and never shrinks while the service exists, so instances
- * move only to higher-numbered pieces. Those are written first, so that no instance is missing
- * during the update. */
+/* A service's instances are published to other regions in one or more store keys, called pieces.
+ * Returns how many pieces the service needs, or 0 if it has no instance.
+ *
+ * The number is a power of two and never shrinks while the service exists, so instances move only
+ * to higher-numbered pieces. Those are written first, so that no instance is missing during the
+ * update. */
 static uint32_t count_pieces(const struct catalog_service *s, const struct kv *kv,
                              const struct catalog_chunk_id *of, struct arena *arena)
 {
@@ -202,8 +204,10 @@ static bool next_entry(struct decoder *f, const struct catalog_chunk_id *p, stru
 }
 
 /* Stores another region's instance in the local copy of that region's catalog. Its checks are
- * replaced by a single check with the status that the region reported. The key's lease field is
- * reused to record which published key (piece) delivered the instance. */
+ * replaced by a single check with the status that the region reported.
+ *
+ * A region publishes each service in numbered chunks, and `piece` is the chunk that held this
+ * instance. It is stored in the key's lease field, in place of a lease ID. */
 static void put_entry(struct kv *kv, const struct entry *e, int64_t piece, struct arena *arena)
 {
     struct catalog_check check = { .id = SPAN("region"), .name = SPAN("Health in its region") };

@@ -24,7 +24,8 @@ enum {
     /* Limit on the average size of the keys (pieces) in which a service is published to other
      * regions. */
     CATALOG_PIECE_BYTES = 64 << 10,
-    /* Limit on the number of keys (pieces) over which one service is published. */
+    /* A service's instances are published to other regions in chunks, one per store key. This is
+     * the most chunks per service. */
     CATALOG_PIECES_MAX = 1 << 16,
     /* If a region has been silent for longer than this, responses about its services report the age
      * of the data. */
@@ -107,9 +108,9 @@ enum catalog_fit {
 struct catalog_region_query {
     const struct catalog *here;
     const struct catalog_regions *regions;
-    /* `service` is looked up in the default namespace. If `service` is empty, no instances are
-     * checked, and regions are ranked only by their `avoided` and `degraded` flags. If `tag` is not
-     * empty, only instances with that tag count. */
+    /* `service` is looked up in the default namespace. If `tag` is not empty, only instances with
+     * that tag count. If `service` is empty, instances are ignored: a region ranks lower only if it
+     * is degraded or should receive no traffic. */
     struct span service, tag;
 };
 struct catalog_region_choice {
@@ -117,6 +118,7 @@ struct catalog_region_choice {
     struct span region;
     const struct catalog_service *service; /* the service in the chosen region, or NULL */
 };
-/* Returns the region among `names` that can serve the query best. The first one wins a tie. */
+/* Returns the best region among `names` for a service lookup. Regions with a healthy instance come
+ * first; enum catalog_fit gives the full ranking. On a tie, the earlier name wins. */
 struct catalog_region_choice catalog_choose_region(const struct catalog_region_query *query,
                                                    const struct span *names, size_t n);

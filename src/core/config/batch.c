@@ -9,8 +9,9 @@
  * more, but would delay other requests for longer. */
 enum { STEP_CHANGES = 40 };
 enum { FORMAT = 1, DELETES = 0xff, ID_DIGITS = 10, STEP_DIGITS = 6, IDS_PER_ERA = 10000 };
-/* After a forced move of the home region, batch IDs start at a new base (config_id_base). The base
- * is taken modulo this number, so that an ID always fits in ID_DIGITS digits. */
+/* Upper limit for the start of a range of batch IDs. After a forced failover, the new home region
+ * takes IDs from a new range (config_id_base). The range's start is taken modulo this number, so
+ * that an ID always fits in ID_DIGITS digits. */
 #define ID_BASE_END INT64_C(9000000000)
 
 /* ---- keys ---- */
@@ -169,9 +170,12 @@ static bool revision_changes_prefixes(const struct kv *kv, int64_t revision,
     return false;
 }
 
-/* Detects concurrent imports and rollbacks. A small one has no batch record, but it puts the key
- * "confman/fence", so it is found in that key's history. Ordinary writes are ignored, because a
- * client that writes steadily would keep a large import from ever finishing. */
+/* True if another import or rollback may have touched the same keys as `c` after `since_revision`.
+ * A large one is found by its batch record. A small one has no such record, but always writes the
+ * key "confman/fence", so it is found in that key's history.
+ *
+ * Ordinary writes are ignored, because a client that writes steadily would keep a large import from
+ * ever finishing. */
 bool batch_change_set_overlaps_concurrent_writes(const struct change_set *c, const struct kv *kv,
                                                  int64_t since_revision, struct arena *arena)
 {
@@ -347,8 +351,8 @@ int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *a
     return left;
 }
 
-/* True if a batch step may write this key. Steps may write only configs, flags, shared rules and
- * environment records, whichever user stored them. */
+/* True if a batch (a large import or rollback) may write this key. A batch may write only configs,
+ * flags, shared flag rules and environment records, no matter which user created it. */
 static bool is_batch_writable(struct span key)
 {
     return span_starts(key, keys_prefix(KEYS_CONFIG)) || span_starts(key, keys_prefix(KEYS_FLAG)) ||
@@ -418,10 +422,12 @@ bool batch_for_each_written_key(const struct kv_version *completed_step,
 
 /* ---- looking up a key in the pending steps ---- */
 
-/* A node of a binary search tree over step numbers. The tree also orders keys, because a batch is
- * sorted by key. Nodes are loaded on first use, so a lookup reads only a few steps. */
+/* A node of a binary search tree that finds which of a batch's transactions (steps) writes a given
+ * key. A batch is sorted by key, so the order of its steps is also key order. Nodes are loaded on
+ * first use, so a lookup reads only a few steps. */
 struct step_node {
-    /* The encoded changes of the first pending step at or after this node's step number. */
+    /* The encoded changes of one transaction (step) of the batch. It is the step with this node's
+     * number or, if that one is no longer pending, the next pending step. */
     struct span changes;
     struct span first_key; /* the first key in `changes`; empty if no such step exists */
     struct step_node *lower, *higher;
@@ -466,7 +472,9 @@ bool batch_find_pending_write(struct pending_writes *index, struct span key, boo
     struct step_node **link = &index->root;
     struct span changes = SPAN_NONE;
     struct change x;
-    /* Every step has at least one change, so step numbers are below the number of changes. */
+    /* Binary search for the batch's transaction (step) that would contain the key. The total number
+     * of changes serves as the upper limit for step numbers, because every step has at least one
+     * change. */
     for (int64_t low = 0, high = index->batch->changes; low < high;) {
         int64_t middle = low + (high - low) / 2;
         struct step_node *node = *link = *link ? *link : load_step_node(index, middle);
@@ -535,9 +543,9 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
     *q = (struct batch_quota_check){ .limits = limit_copy_prefixes(m->limit, arena->alloc),
                                      .revision = kv_revision(m->kv),
                                      .id = b->id };
-    /* Count the batch's metadata key and "confman/fence" against the quotas together with the first
-     * step. They need no check of their own, because usage only grows until the batch starts to
-     * run. */
+    /* Add the batch's metadata key and the key "confman/fence" to the predicted quota usage. Do not
+     * check the quotas yet. Usage only grows while the batch is being stored, so the check for the
+     * batch's first transaction covers these two keys as well. */
     batch_build_txn_to_store_metadata(b, arena, &txn);
     if (m->level >= MACHINE_LEVEL_GUARDS)
         config_txn_put_fence_key(&txn, arena);

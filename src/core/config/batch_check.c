@@ -19,7 +19,8 @@ enum err batch_validate_step(const struct config_callbacks *author, const struct
                                             .restores_all = span_is(b->kind, "rollback") };
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, step->n_success);
     struct kv_txn txn = { .success = ops, .pending = batch_index_pending_writes(b, kv, arena) };
-    /* Leave out the change log messages, as the planner does. */
+    /* Do not validate the operations that only store a change log message. They were also skipped
+     * when the batch was first validated. */
     for (const struct kv_op *op = step->success; op < step->success + step->n_success; op++)
         if (impact_analysis_applies_to_key(op->type == KV_OP_PUT ? op->put.key : op->del.key))
             ops[txn.n_success++] = *op;
@@ -50,8 +51,10 @@ static void check_key(void *context, struct span key, bool deleted)
         step->in_effect |= written && span_equal(kv_value(written), kv_value(now));
 }
 
-/* An undo that fits in one transaction leaves no record, so this function looks for its effect.
- * The first step is enough, because every undo begins with the first keys. */
+/* True if the bulk write `b` has been undone, or is being undone. An undo that fits in one
+ * transaction leaves no record, so this also checks whether any change from the first transaction
+ * of `b` is still in effect. Checking that one is enough, because every undo starts with its
+ * keys. */
 bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *arena)
 {
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);

@@ -327,8 +327,8 @@ static struct kv_compare compare_of(const struct change *x)
                                 .number = x->before ? x->before->mod_revision : 0 };
 }
 
-/* Returns how many of the dropped no-op changes get a compare (see compare_unchanged). That is all
- * of them, or none if the compares would not fit in the transaction. */
+/* A change that leaves its key as it is gets no write, but does get a compare (compare_unchanged).
+ * Returns the number of such compares, or 0 if they would not all fit in the transaction. */
 static size_t count_compared_noops(const struct change_set *c)
 {
     size_t dropped = c->unchanged - c->so_before;

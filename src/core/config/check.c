@@ -314,9 +314,10 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
 
 /* True if the config `v` already violated the schema before the transaction.
  *
- * If the transaction makes v's environment inherit the config for the first time, there is no old
- * value in that environment. The old config is then resolved and validated in the environment that
- * stores it, and in the new parent. A violation in either one counts. */
+ * The transaction may give v's environment a new parent, from which it inherits the config for the
+ * first time. There is then no old value in that environment. Instead, the stored config is
+ * validated as two other environments saw it: the one that defines it, and the new parent. A
+ * violation in either one counts. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
 {
@@ -332,8 +333,9 @@ static bool was_invalid(struct validator *c, const struct impact_value *v,
                    (parent.len && violates(c, schema, IMPACT_BEFORE, source, parent, value)));
 }
 
-/* True if `v` was valid, or did not exist, when the batch was created. The batch's own earlier
- * steps may have made it invalid since, which must not excuse an invalid final value. */
+/* True if `v` matched the schema, or did not exist, before the current bulk write (batch) began. A
+ * batch spans several transactions, and its earlier ones may have made `v` invalid. That must not
+ * count as an existing violation, which would excuse an invalid final value. */
 static bool was_valid_before_batch(struct validator *c, const struct impact_value *v,
                                    const struct schema *schema)
 {
@@ -435,9 +437,10 @@ static const struct rollout_set *other_rollouts(struct validator *c)
                 config_lookup_after_txn(c->kv, c->impact.txn, NULL, x->key, 0, &written, &value);
             ends = ends || (written && (puts || kv_get(c->kv, x->key, 0)));
         }
-        /* A write of more than KV_OPS_MAX operations is split into several transactions. The
-         * rollout keeps running until one of them writes its key, so it must still count as
-         * running. */
+        /* Leave out a rollout that this write ends by overwriting one of its keys. Keep it if the
+         * write has more than KV_OPS_MAX operations. Such a write is split into several
+         * transactions, and the rollout keeps running during those that come before the
+         * overwrite. */
         if (!ends || c->impact.txn->n_success > KV_OPS_MAX)
             others->items[others->n++] = all->items[i];
     }
@@ -694,9 +697,10 @@ static void check_environment(struct validator *c, struct span key, bool deletes
     const struct kv_txn *txn = c->resolving.txn;
     const char *why;
     c->changes_environments = true;
-    /* Skip the check for a step of a batch, which was validated in advance, and for a forced
-     * deletion. A full rollback may also delete the record of an environment that has children,
-     * because a parent needs no record and may have had none at the target revision. */
+    /* Skip the check for a transaction of a large import or rollback, which was validated in
+     * advance, and for a forced deletion. Also skip it when a full rollback deletes an
+     * environment's record, even if other environments inherit from it. An environment can be a
+     * parent without having a record, and may have had none at the target revision. */
     if (c->consent->batch_step || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
     enum err e = deletes

@@ -400,7 +400,8 @@ struct change_set {
     /* Changes computed in advance by the batch planner, if they fit in one transaction. */
     const struct change *given;
     size_t n_given;
-    /* Number of no-op changes that the batch planner has already removed from `given`. */
+    /* Number of requested changes that were left out of `given` because they would have no
+     * effect. */
     size_t so_before;
     struct span log; /* the change log message; empty if none was given */
     bool dry_run;
@@ -436,9 +437,9 @@ struct change_set {
     struct span environment;     /* default for changes that name no environment */
     struct import *import;       /* NULL unless this is an import */
     struct draft_request *draft; /* NULL unless this is a draft request */
-    /* The service registry changes in the request, or NULL if it has none or its route allows none.
-     * Other modules parse and plan them, and put the resulting operations in the transaction
-     * `more`. */
+    /* `services` holds the request's changes to the service registry. It is NULL if there are none
+     * or the endpoint accepts none. Other modules parse those changes, and put the store operations
+     * for them in `more`. */
     struct service_changes *services;
     struct kv_txn more;
     struct kv_op *ops;         /* extra operations, at most CHANGE_EXTRA_MAX */
@@ -544,7 +545,8 @@ struct span import_get_target_key_prefix(const struct change_set *c, struct aren
 /* True if an import in the mode "replace" must not delete this name, which is relative to the
  * import's prefix. */
 bool import_key_is_protected_from_deletion(const struct import *import, struct span name);
-/* Converts the file to items sorted by key, without reading the store. */
+/* Converts the file in c->import to a list of changes (c->items), sorted by key. Does not read the
+ * store. */
 void import_convert_to_changes(struct change_set *c, struct arena *arena);
 
 /* ---- batches ----
@@ -574,7 +576,9 @@ enum {
     BATCH_BYTES_MAX = 256 << 20, /* total size of all keys and values */
     /* Size limit of one transaction of a batch. A larger value gets a transaction of its own. */
     BATCH_STEP_BYTES = 128 << 10,
-    BATCH_VALIDATED_KEYS = 20, /* changes that share the work budget of one request */
+    /* A large import or rollback is validated this many changes at a time. Each such group may use
+     * as much validation work as one ordinary request. */
+    BATCH_VALIDATED_KEYS = 20,
     /* The most batches (large imports or rollbacks) that run at once, with their transactions
      * interleaved. Further batches wait. */
     BATCHES_RUNNING_MAX = 64,
@@ -860,9 +864,9 @@ struct draft_event {
     /* The environments that the draft affected when it was approved; NULL in approvals from older
      * releases. */
     const struct jdoc *reached;
-    /* True if this approval no longer counts. draft_collect_approvals sets it if the values that
-     * the draft depends on have changed, or if the draft now needs approvals in an environment that
-     * is not in `reached`. */
+    /* True if this approval no longer counts. draft_collect_approvals sets it in two cases: a value
+     * that the draft depends on has changed, or the draft now needs approvals in an environment
+     * that it did not affect when it was approved. */
     bool outdated;
 };
 

@@ -271,11 +271,13 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
                                      struct arena *arena);
 /* Counts a key that is not written because it is already stored as requested. */
 void change_set_count_unchanged_key(struct change_set *c, struct span key);
-/* Returns the keys of the flags that scheduled drafts will delete or will write in the enabled
- * state. Such a draft could undo an emergency switch-off. Defined in draft.c. */
+/* Returns the keys of the flags that a scheduled draft will enable or delete when it is published.
+ * If an operator switches such a flag off in an emergency, the draft could later undo that. Defined
+ * in draft.c. */
 struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);
-/* Like change_set_drop_noops, but keeps a change with an unchanged value if writing it ends a
- * rollout. */
+/* Removes the changes that would write a key's current value again, like change_set_drop_noops.
+ * Such a change is kept if it ends a running rollout, as a direct write to one of the rollout's
+ * keys does. */
 void change_set_drop_noops_unless_rollout_ends(struct change_set *c, const struct kv *kv,
                                                struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.
@@ -340,8 +342,8 @@ bool batch_for_each_written_key(const struct kv_version *completed_step,
 
 /* ---- change_read.c ---- */
 
-/* Validates a flag definition and stores it as the value of x. Returns an error message, or
- * NULL. */
+/* Validates the flag definition `value`, and stores it in change->value. Returns an error message,
+ * or NULL. */
 const char *change_parse_flag(struct span name, const struct jdoc *value, struct arena *arena,
                               struct change *change);
 /* Validates the rules shared by an environment's flags. Returns an error message, or NULL. */
@@ -353,7 +355,7 @@ struct span flag_build_store_key(enum keys_prefix_id keys, struct span environme
 
 /* ---- import.c ---- */
 
-/* If the imported value of change x equals the stored value, keeps the stored type and number
+/* If the value that `change` imports equals the stored value, keeps the stored type and number
  * formatting, so that importing a file twice changes nothing. */
 void import_keep_stored_format_if_value_is_equal(const struct import *import, const struct kv *kv,
                                                  struct change *change, struct arena *arena);
@@ -366,7 +368,8 @@ struct pending_writes *batch_index_pending_writes(const struct batch *b, const s
 /* True if a pending step puts or deletes the key. For a put, sets *puts to true and fills *out. */
 bool batch_find_pending_write(struct pending_writes *index, struct span key, bool *puts,
                               struct typed_value *out);
-/* True if the batch's author wrote the key's current value after creating the batch. */
+/* True if the key's current value was written after the batch (a large import or rollback) was
+ * created, and by the user who created the batch. */
 bool batch_author_wrote_key(const struct pending_writes *index, struct span key);
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */

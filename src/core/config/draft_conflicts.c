@@ -19,8 +19,9 @@ static const struct impact *impact_on_flags(const struct change_set *c, const st
     return some->n ? impact_compute_for_change_set(some, kv, arena) : NULL;
 }
 
-/* True if the change makes the environment use a different stored definition of the flag, and that
- * definition is not switched off. */
+/* True if the change makes an environment read the flag `v` from a different key, and the flag is
+ * not switched off there. For example, deleting an environment's own definition makes it read its
+ * parent's. */
 static bool replaces_flag(const struct impact_value *v, struct arena *arena)
 {
     return v->kind == LINK_FLAG && v->source[IMPACT_BEFORE].len && v->source[IMPACT_AFTER].len &&

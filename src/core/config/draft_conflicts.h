@@ -4,9 +4,10 @@
 
 struct draft_conflicts {
     const char **why; /* for each change, the reason for its conflict, or NULL */
-    /* The key range of the flag definitions that some environment stops using when the draft is
-     * published; empty if there are none. The publishing transaction compares this range, so that
-     * it fails if one of those flags is switched off meanwhile. */
+    /* A key range that covers the flag definitions which the draft takes out of use, such as a
+     * parent environment's flag that the draft overrides. Empty if there are none. Publishing
+     * requires this range to be unchanged, so that it fails if someone switches one of those flags
+     * off meanwhile. */
     struct span first_replaced, last_replaced;
 };
 

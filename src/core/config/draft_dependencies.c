@@ -27,9 +27,9 @@ struct dependency {
     struct span source; /* the store key that holds the value; empty if there is none */
     struct typed_value value;
     bool written; /* true if the draft or rollout itself writes this value */
-    /* True if only Spring clients have this dependency, and only after the change. It is a config
-     * in an ancestor environment, from which they get a property that the change removes from the
-     * override. */
+    /* True if this is an ancestor environment's config that the change exposes to Spring clients.
+     * Spring merges configs property by property. So when a change removes a property from the
+     * overriding config, Spring clients start to get the ancestor's value for it. */
     bool uncovered;
     struct dependency *next;
 };
@@ -331,8 +331,9 @@ static void index_guarded(struct impact *m, struct map *out)
     map_close(&after.by_name);
 }
 
-/* Returns the values that the changes affect, and their environments. With `guarded_only`, a value
- * is returned only if it needs approvals, or if a value that needs approvals depends on it. */
+/* Returns the configs and flags that the changes affect, directly or indirectly, and their
+ * environments. With `guarded_only`, it returns only those for which a guard requires approvals,
+ * and those that they depend on. */
 static struct reached find_reached(const struct change_set *c, const struct kv *kv,
                                    bool guarded_only, struct arena *arena)
 {
@@ -367,9 +368,10 @@ static struct reached find_reached(const struct change_set *c, const struct kv *
     return out;
 }
 
-/* Writes the JSON field "groups": for each environment, an array with the IDs of the guarded values
- * that the draft affects there. An approval stores this field. It later shows whether the draft
- * would change only some of the values that were approved together (approval_is_split). */
+/* Writes the JSON field "groups", which is stored with a draft's approval. For each environment, it
+ * lists the IDs of the guarded values that the draft affects there. If the reviewer approved
+ * changing A and B together, and the draft would later change only A, approval_is_split detects
+ * that from this list. */
 static void write_groups(struct jsonw *w, const struct reached *guarded, struct arena *arena)
 {
     jsonw_put_array(w, "groups");
@@ -591,8 +593,9 @@ bool rollout_build_txn_to_commit_staged_values(const struct rollout *r, const st
     return true;
 }
 
-/* `d` is a value that a rollout's new values (`staged`) depend on. Returns true if the write
- * changes `d`, or makes it come from another key, for example by deleting an override. */
+/* True if the write being validated changes `d`, a config or shared rule that a running rollout's
+ * new values (`staged`) depend on. It also counts as a change if `d` will come from another
+ * environment, for example because an override is deleted. */
 static bool write_changes(const struct staged_search *s, const struct kv_txn *staged,
                           const struct dependency *d, struct arena *scratch)
 {

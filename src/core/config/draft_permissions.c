@@ -133,7 +133,8 @@ enum err draft_authorize_propose(const struct change_set *c, struct span as)
     return may ? ERR_OK : ERR_PERMISSION_DENIED;
 }
 
-/* Returns a copy of the set that holds the draft's items instead of its own. */
+/* Returns a change set with the changes of the draft `d`, and with all other fields copied from
+ * `set`. */
 static struct change_set items_of(const struct change_set *set, const struct draft *d,
                                   struct arena *arena)
 {

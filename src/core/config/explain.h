@@ -3,7 +3,7 @@
 #pragma once
 #include "core/config/config.h"
 
-/* Builds a placeholder value for an environment's shared flag rules. It defines every rule that
- * some flag refers to, which is the worst case for guards: a guard that could refuse some raw write
- * of the shared rules also refuses this value. `references` may be NULL. */
+/* Builds a dummy value for an environment's shared flag rules, to test whether guards would allow
+ * writing them directly. It defines every rule that some flag refers to. That is the worst case: a
+ * guard that could refuse any such write also refuses this value. `links` may be NULL. */
 struct span links_define_referenced_rules(const struct links *links, struct arena *arena);

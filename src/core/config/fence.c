@@ -27,9 +27,9 @@ static struct kv_compare key_unchanged(struct span key, int64_t mod_revision)
     };
 }
 
-/* Returns a compare that fails if a key in the range is put. A range compare cannot detect a
- * deletion. That is safe, because a deletion that matters also puts "confman/fence", which is
- * compared separately. */
+/* Returns a compare that fails if a key in the range is created or modified after the current
+ * revision. It cannot detect a deletion. So any deletion that could invalidate a concurrent write
+ * also writes the key "confman/fence", which that write compares separately. */
 struct kv_compare fence_build_compare_for_unchanged_range(const struct kv *kv, struct span key,
                                                           struct span end)
 {
@@ -40,7 +40,8 @@ struct kv_compare fence_build_compare_for_unchanged_range(const struct kv *kv, s
                                 .number = kv_revision(kv) + 1 };
 }
 
-/* Returns one compare for the whole range from the first to the last key that was read. */
+/* Builds one transaction compare that detects a concurrent write to any key that validation has
+ * read. It covers the whole range from the lowest to the highest of those keys. */
 static struct kv_compare span_of_reads_unchanged(const struct impact *m, struct arena *arena)
 {
     struct span first = m->seen->items[0].key, last = first;

@@ -54,13 +54,13 @@ struct plan_list {
     struct plan_list *next;
 };
 
-/* The guards that cover one value and require a rollout. */
+/* The guards that require changes to one config or flag to go through a rollout. */
 struct value_guards {
     /* The guards' rollout plans, in two groups. First come the guards of other configs that clients
      * read merged with this value (see guard_covers). Then come the guards on the value's own name
      * or a prefix of it. Within each group, the guard with the longest prefix is first. */
     struct plan_list *plans;
-    struct setting innermost; /* the plan of the innermost guard whose name matches the value */
+    struct setting innermost; /* rollout plan of the guard with the longest matching prefix */
     /* One of the guards that require a rollout but prescribe no plan ("rollout": true), if there
      * are any. */
     struct origin minimum;
@@ -77,12 +77,13 @@ struct merged_plan {
     struct arena *arena;
     const struct jdoc *defaults;
     struct setting settings[FIELDS], waves;
-    /* The plan of the guard with the longest prefix that matches a key which the rollout writes. */
+    /* The rollout plan of the most specific guard (longest prefix) on any key that the rollout
+     * writes directly. */
     struct setting written;
     struct wave_list *lists; /* the wave lists prescribed for the values, without duplicates */
-    /* A guard with "rollout": true prescribes no plan, and only imposes minimum requirements.
-     * `minimum` is any one such guard. `unplanned` is one that covers a value for which no other
-     * guard prescribes a plan either. Error messages name these two guards. */
+    /* Two guards to name in error messages. Both have "rollout": true, which requires a rollout
+     * with minimum precautions but prescribes no plan. `minimum` is any such guard. `unplanned` is
+     * one that protects a config or flag for which no guard at all prescribes a plan. */
     struct origin minimum, unplanned;
     struct jdoc gates; /* the merged "gates" array; its elements are in `items` */
     struct jdoc items[ROLLOUT_GATES_MAX + 1];
@@ -232,7 +233,8 @@ static void add_defaults(struct value_plan *own, const struct jdoc *defaults,
     }
 }
 
-/* Returns the guards that require a rollout for `v`, and adds their gates to `all`. */
+/* Returns the guards that require changes of the value `v` to go through a rollout. Adds the health
+ * gates that they demand to the combined rollout plan `all`. */
 static struct value_guards find_guards(struct merged_plan *all, const struct impact_value *v)
 {
     struct guard_iterator w = { .impact = all->impact, .value = v, .arena = all->arena };
@@ -355,13 +357,15 @@ static void list_environment(struct merged_plan *all, const struct impact_value 
         p->environments[p->n_environments++] = arena_copy(all->arena, e->name);
 }
 
-/* Merges the rollout plans of the guards that cover `v` into `all`. Returns an error message, or
- * NULL.
+/* Merges into `all` the rollout plans that guards require for the value `v`. Returns an error
+ * message, or NULL.
  *
- * A guard covers `v` either directly, because its name matches, or indirectly (see guard_covers).
- * If a direct guard has a plan, all plans are treated as nested, so the inner ones can only tighten
- * the outermost. If only indirect guards have plans, they may belong to unrelated applications. Two
- * plans then count as nested only if one guard's name is a prefix of the other's. */
+ * If guards on "shop/" and "shop/db/" both have plans, the second can only tighten the first. All
+ * plans are combined in that way if at least one comes from a guard that matches the name of `v`.
+ *
+ * A guard can also apply only because clients read `v` merged with the guarded configs
+ * (guard_covers). If all plans come from such guards, they may belong to unrelated applications.
+ * One plan then tightens another only if one guard's name is a prefix of the other's. */
 static const char *merge_value(struct merged_plan *all, const struct impact_value *v)
 {
     struct value_guards found = find_guards(all, v);
@@ -400,10 +404,13 @@ bool guard_wave_is_small_enough_for_canary(const struct rollout_wave *w)
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
 }
 
-/* Handles a rollout of two values, where guard A prescribes a plan for one, and guard B has only
- * "rollout": true for the other. A's plan leaves the user no choice of settings. So B is treated as
- * prescribing the default settings, and those are merged with A's. The wait per wave (bake time) is
- * not merged, because apply_minimum enforces its minimum. */
+/* Merges in the default rollout settings if some value's guards require a rollout but prescribe no
+ * plan ("rollout": true). The user would normally choose the settings for that value, but cannot
+ * when another value's guard prescribes the plan. So the defaults take the place of the user's
+ * choice.
+ *
+ * The wait after each wave (bake time) is not merged, because apply_minimum enforces its
+ * minimum. */
 static const char *merge_unplanned(struct merged_plan *all)
 {
     const char *why = NULL;
@@ -415,16 +422,19 @@ static const char *merge_unplanned(struct merged_plan *all)
     return why;
 }
 
-/* Tightens a guard's rollout plan so that it also meets the minimum requirements of a guard with
- * "rollout": true. Returns an error message if the plan's waves make that impossible. */
+/* Two guards can apply to one change: one prescribes the rollout plan `p`, and the other has
+ * "rollout": true, which demands a small first wave and time to observe it. This tightens `p` to
+ * satisfy the second guard too. Returns an error message if the prescribed waves make that
+ * impossible. */
 static const char *apply_minimum(const struct merged_plan *all, struct rollout_plan *p)
 {
     size_t first = 0;
     if (p->bake_s < GUARD_BAKE_MIN_S && !p->n_gates)
         p->bake_s = GUARD_BAKE_MIN_S;
     if (p->n_waves && rollout_wave_targets_all_clients(p->waves))
-        /* The prescribed plan updates all clients at once, which a guard with "rollout": true
-         * forbids. Use the default waves instead, which satisfy that guard as well as the plan. */
+        /* One guard's plan updates all clients at once, but another guard ("rollout": true)
+         * requires several stages. Clear the list to get the default waves, which satisfy both
+         * guards. */
         p->n_waves = 0;
     /* Find the wave that must be small enough to serve as a canary. Normally it is the first wave.
      * But if the rollout includes a value for which no guard prescribes a plan, that value's

@@ -123,13 +123,13 @@ bool guards_must_check_raw_kv_write(const struct links *references, const struct
            links_guard_may_refuse_raw(references);
 }
 
-/* Combines the writes from all branches of an etcd transaction into one list, sorted by key, with
- * one operation per key.
+/* Combines the writes from all branches of an etcd transaction into one list for checking guards.
+ * The list is sorted by key, with one operation per key.
  *
- * Sets w->over if such a list could hide a possible outcome. One case is that an environment's
- * record or shared rules are written twice. The other is a transaction with branches that changes
- * an environment's parent and also another key: in the list, the second write could mask the effect
- * of the new parent, although it may never run. */
+ * Sets w->over (too complex to analyze) if one list cannot represent all outcomes. That is so if an
+ * environment's definition or shared flag rules are written twice. It is also so if a transaction
+ * with branches changes an environment's parent and another key. In the list, that key could mask a
+ * newly inherited value, although its branch may never run. */
 static struct kv_txn flatten(struct raw_write *w)
 {
     const struct change_set *c = w->changes;

@@ -320,9 +320,9 @@ static void visit_dependent(const struct follower *f, enum reference_kind kind,
     v->dependent = true;
     *d = (struct impact_dependency){ f->target, v->dependencies };
     v->dependencies = d;
-    /* Mark the referring value as changed even if it resolves to the same result here. Clients may
-     * still see a difference, because this analysis does not resolve secrets or apply running
-     * rollouts. */
+    /* `v` refers to a changed value, so mark it as changed too, even if it resolves to the same
+     * result in this analysis. Clients may still see a difference, because the analysis does not
+     * resolve secrets or apply running rollouts. */
     raise_change(f->m, v, f->target->change, f->target->cause);
 }
 
@@ -477,9 +477,10 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
         return;
     if (m->ignore_values)
         raise_change(m, v, IMPACT_CHANGED, key);
-    /* Guards do not apply to a write that only switches a flag off or that leaves the value
-     * unchanged. That judgment relies on stored values, which a concurrent write could change. So
-     * concurrent writes must conflict with this one (fence.c). */
+    /* A write is exempt from guards if it only switches a flag off or changes nothing. We found
+     * that by comparing it with stored values, which another write could change before this one
+     * commits. Set `structural`, so that the later of the two writes is validated again
+     * (fence.c). */
     if (v->change == IMPACT_KILL || (!v->change && (!direct || v->kind == LINK_FLAG)))
         m->structural = true;
 }
@@ -552,7 +553,9 @@ static struct span find_isolated_environment(struct impact *m)
     return links_may_have_children(m->world->links, only, &m->scratch) ? SPAN_NONE : only;
 }
 
-/* Loads the environments that the transaction can reach. Their ancestors are loaded on demand. */
+/* Loads the environments whose values the transaction could affect. That is all of them, unless it
+ * writes to a single environment that no other can inherit from or refer to. That environment's
+ * ancestors are then loaded on demand. */
 static void load_environments(struct impact *m)
 {
     struct span records = keys_prefix(KEYS_ENV), only = find_isolated_environment(m);
@@ -619,8 +622,9 @@ struct impact *impact_compute_for_change_set(const struct change_set *c, const s
     return m;
 }
 
-/* True if `key` is the record of an environment that gets a new parent, and that change is why `v`
- * now comes from a different store key. */
+/* True if the write to `key` gives an environment a new parent, and that makes the config or flag
+ * `v` be inherited from a different place. `key` must be the store key of the environment's own
+ * record to match. */
 static bool changes_source(struct span key, const struct impact_value *v)
 {
     struct span records = keys_prefix(KEYS_ENV);

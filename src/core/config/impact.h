@@ -47,7 +47,8 @@ struct impact_environment {
      * environment that the field points to (impact_spring.c). Such views are used only during the
      * analysis, and never appear in its results. */
     struct impact_environment *spring_view_of;
-    /* True once the environment's view for Spring clients was created or found unnecessary. */
+    /* Spring clients can inherit configs that other clients do not, which needs a second struct
+     * (see spring_view_of). True once that struct was created or found unnecessary. */
     bool spring_checked;
     struct impact_environment *next;
 };
@@ -101,9 +102,10 @@ struct impact {
      * transactions, where it is not known which branch will run.
      */
     bool ignore_values;
-    /* The running rollouts, or NULL. They matter if `ignore_values` is set and the transaction
-     * gives an environment a new ancestor. The environment then inherits the keys that are being
-     * rolled out in that ancestor. Those keys count as changed, even if they are not stored yet. */
+    /* The running rollouts, or NULL. Used if `ignore_values` is set and the transaction gives an
+     * environment a new ancestor. If a rollout is changing a key in that ancestor, the environment
+     * will inherit the key. So the key counts as changed there, even if the rollout has yet to
+     * create it. */
     const struct rollout_set *rollouts;
     const struct guard *new_guard; /* a guard that is about to be stored, or NULL */
 
@@ -111,13 +113,13 @@ struct impact {
     struct impact_value *values;
     struct impact_environment *environments;
     bool over; /* a limit was exceeded, so the results are incomplete */
-    /* True if whole environments were scanned, so that a new key in one of them could change the
-     * result. */
+    /* True if the analysis listed all keys of some environment, instead of reading only specific
+     * keys. Creating any key there could then change the result. */
     bool scanned;
-    /* True if the transaction must conflict with concurrent writes, so that the later one is
-     * validated again (fence.c). It is set if the transaction changes dependencies between values,
-     * for example by adding a reference. It is also set if the result of this analysis depends on
-     * stored values. */
+    /* True if a concurrent write could invalidate this transaction's validation, or the reverse.
+     * The later of the two is then validated again (fence.c). It is set if the transaction changes
+     * which values depend on which, for example by adding a reference, or if this analysis relied
+     * on the contents of stored values. */
     bool structural;
 
     struct impact_value *last, *queue;
@@ -209,9 +211,9 @@ bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side 
                                              struct span source,
                                              const struct impact_environment *reader,
                                              struct typed_value *value, struct arena *arena);
-/* If the write removes a property from `v`, Spring clients get that property from a config that `v`
- * overrides. Stores in `out` the environments that can hold such a config, and returns their
- * number. */
+/* Spring clients merge a config with the configs of the same name that it overrides. So if the
+ * write removes a property from `v`, they may get that property from another environment. Stores
+ * those environments in `out` and returns their number, which is 0 if no property is removed. */
 size_t impact_find_spring_fallback_envs(struct impact *m, const struct impact_value *v,
                                         struct arena *arena,
                                         struct span out[ENVIRONMENT_LEVELS_MAX]);
@@ -222,7 +224,8 @@ size_t impact_find_spring_fallback_envs(struct impact *m, const struct impact_va
  * of running rollouts. */
 struct staged_config {
     const struct impact_value *value; /* identifies the config by its name and environment */
-    const struct rollout *rollout;    /* a running rollout whose new values these clients get */
+    /* a running rollout whose new values were used to resolve the config */
+    const struct rollout *rollout;
     enum err err[2];                  /* ERR_NOT_FOUND if the config is missing */
     struct typed_value read[2];
     /* True if the write affects the config, and resolving it reads a key that the caller may not
@@ -233,9 +236,10 @@ typedef void staged_config_callback(void *context, const struct staged_config *x
 /* Calls `visit` for each config that may depend both on a key that is being written and on a key
  * that is being rolled out.
  *
- * `write_impact` and `worst_case_impact` are two impact analyses of the same write. `write_impact`
- * is the normal one, and this function records its work and the keys that it reads there.
- * `worst_case_impact` must have been computed with `ignore_values` and `rollouts` set. */
+ * Both impact arguments list the values that the write affects. `worst_case_impact` treats every
+ * written key as changed, even if its value stays the same; compute it with `ignore_values` and
+ * `rollouts` set. `write_impact` is the normal result. This function charges its work to
+ * `write_impact`, and records there the keys that it reads. */
 void impact_visit_dependents_of_write_and_rollout(struct impact *write_impact,
                                                   struct impact *worst_case_impact,
                                                   staged_config_callback *visit, void *context);
@@ -280,7 +284,9 @@ struct guard_iterator {
      * example for another value. */
     bool repeated;
     bool invalid; /* true if the stored guard cannot be parsed */
-    bool merged;  /* true if the guard covers the value only indirectly; see guard_covers */
+    /* True if the guard applies only because clients read the value merged with guarded configs
+     * (guard_covers). */
+    bool merged;
 };
 bool guard_walk_next(struct guard_iterator *w);
 /* True if the guard `g`, stored under `name`, applies to the value `v`. Normally `name` must be the
@@ -302,16 +308,18 @@ struct guard_requirements {
     int64_t approvals;
     bool author_too;
     bool over;     /* a limit was exceeded, so some guards' requirements may be missing */
-    bool guarded;  /* true if some guard has the requirement that was queried */
+    bool guarded;  /* true if a guard has the requirement passed to guard_find_demands */
     bool indirect; /* true if the requirement applies to an indirectly affected value */
-    /* The keys on which an approver needs permission. They are the guarded values, each under its
-     * key in the environment that reads it, plus any written keys that affect no guarded value. */
+    /* The store keys on which an approver needs permission. Each guarded value is listed under the
+     * environment that reads it: if "prod" inherits a changed config, the key is the one in "prod".
+     * A written key that affects no guarded value is listed as it is. */
     struct change_set keys;
 };
 struct guard_requirements guard_find_demands(const struct change_set *c, const struct kv *kv,
                                              enum guard_requirement_kind demand,
                                              struct arena *arena);
-/* Counts one deleted value towards the deletion limit of the iterator's current guard. */
+/* Counts the deletion of the config or flag w->value against the guard w->guard, which limits the
+ * percentage of values that one write may delete. */
 void guard_count_deletion(struct guard_counts *all, const struct guard_iterator *w, bool hide_name,
                           struct arena *arena);
 
@@ -322,9 +330,10 @@ bool guard_deletion_limit_exceeded(const struct guard_counts *all, size_t i, str
 
 /* ---- draft_permissions.c ---- */
 
-/* Returns an error message if one of `keys` changes an environment's parent or shared rules, and
- * the caller lacks the admin permission on that environment. Returns NULL otherwise, and also if
- * the caller cannot read the change set `c`. */
+/* Explains why an action on a draft was denied. Returns a message if a change in `keys` sets an
+ * environment's parent or shared rules, and the caller lacks the admin permission there. Returns
+ * NULL otherwise, and also if the caller may not read all keys of `c`. `action` is a word for the
+ * message, such as "publishing". */
 const char *draft_explain_missing_admin_permission(const struct change_set *c,
                                                    const struct change_set *keys,
                                                    const char *action, struct arena *arena);
@@ -348,17 +357,21 @@ bool draft_json_array_contains(const struct jdoc *list, struct span name);
  * another guarded value. `c` must hold the draft's changes. */
 bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *kv,
                                    const struct draft *d, struct arena *arena);
-/* For each value that needs approvals, adds to m->seen the keys that the value will depend on after
- * the transaction. */
+/* Finds the affected configs and flags whose guards require approvals. Adds every store key that
+ * they will depend on after the transaction to m->seen, the set of keys that validation has
+ * read. */
 void impact_collect_dependency_keys(struct impact *m);
 /* A callback that receives one value `v` which the rollout `r` affects. `staged` is the impact
  * analysis of that rollout. `v` and `staged` are valid only during the call. */
 typedef void staged_reader_callback(void *context, const struct rollout *r, struct impact *staged,
                                     const struct impact_value *v);
-/* Calls `visit` for each guarded value that the write changes only for the clients of a running
- * rollout, for example because the rollout's new value refers to a written key. A value may be
- * visited twice. `write_impact` must have been computed with `ignore_values` and `rollouts` set.
- * Check write_impact->over afterwards. */
+/* Calls `visit` for each guarded value that a write changes only for clients that get a running
+ * rollout's new values. For example, the rollout makes config A refer to config B, and the write
+ * changes B. A value may be visited twice.
+ *
+ * `write_impact` is the analysis of the write, and must have been computed with its fields
+ * `ignore_values` and `rollouts` set. If its field `over` is set afterwards, a limit was exceeded
+ * and values may have been missed. */
 void impact_visit_changes_only_rollout_clients_see(struct impact *write_impact,
                                                    staged_reader_callback *visit, void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
@@ -392,13 +405,13 @@ bool impact_adds_dependency_on_leased_key(struct impact *m, const struct impact_
 const struct rollout *impact_find_rollout_changing_new_dependency(struct impact *m,
                                                                   const struct impact_value *v,
                                                                   struct arena *arena);
-/* Returns a running rollout that conflicts with the write over the value `v`, or NULL. There are
- * two kinds of conflict. The write can hide the rollout's change from `v`, for example by adding an
- * override with the old value. Or the rollout can add such an override, and so hide the write from
- * the rollout's clients. Switching a flag off is never a conflict.
+/* Returns a running rollout that conflicts with a write over the value `v`, or NULL. They conflict
+ * if one would mask the other's change. For example, a rollout changes an inherited config, and the
+ * write overrides that config with its old value. Or the rollout adds such an override, so that its
+ * clients miss the write. Switching a flag off is never a conflict.
  *
- * `write` and `worst_case` are two impact analyses of the same write. `write` is the normal one.
- * `worst_case`, which contains `v`, was computed with `ignore_values` and `rollouts` set. */
+ * `write` lists the values that the write affects. `worst_case` does too, but treats every written
+ * key as changed. It contains `v`, and must be computed with `ignore_values` and `rollouts` set. */
 const struct rollout *impact_find_conflicting_rollout(struct impact *write,
                                                       struct impact *worst_case,
                                                       const struct impact_value *v,
@@ -410,9 +423,10 @@ const struct rollout *impact_find_conflicting_rollout(struct impact *write,
  * requires a wait (bake time) of at least this many seconds per wave. */
 enum { GUARD_BAKE_MIN_S = 10 /* the time that the health gate needs by default */ };
 bool guard_wave_is_small_enough_for_canary(const struct rollout_wave *w);
-/* Merges into *plan the rollout plans that the guards of all affected values prescribe. If any
- * guard prescribes a plan, sets *is_mandated and enforces the minimum for "rollout": true. Also
- * adds missing guarded environments to the plan's list. Returns an error message, or NULL. */
+/* Merges into *plan the rollout plans that guards prescribe for the affected configs and flags.
+ * Sets *is_mandated if there is such a plan. The result must then also meet the minimum
+ * requirements of guards that require a rollout without prescribing a plan ("rollout": true). Also
+ * adds the guarded environments to plan->environments. Returns an error message, or NULL. */
 const char *guard_merge_required_rollout_plans(struct impact *m, struct rollout_plan *plan,
                                                bool *is_mandated, struct arena *arena);
 

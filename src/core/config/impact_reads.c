@@ -170,9 +170,9 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
     return NULL;
 }
 
-/* True if the normal guard checks already cover `v`, because the impact analysis `write` lists it
- * as changed or as a directly written config. `v` comes from a separate analysis of the same
- * transaction, so it is looked up by name. */
+/* True if the transaction changes the value `v`, or writes that config directly, so that the normal
+ * guard checks already cover it. `write` lists the values that the transaction affects. `v` belongs
+ * to a separately computed list, so it is matched by environment and name. */
 static bool changes_stored_value(struct impact *write, const struct impact_value *v)
 {
     impact_charge_work_budget(write, write->n);
@@ -184,9 +184,10 @@ static bool changes_stored_value(struct impact *write, const struct impact_value
     return false;
 }
 
-/* A rollout is creating the override `key` with the value `copy`. Returns true if `copy` equals the
- * value that the environment inherits now, and the write changes or removes that inherited value.
- * The rollout's clients would then keep the old value despite the write. */
+/* True if a running rollout would hide the effect of `write` from its clients. The rollout is
+ * creating the override `key`, whose value `copy` equals what the environment inherits now. If
+ * `write` changes or removes that inherited value, the rollout's clients still get the old one from
+ * the override. */
 static bool replaces_copied_value(struct impact *write, struct span key, struct span copy)
 {
     struct span owner, name;
@@ -206,14 +207,14 @@ static bool replaces_copied_value(struct impact *write, struct span key, struct 
 
 /* Returns a running rollout whose clients would not see the write's effect on `v`, or NULL.
  *
- * For example, "prod" inherits x = 1, and a rollout adds the override x = 1 there. That changed no
- * value, so guards required no review. If the write now sets the inherited x to 2, the rollout's
- * clients keep 1. */
+ * For example, "prod" inherits x = 1 from its parent, and a rollout sets x = 1 in "prod" itself.
+ * The effective value stayed the same, so guards required no review. If the write now sets x = 2 in
+ * the parent, the rollout's clients still get 1. */
 static const struct rollout *find_pinning_rollout(struct impact *write, struct impact *all,
                                                   const struct impact_value *v, struct arena *arena)
 {
     if (v->kind != LINK_CONFIG)
-        return NULL; /* only configs matter, because a rollout cannot create a flag override */
+        return NULL; /* a rollout can add an override for an inherited config, but not for a flag */
     struct read_set after = keys_of(all, v, IMPACT_AFTER, arena);
     /* Ignore a rollout that writes `v` itself, because the guards of `v` were enforced when that
      * rollout started. */

@@ -96,14 +96,17 @@ bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side 
         r.levels = 2;
     }
     if (value->type == KV_JSON && resolve_has_references(value->value))
-        impact_charge_work_budget(m, value->value.len); /* resolve() does not count this JSON */
+        /* Charge for the config's own JSON text, because the cost that resolve() reports leaves it
+         * out. */
+        impact_charge_work_budget(m, value->value.len);
     enum err e = resolve(&r, source, chain[0], value->value, value->type, &value->value);
     impact_charge_work_budget(m, resolve_reset_limits(&r));
     return e == ERR_OK;
 }
 
-/* Marks `v` as changed for Spring clients, copying the details from `from`. Leaves `v` unchanged if
- * no guard covers it. */
+/* Records that Spring clients would see a change in the config `v`. The cause, the dependencies and
+ * the old and new values are copied from `from`. Nothing is recorded if no guard covers `v`, unless
+ * m->new_guard is set. */
 static void mark_changed(struct impact *m, struct impact_value *v, const struct impact_value *from)
 {
     struct impact_value unchanged = *v;
@@ -204,10 +207,11 @@ static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
     return parse_value(m, read_value(m, v, side, reader, &m->scratch), &m->scratch);
 }
 
-/* Parses `v`, a config that a child environment overrides. Returns NULL if the server would not
- * send it to the child's Spring clients. A config in "default" is always sent, because clients
- * request that environment separately. For other ancestors, the rules here must match is_left_out
- * in api/rest/config/spring.c. */
+/* Spring clients can receive an ancestor environment's config even if their own environment
+ * overrides it. Parses `v`, such an overridden config, or returns NULL if the server would not send
+ * it to them. A config in "default" is always sent, because clients request that environment
+ * separately. For other ancestors, the rules here must match is_left_out in
+ * api/rest/config/spring.c. */
 static const struct jdoc *parse_if_sent(struct impact *m, const struct impact_value *v,
                                         enum impact_side side,
                                         const struct impact_environment *reader)
@@ -233,8 +237,9 @@ static bool shows_through(struct impact *m, const struct impact_value *hidden,
     if (!before && !after)
         return false;
     const struct jdoc *own = parse(m, override, IMPACT_AFTER, override->environment);
-    /* The result depends on the override's stored value, so the write must conflict with concurrent
-     * writes (fence.c). */
+    /* Whether Spring clients see the change depends on the content of the overriding config, which
+     * a concurrent write could edit. Setting `structural` makes such writes conflict, so that the
+     * later one is validated again (fence.c). */
     m->structural = true;
     return (before && exposes_difference(before, m->ignore_values ? NULL : after, own)) ||
            (after && exposes_difference(after, before, own));
@@ -254,9 +259,10 @@ static bool is_json(const struct impact_value *v)
     return v->stored[IMPACT_BEFORE].type == KV_JSON || v->stored[IMPACT_AFTER].type == KV_JSON;
 }
 
-/* `v` overrides `hidden`, a config in an ancestor environment that the transaction changes. Spring
- * merges the two, so its clients still get the fields of `hidden` that `v` lacks. Marks `v` as
- * changed if the clients in environment `e` would see a difference. */
+/* Marks the config `v` as changed if Spring clients in the environment `e` would see a difference.
+ * The transaction changes `hidden`, the config in an ancestor environment that `v` overrides. That
+ * can still matter, because Spring merges the two: clients get the fields of `hidden` that `v`
+ * lacks. */
 static void check_override(struct impact *m, const struct impact_environment *e,
                            struct impact_value *v, const struct impact_value *hidden)
 {
@@ -275,9 +281,10 @@ static void check_override(struct impact *m, const struct impact_environment *e,
 static void visit_overrides(struct impact *m, const struct impact_value *hidden)
 {
     if (!hidden->direct && !span_equal(hidden->environment->name, BASE))
-        /* Skip an overridden config that the transaction does not write itself, unless it is in the
-         * environment "default". Such a config changes through a reference or a new ancestor
-         * environment, and visit_overridden handles those cases. */
+        /* `hidden` is a config that child environments may override. Handle it here only if the
+         * transaction writes it directly, or if it is in the environment "default". Otherwise it
+         * changes through a reference or a new ancestor environment, which visit_overridden
+         * handles. */
         return;
     for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
         if (!has_ancestor(e, IMPACT_AFTER, hidden->environment))
@@ -302,10 +309,10 @@ static bool exposes_reference(const struct jdoc *a, const struct jdoc *override,
     return has_reference(a) && memmem(a->text.data, a->text.len, name.data, name.len);
 }
 
-/* Handles `hidden`, a JSON object in an ancestor environment, which the config `own` overrides.
- * Spring clients still get the fields of `hidden` that `own` lacks, with references resolved in the
- * client's environment. Marks `own` as changed if such a field refers to a value that the
- * transaction changes. */
+/* Marks the config `own` as changed if the transaction affects it through `hidden`, the ancestor
+ * environment's JSON object that it overrides. Spring clients merge the two objects. For example,
+ * if only `hidden` has the field "url", they still get that field, with its references resolved in
+ * their own environment. So they see a change to any value that "url" refers to. */
 static void visit_hidden_referrer(struct impact *m, const struct impact_value *v,
                                   struct impact_value *own, struct impact_value hidden)
 {
@@ -316,10 +323,10 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     const struct impact_dependency *d = v->hidden_dependencies;
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
         impact_charge_work_budget(m, hidden.stored[IMPACT_AFTER].value.len);
-    /* If `d` is NULL, every field that refers to a changed value seems to be overridden, so that
-     * Spring clients would see no change. Verify that with the references resolved. A reference may
-     * resolve to an object, and Spring then merges that object with the override instead of
-     * replacing it. */
+    /* If `d` is NULL, the child environment seems to override every field that refers to a changed
+     * value, so its Spring clients would see no change. Check that again with the references
+     * resolved. A reference may resolve to a JSON object, and Spring merges an object with its
+     * override, so some of its fields can still reach the clients. */
     if (!d && (m->ignore_values || !shows_through(m, &hidden, own, v->environment)))
         return;
     hidden.dependencies = d ? d : v->hidden_dependencies;
@@ -471,7 +478,7 @@ void impact_finish_spring_client_analysis(struct impact *m)
             visit_overrides(m, v);
     }
     remove_views(m);
-    /* Clear the cache of visited guards. Otherwise the caller, when it iterates over the guards,
-     * would mistake the ones visited here for duplicates. */
+    /* Iteration over guards uses this cache to skip the ones already visited. Clear it, or the
+     * caller's own iteration would skip the guards that this analysis has visited. */
     m->guard_cache = NULL;
 }

@@ -247,7 +247,7 @@ void import_convert_to_changes(struct change_set *c, struct arena *arena)
 struct removal_scan {
     struct change_set *c;
     struct arena *arena;
-    size_t at; /* cursor into the items, which are sorted like the scanned keys */
+    size_t at; /* The next index in c->items, which is in the same key order as the scan. */
     size_t n;
 };
 

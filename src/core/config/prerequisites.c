@@ -19,8 +19,8 @@ struct level {
     struct span chain[2][ENVIRONMENT_LEVELS_MAX];
     size_t n_chain[2];
     bool flags_readable, rules_readable;
-    /* True if the write changes a parent so that this environment becomes an ancestor or descendant
-     * of one whose flags the caller cannot read. */
+    /* True if the write changes environment inheritance so that this environment gains an ancestor
+     * or descendant whose flags the caller may not read. */
     bool linked;
     struct fval rules;
     const struct shared_rules *index; /* NULL until the rules are parsed */
@@ -39,8 +39,8 @@ struct prerequisite_checker {
     bool all_loaded; /* true once `levels` holds every environment that has a record */
     uint64_t scopes;
     size_t work;
-    /* True if the write changes a parent so that an environment whose flags the caller cannot read
-     * gains an ancestor or descendant. */
+    /* True if the write changes an environment's parent, and this gives a new ancestor or
+     * descendant to some environment whose flags the caller may not read. */
     bool links_unreadable;
     /* The kind of the unreadable dependency; NULL if the work budget ran out. */
     const char *denied_kind;
@@ -251,9 +251,9 @@ static bool adds_denied_rule(struct prerequisite_checker *c, const struct fval *
     return false;
 }
 
-/* True if the shared rules in `text` add a reference that the caller may not read. They are
- * compared with the current rules of the environment `own`. If `own` is NULL, every reference
- * counts as added. */
+/* True if the shared flag rules in `text` add a reference to a rule that the caller may not read. A
+ * reference counts as added unless the stored rule of the same name in the environment `own`
+ * already has it. If `own` is NULL, every reference counts as added. */
 static bool flagset_is_denied(struct prerequisite_checker *c, struct span text, struct level *own)
 {
     struct fval rules = field_of(text, SPAN("$evaluators"), FVAL_OBJECT, &c->scratch);
@@ -268,9 +268,9 @@ static bool flagset_is_denied(struct prerequisite_checker *c, struct span text, 
 
 /* ---- flags ---- */
 
-/* True if the caller may not read the prerequisite flag `name` in one of the environments in
- * c->scope. An environment that lacks the flag is skipped, except for `own`, the environment being
- * written. */
+/* True if the caller may not read `name`, a flag that the written flag lists as a prerequisite.
+ * Read permission is needed in `own`, the environment being written, and in each other environment
+ * of c->scope in which that flag exists. */
 static bool prerequisite_is_denied(struct prerequisite_checker *c, struct span name,
                                    const struct level *own)
 {
@@ -342,8 +342,9 @@ static bool flag_write_is_denied(struct prerequisite_checker *c, const struct le
     if (!flag_is_denied(c, text, kv_value(old), own))
         return false;
     struct span staged = staged_definition(c, kv_key(old));
-    /* Start a new search, so that the shared rules which the first comparison visited are examined
-     * again. */
+    /* Now compare with the definition that is being rolled out. Incrementing `scopes` clears the
+     * "visited" marks that the comparison above left on shared targeting rules, so that they are
+     * checked again. */
     c->scopes++;
     return !staged.len || flag_is_denied(c, text, staged, own);
 }
@@ -489,16 +490,17 @@ size_t prerequisite_checker_build_txn_conditions(const struct prerequisite_check
         out[n++] =
             fence_build_compare_for_unchanged_range(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
-    /* out[0] is a range compare over all flags and shared rules. The relevant environments' flags
-     * now have their own compares, so narrow out[0] to the shared rules, which sort after the
-     * flags. Its start key must still begin with the flag prefix. By that prefix, is_fence_compare
-     * recognizes a compare that needs no read permission. */
+    /* So far, out[0] fails if any flag or shared rule is written. The flags that matter now have
+     * their own compares, so narrow it to the shared rules, which sort after the flags. Start the
+     * range at the flag prefix plus 0xff, because is_fence_compare looks for that prefix to exempt
+     * the compare from the check of read permission. */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }
 
-/* True if a raw put adds a dependency that the caller may not read. Changes of an environment's
- * parent are not checked, because only administrators can make them with a raw write. */
+/* True if a put through the plain key-value API makes a flag depend on another flag or a shared
+ * rule that the caller may not read. A put that changes an environment's parent is not checked,
+ * because only administrators can make it through that API. */
 static bool raw_put_is_denied(struct prerequisite_checker *c, const struct kv_put *put)
 {
     struct config_error unused;

@@ -12,15 +12,18 @@ struct prerequisite_checker *prerequisite_checker_open(const struct config_callb
  * error is allocated in `arena`. */
 bool prerequisite_checker_rejects_put(struct prerequisite_checker *c, const struct kv_put *put,
                                       struct arena *arena, struct config_error *out);
-/* True if the write must also put the key "confman/fence", which makes concurrent writes validate
- * again (fence.c). That is needed if it changes an environment's parent, and thereby links flags to
- * an ancestor or descendant environment that the caller cannot read. `c` may be NULL. */
+/* True if the write changes an environment's parent, and thereby connects flags to an ancestor or
+ * descendant environment that the caller cannot read. Its transaction must then also put the key
+ * "confman/fence". Concurrent writes compare that key, so they fail and are validated again
+ * (fence.c). `c` may be NULL. */
 bool prerequisite_write_must_put_fence_key(const struct prerequisite_checker *c);
 enum { PARENT_COMPARES_MAX = 32 };
-/* Stores in `out` the compares that detect a race between a flag write and a change of an
- * environment's parent. Returns their number. `used` is the number of compares that the transaction
- * already has. If there is no room for one compare per environment, a single compare covers all
- * flags. `c` may be NULL. */
+/* Builds the transaction compares that keep the permission check on a flag's prerequisites valid
+ * until commit. They detect a race between a flag write and a change of an environment's parent.
+ * Stores them in `out` and returns their number.
+ *
+ * `used` is the number of compares that the transaction already has. If one compare per environment
+ * would exceed the limit, a single compare covers all flags. `c` may be NULL. */
 size_t prerequisite_checker_build_txn_conditions(const struct prerequisite_checker *c,
                                                  struct kv_compare *out, size_t used,
                                                  struct arena *arena);

@@ -553,9 +553,9 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
     bool links = false;
     for (size_t i = 0; i < r->plan.n_changes; i++)
         links |= r->plan.changes[i].flag && link_flag_may_refer(c->items[i].value);
-    /* Also write the fence key, which validated writes require to be unchanged (fence.c). A
-     * concurrent write that adds a dependency on the rollout's keys then fails its compare and is
-     * validated again. */
+    /* Also write the key "confman/fence". Every validated write requires that key to be unchanged
+     * since its validation (fence.c). So a concurrent write that makes a value depend on one of the
+     * rollout's keys is validated again, this time with the rollout running. */
     if (c->world->guards_11 && (links || config_rule_count(kv, KEYS_GUARD, arena) ||
                                 config_rule_count(kv, KEYS_SCHEMA, arena)))
         ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);

@@ -66,7 +66,8 @@ const struct rollout *rollout_drop_unauthorized_approvals(const struct rollout *
                                                           const struct config_callbacks *callbacks,
                                                           const struct kv *kv, struct arena *arena);
 
-/* Describes what a client reads: a key or a prefix, in a chain of environments, nearest first. */
+/* Describes the key or prefix that a client reads. `levels` lists the client's environment, then
+ * its parent, and so on. */
 struct rollout_reader {
     const struct span *levels;
     size_t n_levels;

@@ -13,8 +13,9 @@ struct search {
     void *context;
     struct arena scratch;
     uint64_t touched; /* the rollouts whose keys were looked up, one bit each */
-    /* True if any key that was looked up is written by the transaction (`written`), or is hidden
-     * from the caller (`unreadable`). */
+    /* These describe the keys that were read to resolve the config's references. `written` is true
+     * if the transaction writes any of them, and `unreadable` if the caller may not read one of
+     * them. */
     bool written, unreadable;
 };
 
@@ -86,8 +87,9 @@ static void visit_subsets(struct search *s, const struct impact_value *v, uint64
     if (in) {
         x.rollout = s->rollouts->items[__builtin_ctzll(in)];
         x.err[IMPACT_BEFORE] = read_config(s, v, IMPACT_BEFORE, in, &x.read[IMPACT_BEFORE]);
-        /* The resolved value depends on other stored keys, so the write must be serialized with
-         * concurrent writes (fence.c). */
+        /* This check has read other keys to resolve the config's references. Make the transaction
+         * also write "confman/fence", so that concurrent writes must be validated again
+         * (fence.c). */
         s->write->structural = true;
         x.hidden = s->unreadable && (s->written || s->write->scanned);
         s->visit(s->context, &x);
@@ -120,9 +122,9 @@ void impact_visit_dependents_of_write_and_rollout(struct impact *write_impact,
     arena_open(&s.scratch, write_impact->arena->alloc);
     arena_open(&arena, write_impact->arena->alloc);
     visit_values(&s, worst_case_impact);
-    /* A value that is being rolled out may refer to a written key. Such references are not indexed,
-     * so `worst_case_impact` can miss affected configs. In that case, also visit every config that
-     * each rollout affects. */
+    /* A rollout's new value may refer to a key that this write changes. The index of references
+     * does not cover such values, so the search above can miss affected configs. If that is
+     * possible, also visit every config that each rollout affects. */
     bool more = impact_may_affect_rollout_values(worst_case_impact);
     for (size_t i = 0; more && i < s.rollouts->n && !write_impact->over; i++) {
         struct kv_txn txn;
@@ -263,9 +265,9 @@ static const struct rollout *find_broken_mix(struct impact *all, const struct im
     return NULL;
 }
 
-/* True if the change to `v` could break a flag definition that a rollout is serving. That is the
- * case if `v` is a shared rule whose text changes, or if an environment starts to inherit a flag
- * that is being rolled out. */
+/* During a rollout, a flag is served as a combination of its old and new definitions. Returns true
+ * if the change to `v` could break such a combination. Either `v` is a shared targeting rule whose
+ * text changes, or an environment starts to inherit a flag that is being rolled out. */
 static bool may_break_mix(const struct impact *all, const struct impact_value *v)
 {
     if (v->kind == LINK_RULE)

@@ -18,10 +18,12 @@ enum {
     NESTED_OPS_MAX = 32,
     /* These two limits keep a transaction's compares and nested operations within KV_OPS_MAX.
      *
-     * A key that is written without being read normally gets three compares, which tolerate
-     * concurrent writes to its value (guard_slot). In a transaction with more than BLIND_SLOTS_MAX
-     * keys, it gets one stricter compare instead. At most SESSION_GUARDS_MAX sessions get a compare
-     * that checks that they still exist. */
+     * If a key is written without being read, a concurrent change of its value need not fail the
+     * transaction. Allowing that takes three compares: on the key's create revision, lease and
+     * Consul metadata. With more than BLIND_SLOTS_MAX keys, each gets a single compare instead,
+     * which fails on any change.
+     *
+     * At most SESSION_GUARDS_MAX sessions get a compare that checks that they still exist. */
     BLIND_SLOTS_MAX = 8,
     SESSION_GUARDS_MAX = 16,
     /* Limit on the total size of the results for keys that an earlier get-tree in the same
@@ -369,8 +371,8 @@ enum consul_kv_verb consul_kv_parse_txn_verb(struct span text)
 
 /* ---- trees: all keys with a given prefix ---- */
 
-/* The working copies of the keys with a given prefix, in key order, for merging with the stored
- * keys. */
+/* The keys under a prefix that the Consul transaction has touched so far, in key order. A read of
+ * the prefix merges them with the stored keys. */
 struct overlay {
     struct slot *items[COORDINATE_OPS_MAX];
     size_t n, next;
@@ -398,8 +400,9 @@ static enum err add_next_slot(struct plan *p, struct overlay *o)
     return s->there ? add_result(p, &t) : ERR_OK;
 }
 
-/* Adds to the results the working copies that sort before the stored key v, and then v itself
- * unless this transaction has changed or deleted it. */
+/* Adds the stored key `v` to the results of a get-tree, unless this transaction has changed or
+ * deleted it. To keep the results sorted, it first adds the transaction's own in-memory copies of
+ * keys (`o`), up to and including the key of `v`. */
 static enum err add_stored(struct plan *p, struct overlay *o, const struct kv_version *v)
 {
     struct span key = span_from(kv_key(v), sizeof(COORDINATE_KEYS) - 1);
@@ -651,9 +654,9 @@ static void plan_open(struct plan *p, const struct kv *kv, int64_t now_ms, size_
     out->faults = p->faults = ARENA_ARRAY(arena, struct coordinate_error, COORDINATE_OPS_MAX);
 }
 
-/* Call after an operation has failed. Drops all planned writes, except those that release a lock
- * whose session has ended. The release must still be stored, because the lock delay counts from the
- * moment when the session's end is first noticed. */
+/* Call after an operation of a Consul KV transaction has failed. Drops all planned writes, except
+ * those that release a lock whose session has ended. Those must still be stored, because Consul's
+ * lock delay starts when the server first notices that the session has ended. */
 static void keep_only_releases(struct plan *p)
 {
     struct span keys[COORDINATE_OPS_MAX];

@@ -250,8 +250,9 @@ static bool may_leave_variants(const struct fval *rule, const struct fval *varia
     return false;
 }
 
-/* The merged flag has the variants of both the old and the new definition. Makes sure that the rule
- * of `s` still fails if it computes a variant name that only `other` defines. */
+/* `s` and `other` are the two definitions of a flag, old and new, which are merged into one that
+ * has the variants of both. The targeting rule of `s` might compute a variant name that only
+ * `other` defines. That was an error before the merge, so this wraps the rule to keep it one. */
 static void exclude_foreign_variants(struct side *s, const struct side *other, struct arena *arena)
 {
     const struct fval *rule = fval_find(&s->plain, SPAN("targeting"));
@@ -274,10 +275,12 @@ static void exclude_foreign_variants(struct side *s, const struct side *other, s
     buf_close(&b);
 }
 
-/* Writes the targeting rule of `s`, the flag's old or new definition, into the merged flag. If the
- * default variant of `s` differs from the merged default `common`, the rule becomes {"or": [rule,
- * default]}. If a variant is named "false", an explicit test for null is used instead, because "or"
- * would skip a rule that selects that variant with the boolean false. */
+/* During a rollout, a flag's old and new definitions are served as one merged flag. This writes the
+ * targeting rule for one of the two, `s`.
+ *
+ * The merged flag's default variant is `common`. If `s` has another default, its rule becomes
+ * {"or": [rule, default]}. That fails if a variant is named "false": a rule may select it with the
+ * boolean false, which "or" would skip. An explicit test for null is used in that case. */
 static void side_write(const struct side *s, struct span common, struct buf *out)
 {
     int rule_len = (int)s->rule.len, first_len = (int)s->first.len;

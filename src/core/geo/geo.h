@@ -33,10 +33,10 @@ struct geo *geo_open(struct alloc *alloc, struct span text, char why[GEO_WHY_MAX
 void geo_close(struct geo *g);
 bool geo_needs_geoip_database(const struct geo *g);
 bool geo_is_rtt_learning_enabled(const struct geo *g);
-/* Adds a client network whose round trips to the regions were measured; call before
- * geo_add_network_from_geoip_database. `regions_nearest_first` is sorted nearest first and may have
- * duplicates. The network is ignored unless at least two of them are on the map's "default"
- * line. */
+/* Adds a client network to the geo map, with its regions ordered by measured round-trip time.
+ * `regions_nearest_first` may have duplicates. The network is ignored unless at least two of its
+ * regions are listed on the map's "default" line. Call this before
+ * geo_add_network_from_geoip_database. */
 bool geo_add_network_from_measured_rtts(struct geo *g, const struct geo_network *network,
                                         const struct span *regions_nearest_first, size_t count);
 /* Adds a network from the GeoIP database, with two-letter codes or "". Returns false if there are

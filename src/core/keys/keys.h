@@ -39,8 +39,8 @@ enum keys_region {
 struct keys_row {
     struct span prefix;
     bool history;
-    /* `who` is the access rule (enum keys_access_rule); `since` is the cluster version from which
-     * it applies. */
+    /* `who` says who may access the keys under this prefix (enum keys_access_rule). That is
+     * enforced from the cluster version `since` on. */
     uint8_t who, since;
     uint8_t region; /* enum keys_region */
     uint8_t raw;    /* enum keys_protection */

@@ -21,7 +21,7 @@ struct kv_version {
     /* True if an offset is stored with the value. The version number in the REST API is etcd's
      * version plus that offset (kv_version_counted_across_deletes). */
     bool based : 1;
-    bool stamped : 1; /* a replication timestamp is stored, as the key is shared by regions */
+    bool stamped : 1; /* true if the version has a timestamp for replication between regions */
     /* If this version shares one allocation with its key, this is its offset from the key, in units
      * of 8 bytes. It is 0 for a separately allocated version, which is preceded by a struct
      * kv_detail. */

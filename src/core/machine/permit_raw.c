@@ -23,7 +23,8 @@ static bool holds(const struct needs *needs, enum auth_right right, struct span 
     return auth_may(needs->machine->auth, r->author, r->auth_revision, right, key, end) == ERR_OK;
 }
 
-/* Replaces the prefix "confman/log/" with `root`. A result that is too long is truncated. */
+/* Returns `key` with its prefix "confman/log/" replaced by `root`. The result is stored in `out`,
+ * and is truncated if it does not fit. */
 static struct span move_below(struct span root, struct span key, struct keys_buffer *out)
 {
     if (!key.len)

@@ -77,7 +77,7 @@ const char *mount_name(const struct mount *m, struct arena *arena);
 /* Decodes a mount record, without computing `state`. The mount's type and store are empty if the
  * value is not a valid record. */
 struct mount *mount_decode(struct span key, struct span value, struct arena *arena);
-/* Returns the mount that writing the record r would move, replace or overlap, or NULL. */
+/* Returns the existing mount that storing `mount` would move, replace or overlap, or NULL. */
 const struct mount *mount_find_conflict_with_new_mount(const struct mount_table *t,
                                                        const struct mount *mount);
 /* True for the mount table's internal bookkeeping keys, which hold no user data. */

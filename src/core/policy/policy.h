@@ -43,7 +43,7 @@ struct policy_match {
      * match made in this mode may be used only to restrict access, never to grant it. */
     bool literal;
 
-    bool skipped;        /* a rule was skipped that would apply if `literal` were set */
+    bool skipped;        /* a rule was skipped because a template value had a slash or wildcard */
     struct span pattern; /* the most specific matching pattern so far */
     unsigned capabilities;
     struct policy_rule *rules; /* all rules with that pattern; NULL if none matches */

@@ -13,9 +13,9 @@ bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group)
         return false;
     if (regions_local_region_is_joining_group(s->table, group))
         return g->applied.n > 0;
-    /* If we have just shared a prefix, do not serve anti-entropy until its existing keys have been
-     * replicated. Until then those keys have no replicated version, so anti-entropy would not send
-     * their history. */
+    /* Do not let other regions copy our data yet if we have just started to share a prefix. The
+     * keys that already existed under it must be replicated first. Until then they have no
+     * replicated version, so anti-entropy would not send their history. */
     for (size_t i = 0; i < t->n_rules; i++)
         if (t->rules[i].group == group && region_must_send_initial_sync(s->table, &t->rules[i]))
             return false;
@@ -165,11 +165,11 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
            !sync_lookup_chain_hash(y, group, origin, number, &chain);
 }
 
-/* True if a peer region's replication records from the writer id `origin` may differ from our
- * copies. `tail` is the last such record that the peer has. Normally this compares the cumulative
- * hashes of the records up to `tail`.
+/* True if a peer region and this region may hold different transactions under the same sequence
+ * numbers of the writer `origin`. `tail` is the peer's last sequence number, with a cumulative hash
+ * of the transactions up to it. Normally this compares that hash with ours.
  *
- * If we wrote the records ourselves and no longer have that hash, they are assumed to differ. Our
+ * If this region is the writer and no longer has the hash to compare, it assumes a difference. Its
  * disk may have been rolled back, and no other region can detect that (BRANCH_UNKNOWN in
  * renew.c). */
 static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_t origin,
@@ -249,9 +249,9 @@ static void receive_group_heads(struct region_sync *y, struct sync_peer *p, stru
     g->forked = fork != 0;
     g->forked_own = fork && fork == (*y->state)->table->origin;
     track_written(y, p, group);
-    /* Forget the peer's earlier progress reports if it is running anti-entropy, has forked, or now
-     * reports fewer records than before. Its disk may have been rolled back, so it may no longer
-     * have what it reported. */
+    /* Forget which replication records the peer has reported as applied, if there is a sign that
+     * its disk was rolled back: it is running anti-entropy, its records differ from ours, or it
+     * reports fewer records than before. It may no longer have what it reported. */
     if (g->comparing || g->forked || !region_vector_dominates(&g->heads.applied, &g->counted)) {
         g->counted_epoch = g->counted.n = 0;
         buf_reset(&g->waiting);
@@ -370,8 +370,8 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
     for (size_t i = 0; i < state_table(s)->n_ended; i++) {
         const struct region_retired_writer *e = &state_table(s)->ended[i];
         uint64_t wrote = region_vector_get(&p->groups[e->group].wrote, e->origin);
-        /* Records discarded after a fork were written again under a new writer id, so they are not
-         * lost. */
+        /* Do not count records that were discarded because histories had diverged (e->rewinds).
+         * Their region has sent those writes again under a new id, so they are not lost. */
         if (e->rewinds || wrote <= e->last)
             continue;
         out.counts_copies |= p->groups[e->group].copying_origin == e->origin;
@@ -385,10 +385,12 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
 
 /* ---- the stable vector: records that every region has ---- */
 
-/* True if a peer's version vector `theirs` is behind ours for some writer, and we no longer have
- * the hash to check that its records equal ours. The peer's records must then not count as
- * confirmed by all regions, because anti-entropy assumes that confirmed records are identical
- * everywhere. */
+/* True if we cannot verify that a peer region has applied the same replication records as we have.
+ * That happens if its version vector `theirs` stops at an older record, for which we no longer have
+ * the cumulative hash.
+ *
+ * The peer's progress must then be ignored when we compute which records all regions have, because
+ * anti-entropy assumes that those records are identical everywhere. */
 static bool has_unverified_position(const struct region_sync *y, uint32_t group,
                                     const struct region_vector *theirs)
 {
@@ -402,9 +404,10 @@ static bool has_unverified_position(const struct region_sync *y, uint32_t group,
     return false;
 }
 
-/* Accepts a peer's reported progress (g->waiting) for tombstone collection, once we have applied
- * every record that it names. A heartbeat can arrive before those records. If we dropped a
- * tombstone at once, an older write that is still in transit could bring the deleted key back. */
+/* Updates g->counted, the peer region's replication progress that decides which tombstones we can
+ * drop. The progress from a heartbeat waits in g->waiting until we too have applied every write
+ * that the peer had. Otherwise one of those writes could arrive after we dropped a tombstone, and
+ * bring the deleted key back. */
 static void count_pending_heads(struct region_sync *y, struct peer_group *g, uint32_t group)
 {
     const struct region_state *s = *y->state;

@@ -6,8 +6,9 @@
  * normal replication may deliver the records. Or a better region to copy from may appear: one that
  * has all the records that we have. */
 enum { SOURCE_WAIT_MS = 3000 };
-/* How long a region that must catch up waits for a better source, when the available one has
- * outdated data. The better source may be busy switching to a new writer id. */
+/* How long to delay catching up if the available region was itself restored from a backup, and
+ * another region has newer data. That other region may be briefly unable to serve us, while it
+ * changes the id under which it replicates its writes. */
 enum { NEWER_SOURCE_WAIT_MS = 15000 };
 
 void region_sync_schedule_repair(struct region_sync *sync, struct span region)
@@ -43,8 +44,9 @@ void region_sync_allow_catch_up_from_lagging_peer(struct region_sync *sync, stru
         sync->peers.items[i]->trusted = span_equal(region, name_of(&sync->peers.items[i]->name));
 }
 
-/* True if this region has not applied all records of some retired writer id. If `v`, a peer's
- * version vector, is not NULL, only ids for which that peer has the final record are considered. */
+/* True if this region lacks replication records that were written under a writer id which is no
+ * longer in use, such as that of a removed region. If `v`, a peer's version vector, is not NULL, an
+ * id counts only if that peer has all of its records. */
 static bool lacks_final_records(const struct region_state *s, uint32_t group,
                                 const struct region_vector *v)
 {
@@ -63,9 +65,10 @@ static bool is_usable_source(const struct region_sync *y, const struct sync_peer
     return sync_peer_has_same_region_table(y, p, group) && (g->source || p->trusted) && !g->forked;
 }
 
-/* True if `source` is too outdated to catch up from: both it and this region lack a record that,
- * according to a recent heartbeat, all regions once had. That means that `source` was restored from
- * a backup too, and that another region has newer data. */
+/* True if the region `source` is too outdated to copy data from. The sign is a replication record
+ * that all regions once had, according to a recent heartbeat, but that both `source` and this
+ * region now lack. Then `source` was restored from a backup too, and a third region has newer
+ * data. */
 static bool is_outdated_source(const struct region_sync *y, const struct peer_group *source,
                                uint32_t group)
 {
@@ -95,9 +98,9 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
         bool outdated = is_outdated_source(y, g, group);
         if (outdated && y->now_ms - y->needy_ms[group] < NEWER_SOURCE_WAIT_MS)
             return 0;
-        /* `voids` means that some writes in this region were discarded. We must then get back the
-         * values that those writes overwrote, which can come from any earlier replication record.
-         * So prefer a source region that has every record that we have. */
+        /* Prefer to copy from a region that has every replicated write that we have. This matters
+         * if we have discarded some writes (`voids`). We must then get back the values that they
+         * overwrote, and any earlier write may have set those. */
         bool covers = region_vector_dominates(&g->heads.applied, &s->groups[group].applied);
         return covers || waited || !s->groups[group].voids
                    ? 1 + 4 * covers + 2 * !outdated + !g->comparing
@@ -109,8 +112,9 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
            (waited && lacks_final_records(s, group, &g->heads.applied));
 }
 
-/* Handles the case that no region qualifies as a source. If all peers are reachable and all are
- * catching up themselves, waiting will not help, so one of them is used anyway. */
+/* Called when this region must catch up by anti-entropy, but no region is fit to copy from. If all
+ * others are reachable and are catching up themselves, waiting will not help, so this copies from
+ * one of them anyway. */
 static void handle_no_source(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;

@@ -51,9 +51,10 @@ static uint64_t last_chain_hash(void *state, uint32_t group, uint64_t origin)
     return region_get_applied_chain_hash(state, group, origin);
 }
 
-/* Records the cluster id and the seal key's fingerprint that the command carries. A cluster
- * restored from backup has a new id, and must not write any more records under its old origin
- * (writer id). */
+/* Stores the cluster id and the seal key's fingerprint that the command carries. A changed cluster
+ * id means that this cluster was restored from a backup. Writes to shared keys are then paused
+ * until the region has a new writer id, because it must not write more replication records under
+ * the old one. */
 static void record_cluster_identity(struct execution *x)
 {
     struct region_state *s = x->s;
@@ -85,10 +86,10 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
     return c->prefix.len && region_prefix_has_leases(s, c->prefix) ? ERR_REGION_LEASE : ERR_OK;
 }
 
-/* Keeps the region table change `c` from adding regions to a replication group while some key
- * prefix is moving out of that group. The group's regions still answer reads for the moving prefix,
- * and an added region would not have its keys. Setting c->force makes `c` put its own prefix in a
- * different group instead. */
+/* Keeps the change `c` from adding regions to a replication group while a key prefix is moving out
+ * of that group. The group's regions still answer reads for that prefix, and an added region would
+ * not have its keys. With c->force set, the prefix that `c` shares gets a different group
+ * instead. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
     if (region_has_copy_recovery(s) && region_change_only_adds_to_reused_group(state_table(s), c))
@@ -113,9 +114,9 @@ static enum err apply_table_change(struct execution *x, const struct regions_cal
         return ERR_REGION_PENDING; /* the region table changed after the proposal */
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
-    /* REGION_CHANGE_RENEW gives this region a new writer id, for example after a restore, so our
-     * data may be outdated. We may still have the task of sending a prefix's existing keys to the
-     * other regions. Setting `force` hands that task to another region. */
+    /* REGION_CHANGE_RENEW follows an event such as a restore, so our data may be outdated. If we
+     * are still responsible for sending a prefix's existing keys to the other regions, another
+     * region should do it instead. Setting `force` arranges that. */
     if (c.kind == REGION_CHANGE_RENEW)
         c.force = region_has_copy_recovery(x->s);
     protect_previous_groups(x->s, &c);
@@ -148,19 +149,21 @@ static enum err do_table(struct execution *x)
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         region_update_streams_on_table_change(
             s, s->recovery_rules ? before : (struct state_before_table_change){ 0 });
-    /* If this cluster was restored from a backup, record the restore as the reason why it needs a
-     * new writer id. The code above may have recorded a forked history as the reason instead. That
-     * happens if the backup is older than the region's current writer id or its last rejoin. But
-     * nothing has forked, because the restored cluster has not written anything. */
+    /* A cluster restored from a backup must pause its replicated writes until it has a new id to
+     * number them under (its writer id). Record "restored" as the reason for the pause.
+     *
+     * The code above may have recorded "diverged history" instead, if the backup predates the
+     * region's current writer id or its last rejoin. That reason is wrong, because the restored
+     * cluster has not written anything. */
     if (s->table->restore_rules && (new_cluster || before.restored) &&
         s->table->renewing != REGION_END_RESTORED &&
         region_self_is_in_replication_group(s, AUTH_GROUP))
         region_table_pause_shared_writes(s->table, REGION_END_RESTORED, around.now_ms);
     if (cut != state_table(s)->cut) {
         /* A prefix's sharing rule has changed, which every region must confirm first. If we do not
-         * remember confirming it, our disk was rolled back. Skip this check for our own proposal
-         * (REGION_DO_CHANGE). That takes effect here only if there is no other region, and so
-         * without any confirmation. */
+         * remember confirming it, our disk was rolled back. The exception is a change that took
+         * effect as soon as we proposed it (REGION_DO_CHANGE). That happens only if we are the only
+         * region, and then nothing is confirmed. */
         if (x->c->kind != REGION_DO_CHANGE)
             region_pause_writes_if_disk_rolled_back(s, confirmed, x->now_ms);
         region_move_crdt_parts_to_new_group(s);
@@ -240,8 +243,9 @@ static enum err do_record(struct execution *x)
     return region_apply_remote_record(x->s, x->c, x->arena, &x->outcome);
 }
 
-/* Advances the vector of records that all regions have. It was computed for one set of regions, so
- * any change of the region table since then invalidates it. */
+/* Advances the version vector of the writes that all regions have applied, and drops tombstones
+ * that it covers. Refuses the command if the region table has changed since the vector was
+ * computed, because the set of regions may now differ. */
 static enum err do_stable(struct execution *x)
 {
     struct region_state *s = x->s;

@@ -6,18 +6,20 @@
 #include "base/buf.h"
 #include "base/span.h"
 
-/* Stored in the log: append, never renumber. Each comment lists the fields of struct region_command
- * that the kind uses; the other fields are 0. */
+/* The kinds of Raft command for replication between regions. The numbers are stored in the log, so
+ * add new kinds at the end. Each kind's comment names the fields of struct region_command that it
+ * uses; the other fields are 0. */
 enum region_command_kind {
     /* The commands from here to REGION_DO_RESTAMP are proposed by node/replication. The first three
      * also carry the cluster id and the seal key's fingerprint (`cluster`, `proof`). */
-    /* Changes the region table. `bytes` is the change, encoded by region_change_encode. If the
-     * change activates a prefix's new sharing rule (REGION_CHANGE_SWITCH), `chain` is the version
-     * that the table must still have. */
+    /* Changes the region table. `bytes` is the change, encoded by region_change_encode. A change
+     * that activates a prefix's new replication settings (REGION_CHANGE_SWITCH) is conditional: the
+     * table's version must still equal the field `chain`. */
     REGION_DO_CHANGE = 1,
-    /* Applies another region's gossip about the region table. `bytes` is the message. `flag` says
-     * to adopt the sender's table after a split brain. `number` is a bit mask of the groups whose
-     * history may have forked (region_sync_find_possibly_diverged_groups). */
+    /* Applies another region's gossip message about the region table. `bytes` is the message. If
+     * `flag` is set, the sender's table wins after a split brain. `number` is a bit mask of the
+     * replication groups in which the regions' write histories may have diverged
+     * (region_sync_find_possibly_diverged_groups). */
     REGION_DO_GOSSIP,
     /* Sets the clock that timestamps replicated writes to the leader's time, which the command
      * carries. */
@@ -41,18 +43,18 @@ enum region_command_kind {
      * `number` is its kind (enum region_space). If timestamps from a wrong clock are being
      * corrected (REGION_DO_RESTAMP), `chain` is the key's new timestamp. */
     REGION_DO_REISSUE,
-    /*
-     * Begins an anti-entropy comparison of `group`. chain: the comparison's id, or 0 to abort it;
-     * bytes: the last record that the source region has of each writer.
-     */
+    /* Begins anti-entropy, which copies missing data of the replication group `group` from another
+     * region. `chain` is the id of this run, or 0 to abort it. `bytes` says how far the other
+     * region has applied each region's writes. */
     REGION_DO_COMPARE,
-    /* Merges an entry of `group` received by anti-entropy. `chain` is the comparison's id, and
-     * `bytes` the entry. `number` is 1 if the entry removes a local value that must be kept as a
-     * conflict. `flag` says that the local value is an outdated one from a backup, so replacing it
-     * is no conflict. */
+    /* Merges one entry, such as a key or user, that anti-entropy received for the replication group
+     * `group`. `bytes` is the entry, and `chain` is the id of the anti-entropy run. If `number` is
+     * 1, the entry removes a local value, which must be saved in the conflict list. If `flag` is
+     * set, the local value is an outdated one from a backup, and is replaced without reporting a
+     * conflict. */
     REGION_DO_ENTRY,
-    /* Ends an anti-entropy comparison of `group`. chain: the comparison's id; number: how many
-     * entries it merged. */
+    /* Ends an anti-entropy run for the replication group `group`. `chain` is the id of the run, and
+     * `number` is how many entries it merged from the other region. */
     REGION_DO_JOINED,
     /* Repairs a damaged entry of `group`. number: the region table's version; bytes: the correct
      * entry.
@@ -65,20 +67,25 @@ enum region_command_kind {
      * the peer's last record; flag: the peer's cumulative hash of those records differs.
      */
     REGION_DO_FORKED,
-    /* Switches this region to a new writer id. `number` is regions_get_change_count. `bytes` says
-     * where the old id's stream ends in each group, and which records may exist on both sides of a
-     * fork. Two more fields are used when timestamps from a wrong clock are corrected (restamp.c):
-     * `chain` is the highest timestamp that remains valid, and `origin` is the timestamp above
-     * which the corrected ones start, or 0. */
+    /* Switches this region to a new id for its replication records, for example after a restore.
+     * `number` is the value of regions_get_change_count. For each replication group, `bytes` names
+     * the last record under the old id, and the discarded records that other regions may
+     * nevertheless have.
+     *
+     * When timestamps from a wrong clock are being corrected (restamp.c), two more fields hold
+     * timestamps, despite their names. `chain` is the highest one that remains valid. The corrected
+     * ones start above `origin`, which may be 0. */
     REGION_DO_ORIGIN,
-    /* Resumes writes after the switch to a new writer id, which is in `origin`. */
+    /* Resumes replicated writes, which were paused while this region changed the id under which it
+     * numbers them, for example after a restore. `origin` is the new id. */
     REGION_DO_RESUME,
     REGION_DO_PURGE, /* Deletes a batch of shared keys after this region has left the federation. */
     /* Records the replication groups in which another region has authentication enabled. number: a
      * mask in which bit (id - 1) stands for a group. */
     REGION_DO_AUTH_GROUPS,
-    /* Deletes an entry left over from an earlier sharing rule of its prefix (reshare.c). number:
-     * enum region_space; bytes: the key; flag: from region_value_is_from_stale_backup. */
+    /* Deletes an entry that was not replicated again after its prefix's sharing rule changed
+     * (reshare.c). `bytes` is its key, and `number` its enum region_space. `flag` is true if the
+     * value is an outdated one from a backup, whose loss is not a conflict. */
     REGION_DO_LEFTOVER,
     /* Cancels the correction of timestamps from a wrong clock (REGION_DO_RESTAMP), and resumes
      * writes. This is possible only before the region switches to a new writer id. `number` is the

@@ -34,7 +34,7 @@ struct comparison {
     enum phase phase;
     uint32_t group;
     bool repair, voids;
-    bool source_is_wrong; /* a repair found that the source lacks an entry it should have */
+    bool source_is_wrong; /* the region that we repair from lacks an entry that it should have */
     bool asks_for_repair;
     int64_t began_ms;
     uint64_t jumps, entries;
@@ -91,7 +91,8 @@ static void propose(struct region_sync *y, uint8_t kind, uint64_t number, struct
     propose_for(y, NULL, kind, number, bytes);
 }
 
-/* True if the limit on in-flight proposals allows another entry, which can need two commands. */
+/* True if anti-entropy may propose one more copied entry without exceeding the limit on Raft
+ * proposals in flight. One entry can take two proposals. */
 static bool window_open(const struct region_sync *y)
 {
     return y->pending + 1 < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
@@ -122,8 +123,8 @@ void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t 
     region_encode_group_replication_positions(*sync->state, group, !p,
                                               sync_get_scratch_buffer(sync));
     if (!p) {
-        /* The replication group has no other region to compare with, so this run only removes our
-         * discarded writes. */
+        /* There is no other region in the replication group to copy data from. So this anti-entropy
+         * run only removes the stored writes that replication has discarded. */
         propose(sync, REGION_DO_COMPARE, 0, buf_all(&sync->bytes));
         c->phase = BEGUN;
         return;
@@ -234,10 +235,10 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
     return true;
 }
 
-/* Finds keys that were written locally under a shared prefix and never replicated, and stores them
- * as conflicts. Such keys exist if this region missed the table change that shared the prefix. They
- * need their own step, because the rest of anti-entropy sees only replicated entries. From cluster
- * version 18 on, the keys are also deleted. */
+/* Finds keys that should have been replicated to other regions but never were, and stores them as
+ * conflicts. They exist if this region missed the start of a prefix's sharing, and kept writing its
+ * keys as local ones. The rest of anti-entropy sees only replicated keys, so it cannot find them.
+ * From cluster version 18 on, the keys are also deleted. */
 static enum progress step_save_strays(struct region_sync *y, struct comparison *c)
 {
     enum { STEP_KEYS = 1024 };
@@ -322,8 +323,8 @@ static enum progress step_send_hashes(struct region_sync *y, struct comparison *
     return WAITING;
 }
 
-/* True if the entry needs a log command. Most tombstones do not: this region already has them, or
- * had them and dropped them. */
+/* True if `e`, an entry received by anti-entropy, must be proposed to Raft. Most tombstones can be
+ * skipped, because this region has them already or has garbage-collected them. */
 static bool needs_command(const struct region_state *s, const struct comparison *c,
                           const struct region_entry *e)
 {
@@ -336,10 +337,11 @@ static bool needs_command(const struct region_state *s, const struct comparison 
                       : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
 
-/* Call this before merging `theirs`, the source region's entry for a key. Our last write to that
- * key may have been discarded. If the value that it overwrote is newer than `theirs`, this proposes
- * to restore that value first. `theirs` then loses to the restored value, and is stored as a
- * conflict unless we had already seen `theirs`. */
+/* Call this before anti-entropy merges `theirs`, the other region's entry for a key.
+ *
+ * Suppose that write B overwrote value A here, and B's replication record was later discarded.
+ * `theirs` must then compete with A. So if A is newer than `theirs`, this proposes to restore A
+ * first. `theirs` then loses, and is stored as a conflict unless we had already seen it. */
 static void restore_hidden_winner(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -352,8 +354,9 @@ static void restore_hidden_winner(struct region_sync *y, const struct region_ent
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* Call before the source region's entry `theirs` replaces our entry. Saves our entry as a conflict
- * if we could not verify that the source ever had it. */
+/* Call before anti-entropy overwrites our value of a key with `theirs`, another region's value. If
+ * we could not verify that the other region ever received our value, saves ours as a conflict so
+ * that it is not silently lost. */
 static void keep_unverified_entry(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -369,8 +372,9 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* True if the source region's entry is older than ours, although the source has applied the record
- * that wrote ours. */
+/* True if `theirs`, an entry that anti-entropy received from another region, is older than our
+ * entry for the same key, although that region has applied the replication record that wrote
+ * ours. */
 static bool source_is_outdated(const struct region_state *s, const struct comparison *c,
                                const struct region_entry *theirs)
 {
@@ -384,7 +388,9 @@ static bool source_is_outdated(const struct region_state *s, const struct compar
                  : anti_entropy_hash_entry(0, theirs) != anti_entropy_hash_entry(0, &here);
 }
 
-/* Proposes the entries of a reply. The reply's last byte says whether more entries follow. */
+/* Reads the entries in another region's anti-entropy reply, and proposes a Raft command for each
+ * one that this region needs. The reply's last byte says whether there are more entries to
+ * request. */
 static enum progress step_receive_entries(struct region_sync *y, struct comparison *c)
 {
     struct decoder *in = &y->exchange.in;
@@ -431,9 +437,10 @@ static enum progress step_receive_lacks(struct region_sync *y, struct comparison
     return CONTINUING;
 }
 
-/* Returns the replacement for `e`, a local entry that the source region lacks. Normally that is an
- * empty entry, which removes the key. If `e` is a discarded write, it is the value that `e`
- * overwrote, unless the source has since deleted that value. */
+/* Returns what anti-entropy stores in place of `e`, an entry that we have and the other region
+ * lacks. Normally the result is an empty entry, which removes the key. But if the replication
+ * record of `e` was discarded, the key goes back to the value that `e` overwrote, unless the other
+ * region has since deleted that value. */
 static struct region_entry replacement_entry(struct region_sync *y, const struct region_entry *e)
 {
     const struct comparison *c = y->comparison;
@@ -442,9 +449,9 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
-    /* If our entry was replicated under the prefix's previous sharing rule, every region once had
-     * it. The source region can then lack it only because the key was deleted, which is not a
-     * conflict. Replace the entry with a tombstone, so that no conflict is stored. reshare.c
+    /* If our entry was replicated before the prefix's sharing rule changed, all regions that shared
+     * it once had it. So the region that we are copying from lacks it only because the key was
+     * deleted. That is not a conflict. Store a tombstone, so that none is recorded; reshare.c
      * removes the tombstone later. */
     if (region_entry_was_replicated_under_old_rule(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
@@ -456,7 +463,8 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
     return next;
 }
 
-/* True if the source has neither this value nor another entry for its key. */
+/* True if the region that anti-entropy copies from has nothing under the key of our entry `e`. It
+ * has reported that it lacks our value, and has sent no other value or tombstone for the key. */
 static bool source_lacks_key(struct region_sync *y, const struct region_entry *e)
 {
     const struct comparison *c = y->comparison;
@@ -485,11 +493,11 @@ static bool visit_prune(void *context, const struct region_entry *e)
         struct region_entry next = replacement_entry(y, e);
         region_entry_encode(&next, sync_get_scratch_buffer(y));
         c->entries++;
-        /* The source region lacks our value, so it has either deleted the value or never had it.
-         * After a deletion, the source keeps a tombstone at least until all regions have confirmed
-         * the record that wrote the value. So if that record is still unconfirmed, the source never
-         * had the value, and the histories have forked unnoticed. In that case, save the value as a
-         * conflict. */
+        /* The region that we are copying from lacks our value. Either it deleted the value, or it
+         * never had it. If it had deleted it, it would keep a tombstone at least until all regions
+         * have confirmed receiving the value. So if they have not all confirmed yet, it never had
+         * the value, and our histories have diverged unnoticed. Save the value as a conflict in
+         * that case. */
         bool never_had = !e->fate && !entry_is_in_vector(e, &c->their_stable);
         propose_for(y, e, REGION_DO_ENTRY, never_had, buf_all(&y->bytes));
     }
@@ -516,9 +524,10 @@ static enum progress step_join(struct region_sync *y, struct comparison *c)
 
 /* ---- stepping ---- */
 
-/* Called when the source region reports that its records from some writer differ from ours.
- * Proposes to discard ours if the source's are known to be the right ones. They are if the writer
- * id is retired and the source's chain hash equals the final hash in the region table. */
+/* Called when anti-entropy finds that we and the other region hold different histories of one
+ * writer's transactions. Proposes to discard our history if theirs is known to be right. That is
+ * known only for a writer id that is no longer in use: the region table then has the hash of its
+ * agreed history, which theirs must match. */
 static void abandon_branch(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
@@ -569,10 +578,10 @@ static void finish(struct region_sync *y, struct comparison *c)
         return;
     }
     y->status.comparisons++;
-    /* Schedule a repair if this anti-entropy run may have left wrong values behind. That is
-     * possible in two cases. We had discarded writes (`voids`), and the source may have lacked the
-     * values that they overwrote. Or we could not verify that the source's records are the same as
-     * ours with the same numbers. */
+    /* Schedule a repair if this anti-entropy run may have left wrong values behind. There are two
+     * cases. We had writes to undo (`voids`), and the region that we copied from may have lacked
+     * the values that they overwrote. Or we could not verify that its replication records are
+     * identical to ours. */
     if (c->voids || c->verification.unverified.n)
         region_sync_schedule_repair(y, SPAN_NONE);
     y->needy_ms[c->group] = 0;

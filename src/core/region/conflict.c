@@ -42,8 +42,9 @@ void conflict_add_from_remote_region(struct region_state *s, const struct region
     s->counts.conflicts++;
 }
 
-/* True if there is no real conflict: both entries are deletions, or one is a copy of the other that
- * was replicated again after a fork. */
+/* True if replacing the write `lost` with `won` loses no data, so that no conflict need be saved.
+ * Either both delete the key, or they are the same write, replicated a second time after a region's
+ * disk was rolled back. */
 static bool nothing_lost(const struct region_entry *lost, const struct region_entry *won)
 {
     if (lost->there != THERE_VALUE)
@@ -53,9 +54,10 @@ static bool nothing_lost(const struct region_entry *lost, const struct region_en
            span_equal(lost->value, won->value);
 }
 
-/* True if a key that the discarded deletion `lost` removed may reappear later. That can happen in
- * two ways. This region has left the group, so the others may still have the key. Or the
- * anti-entropy source lacks some records that we have, and one of those may write the key again. */
+/* `lost` is a deletion that replication has discarded. Returns true if the deleted key may reappear
+ * later, which can happen in two ways. If this region has left the replication group, the other
+ * regions may still have the key. If anti-entropy is copying from a region that lacks some of our
+ * transactions, one of those may write the key again. */
 static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
                                    const struct region_entry *lost)
 {
@@ -108,10 +110,12 @@ static struct span conflict_key(const struct region_entry *stored, const struct 
                              lost->number, hash);
 }
 
-/* Builds the entry that records a conflict between `lost` and `won`. `winner` is the writer id to
- * show as the winner. The conflict's id is computed from `stored`, the losing write as it was
- * stored. `stored` and `lost` differ only for a CRDT, where `lost` is the equivalent client
- * operation, such as {"add": 5}. */
+/* Builds the stored record of a conflict between the writes `lost` and `won`. `winner` is the
+ * writer id of the region to show as the winner.
+ *
+ * The losing write is passed twice: `stored` is its internal form, which determines the conflict's
+ * id, and `lost` is the form shown to users. They differ only for a CRDT, where `lost` is a client
+ * operation such as {"add": 5}. */
 static struct region_entry make_conflict(const struct region_state *s, uint32_t group,
                                          const struct region_entry *stored,
                                          const struct region_entry *lost,
@@ -144,7 +148,8 @@ static struct region_entry make_conflict(const struct region_state *s, uint32_t 
                          s->command_ms ? s->command_ms : region_hlc_ms(s->last_hlc));
     jsonw_object_end(&w);
     buf_u8(&body, '\n');
-    /* Store values of keys only: a user entry contains the password hash. */
+    /* Include the losing value only if it belongs to a KV entry. The value of a user entry would
+     * reveal the password hash. */
     if (lost->space == REGION_KEY)
         buf_span(&body, lost->value);
     buf_close(&name);
@@ -227,9 +232,9 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         (lost->space == REGION_PART &&
          !crdt_rewrite_lost_update_as_client_op(s, &write, won, may_exist)))
         return;
-    /* The losing value was local to this region before its prefix was shared. Other regions may
-     * lose local values for the same key, so add our writer id and the write's time to keep the
-     * conflict ids distinct. */
+    /* The losing value was written while its key was still local to this region. Other regions may
+     * lose their own local values of the same key. Label the value with this region's id and the
+     * time of the write, so that each of these conflicts gets a different id. */
     if ((!why || !lost->hlc) && region_key_existed_before_prefix_was_shared(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);
@@ -237,10 +242,10 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         write.number = 0;
     }
     arena_open_small(&arena, s->alloc);
-    /* If the losing write is a secret, erase its destroyed versions, so that the conflict does not
-     * keep their data. The versions to erase are found by their revocation markers. Skip this if
-     * the conflict comes from enforcing a revocation (`revoked`), because there are then also
-     * markers for versions that the conflict must keep. */
+    /* If the losing write is a secret, erase the versions that have been destroyed, so that their
+     * data does not survive in the conflict record. They are looked up in the replicated list of
+     * revocations (revocation.c). Skip this if a revocation itself caused the conflict (`revoked`),
+     * because that list then also names versions that the conflict record must keep. */
     if (!revoked)
         revocation_erase_destroyed_secret_versions(s, &write, &arena);
     struct region_entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);

@@ -30,8 +30,9 @@ bool denylist_local_entry_is_stricter(const struct region_state *s,
                                       const struct region_entry *local,
                                       const struct region_entry *remote)
 {
-    /* Passing 0 as the current time makes every denylist entry count as unexpired, so none is
-     * dropped here. Only the home region may delete expired entries, after checking its clock. */
+    /* Pass 0 as the current time, so that the revocation of a token or certificate is kept even if
+     * it seems to have expired. Only the home region may delete expired revocations, after checking
+     * its clock. */
     return s->denylist_rules && local->fate == FATE_REVIEW && local->space == REGION_KEY &&
            region_is_denylist_key(local->key) &&
            denylist_value_is_stricter_than_current(local->value, remote->value, 0);

@@ -1,5 +1,6 @@
-/* Reads, orders, encodes and stores entries. An entry is the current value or tombstone of a key,
- * user or role, together with the stamp of the record that wrote it. */
+/* Reads, orders, encodes and stores the entries that regions replicate. An entry is the current
+ * value or tombstone of a key, user or role. It also has the timestamp, writing region and sequence
+ * number of the replication record that wrote it. */
 #include "core/region/typed.h"
 
 void region_entry_encode(const struct region_entry *e, struct buf *out)
@@ -149,10 +150,11 @@ int region_entry_compare_write_order(const struct region_state *s, const struct 
                            a->number };
     const uint64_t y[] = { region_count_home_moves_before_entry(s, b), b->hlc, b->origin,
                            b->number };
-    /* Writes are normally ordered first by how often the home region had moved (index 0). Skip that
-     * for revocation markers, the tombstones that replicate a revocation, so that the later marker
-     * wins. An expelled region sends its markers again when it is no longer the home. Their count
-     * of moves is then too low, and they could lose to older markers. */
+    /* Normally a write by a later home region wins regardless of timestamps: element 0 counts the
+     * changes of home region before the write. Skip that element for the entries that replicate a
+     * revocation, so that the later timestamp wins. A region that was removed from the federation
+     * resends its revocations when it is no longer the home. Their count is then too low, and they
+     * could lose to older revocations. */
     for (size_t i = s->rejoin_rules && entry_is_marker(a) ? 1 : 0; i < 4; i++)
         if (x[i] != y[i])
             return x[i] < y[i] ? -1 : 1;
@@ -201,11 +203,11 @@ static void store_part(struct region_state *s, const struct region_entry *e)
     crdt_flush_merged_value_of_previous_key(s, crdt_key_from_part_name(e->key));
 }
 
-/* True if storing `e` would overwrite a revocation marker (a tombstone that replicates a
- * revocation) that this region must still send again, because its replication record was discarded.
+/* True if storing `e` would erase a revocation that this region must still send again, because its
+ * replication record was discarded. A revocation is stored as the tombstone of a special key.
  *
- * There are two cases. `e` is empty, because the other regions lack the marker. Or `e` is an older
- * marker with the same key, because this region revoked the same access twice. */
+ * `e` can erase it in two ways. It may remove that tombstone, because the other regions lack it. Or
+ * it may replace it with an older one, because this region revoked the same access twice. */
 static bool would_lose_revocation(const struct region_state *s, const struct region_entry *e)
 {
     if (!entry_is_marker(e) || !revocation_marker_will_be_resent(s, e->key))

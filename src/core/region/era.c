@@ -1,24 +1,24 @@
-/* Records forced moves of a home region, and computes which range of version numbers (era) a prefix
- * uses; see era.h.
+/* Records forced failovers of a key prefix's home region. After each one, the prefix's keys take
+ * their version numbers from a new range, called an era; see era.h.
  *
- * A forced move is recorded by taking over as the home of a dummy prefix: the real prefix followed
- * by a NUL byte. The existing code for changes of a home region then stores, replicates and undoes
- * that entry. */
+ * A failover of the prefix P is recorded by making this region the home of a dummy prefix, P plus a
+ * NUL byte. That way, the code for ordinary changes of a home region also stores, replicates and
+ * undoes these records. */
 #include "core/region/era.h"
 #include "core/region/state_int.h"
 
 enum {
     ERA_RANKS = REGIONS_MAX,
-    /* Each takeover by a home region moves a prefix to a higher range of version numbers (era.h).
-     * To skip ranges that are already used, a home region records dummy takeovers. This is the most
-     * that one command records. */
+    /* Each forced move of a prefix's home region makes its key versions jump to a higher range of
+     * numbers (era.h). To skip ranges that are already used, a home region records dummy moves.
+     * This is the most that one command records. */
     ERA_TAKEOVERS_MAX = 1000,
     ERA_MAX = 90000000, /* keeps versions below 2^53, so that they are exact in JavaScript */
 };
 
-/* Returns the name of the dummy prefix under which forced moves of `prefix` are recorded: `prefix`
- * plus a NUL byte. If there is no room for that byte, returns `prefix` itself, with the effect that
- * every move of its home counts as forced. */
+/* Returns `prefix` plus a NUL byte. Forced failovers of the prefix's home region are recorded under
+ * this name, so that they can be counted apart from planned handovers. If there is no room for the
+ * extra byte, returns `prefix` itself, and planned handovers then count as forced too. */
 static struct span marker_name(struct span prefix, uint8_t bytes[REGION_PREFIX_MAX])
 {
     if (prefix.len >= REGION_PREFIX_MAX)
@@ -74,8 +74,9 @@ static uint64_t rank_of(const struct region_table *t, struct span name)
     return rank % ERA_RANKS;
 }
 
-/* Returns the key's sharing rule if only the home region writes the key and all regions support
- * eras (era.h). Otherwise returns NULL. */
+/* Returns the replication rule of the key's prefix if the key's version numbers jump to a new range
+ * after a forced failover (era.h), and otherwise NULL. They jump if only the home region may write
+ * the key and all regions support this feature. */
 static const struct region_prefix_rule *rule_with_eras(const struct regions *r, struct span key)
 {
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, key);
@@ -117,8 +118,9 @@ static void write_takeover(struct region_state *s, uint32_t group, struct region
         s, &op, region_write_replication_record(s, group, region_next_hlc(s), &op, 1, &about));
 }
 
-/* Makes the prefix use a separate range of version numbers for each home region (era.h), by
- * recording a forced move of its home. Does nothing if one is already recorded. */
+/* Makes each home region of the prefix take key version numbers from a range of its own, so that
+ * two regions never assign the same number (era.h). A prefix's first forced failover turns that
+ * behavior on, so this records one unless there already is one. */
 static void start_eras(struct region_state *s, const struct region_prefix_rule *rule,
                        int64_t now_ms)
 {
@@ -129,8 +131,8 @@ static void start_eras(struct region_state *s, const struct region_prefix_rule *
                    now_ms);
 }
 
-/* True if the region was ever restored, rolled back or removed. It must then be assumed to have
- * lost writes, because it may have accepted some while it was cut off. */
+/* True if the region `name` was ever restored from a backup, had its disk rolled back, or was
+ * removed by another region. It may then have accepted writes that no other region received. */
 static bool may_have_lost_writes(const struct region_table *t, struct span name, uint32_t group)
 {
     for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
@@ -140,12 +142,12 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
     return false;
 }
 
-/* Moves the prefix to an unused range of version numbers (era.h) if its home region may have lost
- * writes.
+/* If the prefix's home region may have lost writes, makes its keys' version numbers jump to an
+ * unused range (era.h), so that the lost writes' numbers are not reused.
  *
- * start_eras does nothing if the prefix already uses such ranges, but the range is new in that case
- * too. It is computed from the region table's version, which rose when the region that lost data
- * had its writer id retired. */
+ * If the numbers have jumped before, start_eras does nothing, but they still jump again. The range
+ * depends on the region table's version, which rose when the table recorded the data loss by
+ * retiring that region's writer id. */
 void failover_epoch_bump_after_data_loss(struct region_state *s,
                                          const struct region_prefix_rule *rule,
                                          struct span earlier_home, int64_t now_ms)
@@ -160,10 +162,12 @@ void failover_epoch_bump_after_data_loss(struct region_state *s,
         start_eras(s, rule, now_ms);
 }
 
-/* Gives a new version number to `e`, a write that is replicated again after this region's history
- * forked. The number comes from the current range of version numbers (era.h), which neither side of
- * the fork has used. That range is new because it is computed from the region table's version,
- * which rose when this region switched to a new writer id. */
+/* Gives the write `e` a new key version before it is sent to the other regions again. This region's
+ * history has diverged from theirs, for example by a disk rollback, so both histories may have used
+ * the old number.
+ *
+ * The new number comes from a range that neither has used (era.h). The range is derived from the
+ * region table's version, which rose when this region recovered. */
 void region_bump_entry_version_after_divergence(struct region_state *s, struct region_entry *e,
                                                 int64_t now_ms)
 {
@@ -181,10 +185,10 @@ void region_bump_entry_version_after_divergence(struct region_state *s, struct r
     e->version = next.version;
 }
 
-/* Two regions may both have acted as the key's home in two cases. First, the home was moved by
- * force and not all regions have confirmed the move, so the old home's writes can still arrive.
- * Second, this region has discarded writes (`voids`): it was expelled or rolled back, and may have
- * kept acting as the home. */
+/* True if two regions may both have acted as the home region of e's key, and so both have written
+ * it. There are two cases. The home was moved by force and not all regions have confirmed the move,
+ * so the old home's writes can still arrive. Or this region holds writes that replication has
+ * discarded (`voids`): it was expelled or rolled back, and may have kept acting as the home. */
 bool region_write_may_be_split_brain(const struct region_state *s, const struct region_entry *e)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -208,11 +212,12 @@ struct saved_failover_epoch failover_epoch_save_before_rule_change(const struct 
                                           count_takeovers(s->table, prefix) };
 }
 
-/* Keeps a prefix's version numbers rising after its sharing rule was replaced. The range of version
- * numbers (era.h) depends on how often the prefix's home was taken over, and a new rule resets that
- * count to 0. To restore the count, the region that shares the prefix records `saved.takeovers`
- * dummy takeovers before its first write. They look like real takeovers, so regions on older
- * releases apply them too. */
+/* Keeps the version numbers of a prefix's keys rising after a change to how the prefix is shared.
+ *
+ * Each forced failover of the prefix's home region moves its versions to a higher range (era.h).
+ * Changing the sharing resets the count of failovers to 0. To restore it, the region that shares
+ * the prefix records `saved.takeovers` dummy failovers before its first write. They look like real
+ * ones, so regions on older releases apply them too. */
 void failover_epoch_carry_over_after_rule_change(struct region_state *s,
                                                  struct saved_failover_epoch saved, int64_t now_ms)
 {
@@ -242,11 +247,13 @@ static bool note_version(void *context, struct span key, const struct kv_version
     return true;
 }
 
-/* Moves the prefix to a range of version numbers (era.h) above every version that its keys already
- * have. Otherwise two home regions could both increment such a version and produce the same number.
- * The range depends on the count of home takeovers, which is lost while a prefix has no home
- * region. So this scans for the highest version, and records dummy takeovers until the range is
- * above it. */
+/* Makes the prefix's future version numbers start above every version that its keys already have.
+ * Otherwise, in a split brain, two home regions could increment the same version and produce the
+ * same number.
+ *
+ * The starting number is derived from how often the prefix's home region has moved (era.h). That
+ * count is lost while a prefix has no home region. So this finds the highest stored version, and
+ * records dummy moves until the starting number is above it. */
 void failover_epoch_raise_above_existing_versions(struct region_state *s,
                                                   const struct region_prefix_rule *rule,
                                                   int64_t now_ms)
@@ -278,10 +285,10 @@ void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms
             regions_get_key_failover_epoch(r, rule->prefix) ||
             !span_equal(regions_get_home_region_status(r, rule).region, regions_local_name(r)))
             continue;
-        /* `founder` is the region that sends the prefix's existing keys to the others, and `heir`
-         * is its fallback. If they are equal, this region has taken over from a failed region. That
-         * region may still be writing, so start a separate range of version numbers, as after a
-         * forced move of the home. */
+        /* `heir` equals `founder` if the region that was copying the prefix's keys to the others
+         * has failed, and this region has taken over. The failed region may still be writing. Take
+         * key version numbers from a separate range, so that the two regions never assign the same
+         * one. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
         failover_epoch_raise_above_existing_versions(s, rule, now_ms);

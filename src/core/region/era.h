@@ -15,6 +15,6 @@
 
 struct regions;
 
-/* Returns the era (the range of version numbers) that the key's home region uses, as far as this
- * region knows. r may be NULL. */
+/* Returns the index of the range from which the key's home region takes version numbers, as far as
+ * this region knows. Each forced failover starts a new range. `r` may be NULL. */
 int64_t regions_get_key_failover_epoch(const struct regions *r, struct span key);

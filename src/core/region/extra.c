@@ -12,8 +12,9 @@ enum {
     /* How long tombstones are kept in case a removed region returns. The remaining regions keep
      * trying to reach the removed region for equally long. */
     HOLD_MS = 7 * 24 * 3600 * 1000,
-    /* While a region is removed, up to this many tombstones per list are kept in case it returns.
-     * The same limit applies separately to revocation markers. */
+    /* While a region is removed, tombstones are kept in case it returns, up to this many in each
+     * replication group's list. Tombstones that record a revocation of access (revocation.c) are
+     * counted separately, with the same limit. */
     HOLD_MAX = 50000,
 };
 
@@ -129,7 +130,8 @@ void non_kv_item_remove(struct region_state *s, struct non_kv_item *item)
     VEC_PUSH(&s->ended, s->alloc, item);
 }
 
-/* Fills in x and appends it to its list as the newest entry. */
+/* Copies the key, author, value and time of `e` into `x`, along with the replication timestamp
+ * `stamp`. Then appends `x` to its list, which is ordered oldest first. */
 static void append(struct region_state *s, struct non_kv_item *x, const struct region_entry *e,
                    struct kv_stamp stamp)
 {
@@ -215,10 +217,10 @@ struct collection {
     size_t budget;
 };
 
-/* Drops the tombstones in `list` that are no longer needed. While a region is removed (c->holds),
- * the newest HOLD_MAX are kept in case it returns, so the scan runs from newest to oldest.
- * Revocation markers are counted separately, so that deletions of plain keys cannot displace
- * them. */
+/* Drops the tombstones in `list` that all regions have received. If a removed region may still
+ * rejoin (c->holds), the newest HOLD_MAX are kept for it, so the scan runs from newest to oldest.
+ * Tombstones that record revoked access have a separate limit of HOLD_MAX, so that ordinary
+ * deletions cannot displace them. */
 static void collect_tombstones(struct region_state *s, const struct group *list,
                                struct collection *c)
 {

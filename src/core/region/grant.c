@@ -1,6 +1,7 @@
-/* Lists and removes the grants in an entry's value (grant.h). Each kind of value has one function
- * for both tasks. It passes every grant to keeps(), and encodes the value without the grants for
- * which keeps() returned false. */
+/* Lists and removes grants, the separately revocable items in a replicated value, such as a user's
+ * password or one of its roles (grant.h). Each kind of value has one function for both tasks. It
+ * calls keeps() for every grant, and encodes the value again without those for which keeps()
+ * returned false. */
 #include "core/region/grant.h"
 #include "base/siphash.h"
 #include "core/account/account.h"
@@ -23,7 +24,9 @@ enum grant_kind {
 
 struct grants {
     VEC(uint64_t) ids;
-    VEC(uint64_t) destroyed; /* grant ids of a secret's destroyed or deleted versions */
+    /* For a secret, each version counts as a piece of access that can be revoked. These are the ids
+     * of the versions that are destroyed or deleted. */
+    VEC(uint64_t) destroyed;
     uint64_t password_id;    /* 0 if the entry has no password */
     struct span password;    /* the password's hash */
 };
@@ -31,7 +34,9 @@ struct grants {
 struct walk {
     struct arena *arena;
     const struct map *revoked; /* the grants to remove; NULL when listing grants */
-    struct grants *found;      /* receives the grants; NULL when removing grants */
+    /* Collects the pieces of access that an entry grants, such as a user's roles. NULL if the walk
+     * removes revoked access instead. */
+    struct grants *found;
     struct buf out;
     bool changed, deletions;
 };
@@ -55,9 +60,9 @@ static bool keeps(struct walk *w, uint64_t id)
     return !revoked;
 }
 
-/* Returns the password hash that the user must have after revocations. If `hash` was revoked by a
- * password change, the result is the new hash from that change, or from a later one if that was
- * revoked too. */
+/* Returns the password hash that replaces `hash`, or `hash` itself if it is not revoked. Each
+ * password change revokes the old hash and names the new one. So after changes from A to B and from
+ * B to C, the result for A is C. */
 static struct span walk_password(struct walk *w, struct span hash)
 {
     uint64_t id = grant_id(PASSWORD, hash, SPAN_NONE);
@@ -137,8 +142,9 @@ static void walk_account(struct walk *w, struct span value)
         return;
     a.disabled = a.disabled || !keeps(w, grant_id(ENABLED, SPAN_NONE, SPAN_NONE));
     for (size_t i = 0; i < a.n; i++) {
-        /* Hash the expiry time into the account key's grant id. A rotation retires the old key by
-         * moving its expiry earlier, which then counts as a revocation. */
+        /* Identify an API key by both its hash and its expiry time. A rotation moves the old key's
+         * expiry earlier. The key's previous id then disappears from the account, so the rotation
+         * is replicated as a revocation. */
         const struct account_key *k = &a.keys[i];
         struct siphash_key kind = { ACCOUNT_KEY, (uint64_t)k->expires_ms };
         if (keeps(w, siphash(kind, span_of(k->hash, ACCOUNT_HASH), SPAN_NONE)))
@@ -171,8 +177,9 @@ static void walk_vault_record(struct walk *w, struct span value)
     json_decref(record);
 }
 
-/* Returns the grant id of a secret's version. The id includes the version's time, because a
- * recreated secret reuses version numbers. */
+/* Returns the id by which a replicated revocation refers to one version of a secret. The id covers
+ * the version's creation time as well as its number, because a recreated secret reuses version
+ * numbers. */
 static uint64_t version_id(enum grant_kind kind, const struct secret_version *v)
 {
     uint8_t time[8];
@@ -282,9 +289,11 @@ bool region_key_is_user_role_or_account(uint8_t space, struct span key)
                                   span_starts(key, SPAN("confman/vault/secret-id/"))));
 }
 
-/* Visits the grants in `e`. Returns false if the entry as a whole is revoked and must be deleted.
- * The root user and role are never deleted, because nobody could repair the damage. Secrets are not
- * deleted here either, because versions that a second home region added must survive. */
+/* Visits each revocable item (grant) in `e`, such as a user's password or roles. Returns false if
+ * `e` itself is revoked and must be deleted.
+ *
+ * The root user and role are never deleted, because nobody could repair the damage. Nor is a
+ * secret, because versions that another region added during a split brain must survive. */
 static bool walk_entry(struct walk *w, const struct region_entry *e)
 {
     int row = row_of(e->space, e->key);
@@ -447,8 +456,9 @@ bool region_conflict_is_for_deleted_secret(const struct region_state *s,
     if (!winning_secret_was_removed(s, c, revision))
         return false;
     find_removal(s->kv, c->key, removal);
-    /* The removal's time can be 0: anti-entropy does not know when a key was deleted if the source
-     * region has already dropped the tombstone. */
+    /* Check whether the secret was deleted before the conflict was recorded. Fall back to
+     * c->after_removal if the deletion's time is unknown (0). That happens if anti-entropy learned
+     * of the deletion from a region that had already dropped the tombstone. */
     int64_t removed_ms = removal[0] ? kv_updated_ms(removal[0]) : 0;
     return removed_ms ? removed_ms < c->recorded_ms : c->after_removal;
 }
@@ -479,10 +489,10 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
         erase_versions(&e, kv_value(now), false, arena);
     if (!s || !winning_secret_was_removed(s, c, revision))
         return e.value;
-    /* The secret has since been removed, so restoring the conflict must not bring its data back. If
-     * the conflict already existed at the removal, the user could have seen it, so the removal
-     * covers all its versions. Otherwise it covers only the versions that the removed secret
-     * had. */
+    /* The secret has since been removed, and restoring the conflict must not bring removed data
+     * back. If the conflict was recorded before the removal, the user could have seen it, so erase
+     * all versions in the conflict's value. Otherwise erase only those that the secret had when it
+     * was removed. */
     find_removal(s->kv, c->key, removal);
     if (c->recorded_ms && !region_conflict_is_for_deleted_secret(s, c, revision))
         erase_versions(&e, c->value, true, arena);
@@ -491,9 +501,10 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
     return e.value;
 }
 
-/* For a credential or policy, any losing value is assumed to undo a revocation, because we cannot
- * tell whether access was revoked after that write. A deletion's tombstone may be gone, and a
- * policy's text does not show whether an edit reduced access. */
+/* True if restoring the write that lost conflict `c` could give back access that was revoked. For a
+ * credential or policy this is always assumed, because a later revocation cannot be ruled out: a
+ * deletion's tombstone may be gone, and a policy's text does not show whether an edit reduced
+ * access. */
 bool region_conflict_restore_may_undo_revocation(const struct region_conflict *c)
 {
     int row = row_of(c->space, c->key);

@@ -19,18 +19,20 @@
 #include "core/region/state_int.h"
 
 enum {
-    GRANT_EXISTS = 1,   /* the grant id that stands for the entry's existence */
-    GRANT_CONTENTS = 2, /* the grant id for all keys of a Vault mount (parent.h) */
+    GRANT_EXISTS = 1,   /* revoking this id deletes the whole entry, such as a user or role */
+    GRANT_CONTENTS = 2, /* revoking this id deletes all keys of a Vault mount (parent.h) */
 };
 
-/* False if this kind of entry never has grants. */
+/* False if this kind of key never holds anything revocable, such as a role membership, a password
+ * or a version of a secret. */
 bool region_key_can_hold_grants(uint8_t space, struct span key);
 /* True for users, roles, service accounts and the records of Vault auth methods. */
 bool region_key_is_user_role_or_account(uint8_t space, struct span key);
 uint64_t grant_id_for_role(struct span role); /* Returns the grant id for membership in the role. */
-/* Returns the grant id that stands for the settings of the secret `e`. Removing a secret revokes
- * this grant as well as the secret's versions. The id is a hash of the settings, so settings that a
- * second home region changed concurrently are not revoked. */
+/* Returns an id for the settings of the secret `e`, such as its version limit and custom metadata.
+ * Removing a secret revokes its versions and its settings in all regions, by their ids. This id is
+ * a hash of the settings, so they survive if another region changed them concurrently during a
+ * split brain. */
 uint64_t grant_id_for_secret_settings(const struct region_entry *e, struct arena *arena);
 
 bool region_entry_has_grant(const struct region_entry *e, uint64_t grant_id,
@@ -45,8 +47,9 @@ void grants_for_each_change(const struct region_entry *before, const struct regi
                             bool track_soft_deletes, struct arena *arena, grant_change *changed,
                             void *context);
 
-/* Removes from e the grants whose ids are keys of `revoked`, and returns true if any was removed.
- * Each map value points to a span. For a revoked password, the span is the new password's hash. */
+/* Removes revoked access from `e`, such as a user's role or a role's permission. Returns true if
+ * `e` changed. The map `revoked` is keyed by grant id, and each value points to a span. For a
+ * revoked password, that span is the hash of the password that replaces it. */
 bool grants_remove_revoked_from_entry(struct region_entry *e, const struct map *revoked,
                                       bool track_soft_deletes, struct arena *arena);
 

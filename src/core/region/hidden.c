@@ -12,7 +12,8 @@ static struct non_kv_item *find_item(const struct region_state *s, const struct 
     return non_kv_item_find(s, e->space | SPACE_HIDDEN, e->key);
 }
 
-/* Returns the saved, encoded entry that `here` overwrote, or an empty span. */
+/* `here` is a key's current entry in this region. Returns the encoded entry that it overwrote or
+ * won against, if a copy was saved. Otherwise returns an empty span. */
 static struct span hidden_by(const struct region_state *s, const struct region_entry *here)
 {
     const struct non_kv_item *x = find_item(s, here);

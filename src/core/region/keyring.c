@@ -1,6 +1,7 @@
-/* Saves the encryption keys in a write that lost a conflict (core/secret/keyring.h). They are
- * stored under a local store key, because this region may be unable to write replication records
- * now. The leader replicates them later. */
+/* When a write that contains encryption keys loses a conflict between regions, saves those keys so
+ * that data encrypted with them stays readable (core/secret/keyring.h). They are first stored only
+ * in this region, which may be unable to make replicated writes at that moment. The leader
+ * replicates them later. */
 #include "core/secret/keyring.h"
 #include "base/format.h"
 #include "core/region/state_int.h"
@@ -40,12 +41,12 @@ static struct entry_list entries_below(struct region_state *s, struct span prefi
     return list;
 }
 
-/* `value` holds the versions of a Vault transit key. Returns true if a deletion marker (a key under
- * KEYRING_DELETED) lists any of them. Archiving such a version would not keep it usable.
+/* True if any version of the Vault transit key in `value` is listed as deleted under
+ * KEYRING_DELETED. Saving a copy of such a version would not keep it usable.
  *
- * If a transit key is deleted and created again, the marker always arrives before the new key.
- * Normal replication sends the older write first, and anti-entropy copies keys in ascending
- * order. */
+ * If another region deletes a transit key and creates it again, the KEYRING_DELETED entry always
+ * arrives before the new transit key. Normal replication sends the older write first, and
+ * anti-entropy copies store keys in ascending order. */
 static bool has_deleted_version(struct region_state *s, struct span ring_key, struct span value)
 {
     struct secret_keys keys;
@@ -70,9 +71,10 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
         conflict_add(s, AUTH_GROUP, archived, marker, "revoked");
 }
 
-/* Saves archived versions of a transit key as a conflict if a deletion marker makes them unusable.
- * `key` can be either the archive entry or the marker. A marker's key consists of KEYRING_DELETED,
- * the name of the transit key, two slashes and a hash. */
+/* Deleting a Vault transit key leaves a marker, which makes the archived copies of its versions
+ * unusable. This function saves such copies as a conflict. `key` is the store key of either the
+ * archived copy or the marker. A marker's store key consists of KEYRING_DELETED, the transit key's
+ * name, two slashes and a hash. */
 void keyring_add_conflict_if_archive_deleted(struct region_state *s, struct span key)
 {
     enum { HASH_DIGITS = 16 };
@@ -111,9 +113,9 @@ bool keyring_preserve_keys_of_losing_write(struct region_state *s, const struct 
         !regions_all_confirmed_min_cluster_version(s->table))
         return false;
     if (span_starts(loser->key, SPAN(KEYRING_KEPT))) {
-        /* The losing write is itself an archived encryption key. If `winner` exists, two regions
-         * archived the same key and nothing is lost. Otherwise the write was discarded without a
-         * replacement, so archive the key again. */
+        /* The losing write had saved a backup copy of an encryption key. If `winner` exists,
+         * another region saved the same copy, and nothing is lost. Otherwise the write was
+         * discarded without a replacement, so save the copy again. */
         struct span rest = span_from(loser->key, strlen(KEYRING_KEPT));
         struct keyring_entry again = { ARENA_JOIN(&s->out, SPAN(KEYRING_NEW), rest), loser->value };
         if (winner->there != THERE_NOTHING)
@@ -171,10 +173,12 @@ static bool destroys_versions(struct region_state *s, struct span before, struct
                                    region_parse_transit_key_min_version(before, &s->out));
 }
 
-/* If `incoming` destroys versions of a transit key during a possible split brain, saves the old key
- * as a conflict. The other home region may have encrypted data with those versions. We cannot tell,
- * because encryption requests are not replicated. The same holds for the key's archived versions:
- * each deleted archive entry gets a conflict of its own, because it has its own settings. */
+/* If the write `incoming` destroys versions of a transit key during a possible split brain, saves
+ * our copy `local` as a conflict. The other side of the split may have encrypted data with those
+ * versions. We cannot tell, because encryption requests are not replicated.
+ *
+ * Archived copies of the key are saved in the same way when they are deleted. Each gets a separate
+ * conflict, because each has its own settings. */
 void keyring_save_destroyed_keys_as_conflict(struct region_state *s,
                                              const struct region_entry *local,
                                              const struct region_entry *incoming)

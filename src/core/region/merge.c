@@ -8,8 +8,9 @@
 
 /* ---- heads: a region's positions in a group's streams ---- */
 
-/* Encodes this region's stream positions. If `whole` is false, each writer's version vector and the
- * home regions are omitted, to keep heartbeats small. */
+/* Encodes how far this region has applied each writer's transactions in a replication group. If
+ * `whole` is set, also encodes which transactions each writer had seen, and the home region of each
+ * prefix. Heartbeats omit both to stay small. */
 void region_encode_group_replication_positions(const struct region_state *s, uint32_t group,
                                                bool whole, struct buf *out)
 {
@@ -61,8 +62,9 @@ bool replication_positions_decode(struct span bytes, struct arena *arena,
     return decoder_consumed_all_input(&in);
 }
 
-/* `heads` lists the last replication record that a peer region has from each writer. Returns true
- * if this region is allowed to accept all records up to those. */
+/* True if anti-entropy may copy a peer region's data. `heads` says how far the peer has applied
+ * each region's writes. The peer must have our version of the region table, and we must be allowed
+ * to accept every write that it has and we lack. */
 static bool heads_acceptable(const struct region_state *s, uint32_t group,
                              const struct replication_positions *heads)
 {
@@ -78,8 +80,9 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
 
 /* ---- beginning and ending a comparison ---- */
 
-/* True if an anti-entropy run is unfinished in some group, or discarded writes have not been
- * replaced yet. Old versions in the store may then be needed to undo writes
+/* True if, in one of this region's replication groups, anti-entropy is still copying data from
+ * another region, or keys still hold writes that replication has discarded. Writes may then have to
+ * be undone, which needs the keys' old versions in the store
  * (anti_entropy_find_entry_to_restore). */
 static bool has_unsettled_group(const struct region_state *s)
 {
@@ -198,15 +201,15 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
     return false;
 }
 
-/* Looks for the value that `discarded_write` overwrote, first among the entries saved by hidden.c
- * and then in the key's history in the store.
+/* Finds the value that `discarded_write` overwrote, so that it can be restored. Looks first among
+ * the values that anti-entropy saved before overwriting them (hidden.c), and then in the key's MVCC
+ * history.
  *
- * The history can be used only if its newest version is `discarded_write`, which is checked by
- * comparing their times and authors. The two can differ, because deleting a key that is already
- * deleted stores no version.
+ * The history is used only if its newest version has the time and author of `discarded_write`. The
+ * write may be missing there, because deleting an already deleted key stores no version.
  *
- * Older deletions in the history do not say which record wrote them, so they are assumed not to
- * have been discarded. */
+ * An older deletion in the history is assumed to be still valid, because the history does not say
+ * which replicated transaction it came from. */
 bool anti_entropy_find_entry_to_restore(const struct region_state *s,
                                         const struct region_entry *discarded_write,
                                         struct region_entry *overwritten_out)
@@ -228,9 +231,9 @@ bool anti_entropy_find_entry_to_restore(const struct region_state *s,
 static void replace(struct region_state *s, uint32_t group, const struct region_entry *here,
                     const struct region_entry *theirs, bool conflict)
 {
-    /* An entry that was replicated under the prefix's previous sharing rule can be replaced without
-     * a conflict. All regions had it when the rule changed, so the source's entry is the same or
-     * newer. */
+    /* Record no conflict if our entry `here` was replicated before the prefix's sharing rule last
+     * changed. All regions had that entry at the time of the change, so the other region's entry
+     * `theirs` is the same or newer. */
     bool superseded = theirs->there && region_entry_was_replicated_under_old_rule(s, here);
     anti_entropy_undo_log_add_entry(s, group, here, theirs);
     region_entry_store(s, group, theirs);
@@ -258,10 +261,10 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     } else if (here.fate) {
         replace(s, group, &here, theirs, false);
     } else if (!here.there) {
-        /* We have neither a value nor a tombstone for the key. Store the source region's write if
-         * we have never applied it. If we did apply it, the key was deleted here afterwards and
-         * must stay deleted. The exception (`gave_up`) is when that deletion was discarded because
-         * a region's history had forked. */
+        /* We have neither a value nor a tombstone for the key. If the other region's write is new
+         * to us, store it. If we applied it before, the key must have been deleted since, and
+         * normally stays deleted. But if we have discarded writes because a region's history
+         * diverged (`gave_up`), the deletion may be one of them, so store the write again. */
         bool gave_up =
             g->voids && !theirs->past && region_vector_dominates(&g->theirs, &g->applied);
         if (!known_here || gave_up)
@@ -322,12 +325,15 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
 
 /* ---- repair ---- */
 
-/* True if a repair should replace our entry with the source region's entry `remote`.
+/* True if anti-entropy should repair our copy of a key by replacing it with another region's copy,
+ * `remote`.
  *
- * If we have applied the record that wrote `remote`, our entry should be at least as new, so an
- * older or missing entry means corruption. A later deletion cannot explain a missing entry, because
- * we have dropped no tombstones since the source took its snapshot. If the timestamps are equal but
- * the values differ, the greater value wins in all regions and the other becomes a conflict. */
+ * If we have applied the transaction that wrote `remote`, our copy should be at least as new, so an
+ * older or missing copy is corrupt. A later deletion would have left a tombstone, because we have
+ * dropped none since the other region took its snapshot.
+ *
+ * If the timestamps are equal but the values differ, the greater value wins in all regions, and the
+ * other is saved as a conflict. */
 bool anti_entropy_entry_needs_repair(const struct region_state *s,
                                      const struct region_entry *remote)
 {

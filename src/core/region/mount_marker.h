@@ -8,15 +8,18 @@
 
 #define MOUNT_MARKERS "confman/mount//"
 
-/* If e is a mount record, returns the UUID-based key under which its revocation markers are stored.
- * Otherwise returns an empty span. */
+/* If `e` is the record of a Vault mount, returns a key built from the mount's UUID; otherwise
+ * returns an empty span. Restrictions of the mount, such as a lowered TTL, are replicated under
+ * that key so that they survive a remount. */
 struct span mount_build_key_for_revocation_markers(const struct region_state *s,
                                                    const struct region_entry *e,
                                                    struct arena *arena);
-/* True if the write of a mount's record only moved the mount to this path. */
+/* True if the write created this Vault mount record by moving an existing mount from another path
+ * (a remount). */
 bool mount_write_is_remount(const struct region_entry *before, const struct region_entry *after);
-/* The inverse of mount_build_key_for_revocation_markers: given a UUID-based marker key, appends the
- * keys of the mount records that may have that UUID. */
+/* Revocations that affect a Vault mount are recorded under a key made from the mount's UUID
+ * (mount_build_key_for_revocation_markers). Given such a key, appends to `out` the store keys of
+ * the mounts that may have that UUID. */
 void mount_list_keys_for_revocation_marker(const struct region_state *s, struct span marker_key,
                                            struct arena *arena, struct revocation_children *out);
 /* If the marker key names a built-in auth method that is active but has no stored record, returns

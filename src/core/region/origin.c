@@ -1,14 +1,18 @@
-/* Handles the retirement of an origin (a region's writer id): discarding records after a fork,
- * switching to a new origin, and deleting the shared keys after this region has left.
+/* Gives a region a new writer id (origin), discards replication records after histories have
+ * diverged, and deletes the shared keys after this region has left.
  *
- * An (origin, number) pair must never identify two different records. So a region whose disk was
- * rolled back stops writing and proposes a table with a new origin. Each region that confirms
- * reports its last record of the old origin and accepts no more of them. The proposer then decides
- * which history survives, and the table lists the regions that must discard records. */
+ * A replication record is identified by its region's writer id and a sequence number. That pair
+ * must never identify two different records, but a region whose disk was rolled back would reuse
+ * numbers. So it stops writing, and proposes a region table that gives it a new writer id.
+ *
+ * Each region that confirms the table reports the last record that it has under the old id, and
+ * accepts no more. The proposer then decides which history survives, and the table lists the
+ * regions that must discard records. */
 #include "core/region/state_int.h"
 
-/* Marks all entries that the writer `origin` wrote after the given record as discarded. This region
- * must then catch up by anti-entropy. */
+/* Discards the replication records after position `to` that were written under the writer id
+ * `origin`. The keys, users and roles that they wrote stay stored, but are marked with `fate`. This
+ * region must then catch up with the others by anti-entropy. */
 static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
                       struct history_position to, enum fate fate)
 {
@@ -41,18 +45,19 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
     s->rewinds++;
 }
 
-/* True if this region may have kept writing under the writer id `e` without knowing that the other
- * regions had retired it, which happens after a disk rollback. It does not happen after a restore
- * from a backup, because a restored region stops writing at once. */
+/* `e` is an id under which a region used to replicate its writes. Returns true if it was ours, and
+ * we may have kept using it without knowing that the other regions no longer accept it. That
+ * happens after a disk rollback. It does not happen after a restore from a backup, because a
+ * restored region stops writing at once. */
 static bool wrote_unaware(const struct region_state *s, const struct region_retired_writer *e,
                           struct state_before_table_change before)
 {
     return e->origin == before.origin && e->origin != s->table->origin && !before.restored;
 }
 
-/* Discards this region's own unconfirmed records if its disk was rolled back, because writes since
- * then may have reused record numbers. The sign of a rollback is that the other regions have more
- * records of our retired writer id than we do. */
+/* Detects a rollback of this region's disk: the other regions have more replication records under
+ * our former id, e->origin, than we do. Our writes since the rollback may then have reused sequence
+ * numbers. So this discards all our records that not every region has confirmed. */
 static void rewind_own_if_rolled_back(struct region_state *s, const struct region_retired_writer *e,
                                       uint64_t applied, struct state_before_table_change before)
 {
@@ -67,14 +72,15 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
         rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
 }
 
-/* Discards the records that the retired writer id `e` wrote after its history forked.
+/* A disk rollback can leave two different histories under one region's writer id, `e`. This
+ * discards the replication records after the point where they diverge.
  *
- * If the id is ours and we did not know that it was retired, our disk was rolled back a second
- * time, perhaps to before the fork. The recorded fork point is then unreliable, so we keep only the
- * records that all regions have confirmed.
+ * If the id is ours and we did not know that it had been replaced, our disk was rolled back a
+ * second time, perhaps to before that point. The recorded point is then unreliable, so we keep only
+ * the records that all regions have confirmed.
  *
- * If this region was restored from a backup, the discarded records do not become conflicts, because
- * the other regions already have the writes from both sides of the fork. */
+ * If this region was restored from a backup, the discarded writes are not saved as conflicts,
+ * because the other regions already have the writes of both histories. */
 static void rewind_to_fork(struct region_state *s, const struct region_retired_writer *e,
                            struct state_before_table_change before)
 {
@@ -90,9 +96,10 @@ static void rewind_to_fork(struct region_state *s, const struct region_retired_w
               wrote_unaware(s, e, before) && stable.number < common.number ? stable : common, fate);
 }
 
-/* Discards the records of the retired writer id `e` that follow its agreed final record.
- * `unverified` means that our earlier records may also differ from other regions' copies, after a
- * disk rollback. In that case only the records that all regions have confirmed are kept. */
+/* `e` describes a closed stream of one region's writes. Discards our records of that stream beyond
+ * e->last, where the regions agreed that it ends. Set `unverified` if a disk rollback may have made
+ * our earlier records differ from other regions' copies too. Only the records that all regions have
+ * confirmed are then kept. */
 static void rewind_to_end(struct region_state *s, const struct region_retired_writer *e,
                           bool unverified)
 {
@@ -150,9 +157,9 @@ void region_update_streams_on_table_change(struct region_state *s,
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
             reconcile_row_with_table(s, s->rows.items[i], before);
-    /* A writer state with FATE_REISSUE stands for discarded writes that this region was going to
-     * replicate again. The new region table may have cancelled that by retiring our writer id. In
-     * that case, report the remaining writes as conflicts instead (FATE_REVIEW). */
+    /* FATE_REISSUE marks discarded writes that this region planned to replicate again. The new
+     * region table cancels that plan if it ends the use of the id under which we write. In that
+     * case, save the remaining writes as conflicts for an operator to review (FATE_REVIEW). */
     for (struct writer_state *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate == FATE_REISSUE && !s->table->reissuing) {
             row->fate = FATE_REVIEW;
@@ -166,16 +173,17 @@ void region_pause_or_rewind_on_diverged_history(struct region_state *s,
     const struct group *g = &s->groups[c->group];
     uint64_t applied = region_vector_get(&g->applied, c->origin);
     if (c->origin == s->table->origin) {
-        /* A peer has records under our own writer id that differ from ours (c->flag) or that we
-         * lack. That indicates a disk rollback, so stop writing. Check again that the records are
-         * missing: the leader may simply not have applied them yet when it proposed this
+        /* Another region has replication records that we wrote, but ours differ (c->flag) or are
+         * missing. Our disk must have been rolled back, so stop writing. Check again that they are
+         * missing: our leader may simply not have applied them yet when it proposed this
          * command. */
         if (!s->table->renewing && (c->flag || c->number > applied))
             region_table_pause_shared_writes(s->table, REGION_END_FORKED, now_ms);
         return;
     }
-    /* Our records from this retired writer id differ from the history that the regions agreed on,
-     * and nobody noticed when the id was retired. Discard all of them. */
+    /* c->origin is an id under which some region wrote in the past. Our copies of its replication
+     * records differ from those that the regions agreed to keep, and nobody noticed when the id was
+     * replaced. Discard all of our copies. */
     if (region_find_retired_writer_id(state_table(s), c->group, c->origin) &&
         c->chain == region_get_applied_chain_hash(s, c->group, c->origin) &&
         s->rows.n < ROWS_MAX / 2)
@@ -216,10 +224,10 @@ static bool endings_read(struct span bytes, struct writer_final_position *ending
     return decoder_consumed_all_input(&in);
 }
 
-/* Handles our discarded records that may or may not also be in the history that survived the fork.
- * They become conflicts, instead of being replicated again. Repeating such a write could bring back
- * a deleted key: other regions may have applied the write, deleted the key, and dropped the
- * tombstone. */
+/* After a disk rollback, this region normally replicates again the writes that other regions lack.
+ * For some writes it cannot tell whether they already have them. This function marks those to
+ * become conflicts instead. Sending one again could bring back a deleted key: other regions may
+ * have applied the write, deleted the key, and dropped the tombstone. */
 static void review_uncertain_records(struct region_state *s, uint64_t origin,
                                      const struct writer_final_position *endings)
 {
@@ -235,9 +243,10 @@ struct first_record {
     size_t n;
 };
 
-/* Builds the first record that this region writes under a new writer id. It starts with
- * REGION_OP_ORIGIN, which lists the prefixes that this region was the home of under its old id.
- * Then it repeats any moves of a home region that were in discarded records. */
+/* Builds this region's first replication record after it has changed the id under which it writes,
+ * as after a restore. The first operation, REGION_OP_ORIGIN, lists the key prefixes whose home this
+ * region was under the old id. The others repeat any changes of home region that were in the old
+ * id's discarded records. */
 static struct first_record first_record(struct region_state *s, uint32_t group,
                                         const struct writer_final_position *end,
                                         struct arena *arena)

@@ -11,7 +11,8 @@
 #pragma once
 #include "core/region/state_int.h"
 
-/* Identifies the revocation marker of a Vault mount or AppRole, by key and grant id. */
+/* Identifies a Vault mount or AppRole in the marker that replicates its deletion. That marker
+ * revokes the keys that belong to it too. */
 struct revocation_parent {
     struct span key;
     uint64_t grant;

@@ -8,9 +8,10 @@
 
 enum {
     SILENT_MS = 3000, /* a region that is silent for longer is not expected to vote */
-    /* While some region may be below cluster version 12, a request that has a majority still waits
-     * up to this long for the remaining regions' votes. quorum.h explains why. The extra 100 ms
-     * allow for clock drift. */
+    /* How long a request that has a majority of votes still waits for the remaining regions, while
+     * some region may be below cluster version 12. Such a region can run a put on data that is
+     * REGION_FRESH_MS old, so without the wait a later put could miss this request (quorum.h). The
+     * extra 100 ms allow for clock drift. */
     LINGER_MAX_MS = REGION_FRESH_MS + 100,
 };
 
@@ -31,11 +32,14 @@ struct global_quorum_state {
     struct global_quorum_requirement need;
     uint8_t request[REGION_REQUEST_BYTES];
     enum phase phase;
-    bool has_request, has_run, early; /* early: the request runs before this member has caught up */
+    /* `early` is true if the request was run without first waiting for the writes of a majority of
+     * regions. */
+    bool has_request, has_run, early;
     uint64_t id, epoch, turns;
     int64_t deadline_ms;
-    /* `heads` lists the last record of each writer that a region must have applied before it
-     * confirms the request. `reached_ms` is when a majority of regions had confirmed, or 0. */
+    /* Another region confirms the request only after it has applied the replication records in
+     * `heads`, which lists the last needed record of each writing region. `reached_ms` is when a
+     * majority of regions had confirmed, or 0. */
     struct span heads;
     int64_t reached_ms;
     /* The vote of each region, by the region's index in version `epoch` of the region table. */
@@ -83,9 +87,9 @@ static bool has_heads(const struct region_sync *y, uint32_t group, struct span h
     return !in.bad;
 }
 
-/* True if, for every writer in `wanted`, `heads` has the same record number or a higher one. Both
- * lists must be sorted by writer id. Chain hashes are not compared, so the caller must know that
- * the two histories have not forked. */
+/* True if `heads` includes all replication records that `wanted` does. Each lists the last record
+ * of every writing region, and must be sorted by writer id. Only record numbers are compared, not
+ * hashes, so the caller must know that equal numbers mean identical records. */
 static bool heads_cover(struct span heads, struct span wanted)
 {
     struct decoder has = { .rest = heads }, wants = { .rest = wanted };
@@ -318,12 +322,13 @@ bool region_global_quorum_ran_without_catching_up(const struct global_quorum_sta
 
 /* ---- after the request has run ---- */
 
-/* If the request reads a single key, a majority of regions need only the record that last wrote
- * that key. This function appends that record's position to `heads`. It returns false if the
- * request is of another kind, or if the record was discarded or its chain hash is unknown.
+/* A GLOBAL_QUORUM read of a single key can be answered once a majority of regions has the
+ * replication record that last wrote the key. Appends that record's position to `heads`. Returns
+ * false for any other request, or if the record was discarded or the cumulative hash up to it is
+ * unknown.
  *
- * Nothing is appended for a key that has neither a value nor a tombstone, because such a key was
- * never written or all regions already have its deletion. */
+ * Nothing is appended for a key with neither a value nor a tombstone: it was never written, or all
+ * regions already have its deletion. */
 static bool write_single_key_head(struct global_quorum_state *q, struct buf *heads)
 {
     const struct region_state *s = *q->y->state;
@@ -353,13 +358,13 @@ static void begin_confirm_round(struct global_quorum_state *q, int64_t now_ms)
     begin_round(q, CONFIRMS, now_ms);
 }
 
-/* Normally, the request now waits until a majority of regions confirm that they have the records
- * that it depends on.
+/* Called once a GLOBAL_QUORUM request has run locally. Normally it now waits until a majority of
+ * regions confirm that they have the writes that it depends on.
  *
- * If the request ran before this member had caught up with a majority (`early`), the member must
- * catch up first. That is unnecessary if the request wrote a replication record, because the
- * confirmation then gives the same guarantee: a member that has applied the record has also applied
- * everything that its own region committed before. */
+ * If it ran before this member had caught up with a majority of regions (q->early), the member must
+ * catch up first. A request that made a replicated write can skip that, because the confirmations
+ * give the same guarantee. A remote member that has applied the write has also applied everything
+ * that its own region committed earlier. */
 void region_global_quorum_mark_request_executed(struct global_quorum_state *q, bool whole,
                                                 int64_t now_ms)
 {

@@ -19,8 +19,9 @@
 
 enum {
     REGION_QUORUM_MS = 5000, /* timeout for catching up, and again for the confirmation */
-    /* A GLOBAL_QUORUM write may skip catching up only if this member lags a majority of regions by
-     * at most this long. */
+    /* A GLOBAL_QUORUM write normally waits until this member has caught up with the other regions.
+     * It may skip that wait only if the replication lag behind a majority of regions is at most
+     * this long. */
     REGION_FRESH_MS = 1500,
 };
 
@@ -33,8 +34,9 @@ struct global_quorum_requirement {
 struct global_quorum_requirement
 region_global_quorum_catch_up_needed_for_op(const struct region_state *s, const struct kv_op *op);
 
-/* Requests a vote from another region. The receiver votes once it has applied the record positions
- * in `heads`. If `heads` is empty, it votes once it has applied everything that its own region has
+/* Asks another region for its vote on a GLOBAL_QUORUM request. `heads` lists positions in the
+ * replication streams, and that region votes once it has applied all records up to them. If `heads`
+ * is empty, the receiving member votes once it has applied everything that its own region has
  * committed. */
 struct region_vote_request {
     uint64_t id, epoch;

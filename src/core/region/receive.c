@@ -4,11 +4,13 @@
 #include "core/region/reshare.h"
 #include "core/region/state_int.h"
 
-/* True if the record `r` contains a revocation and arrives while this home region is correcting the
- * timestamps of its writes (restamp.c). Such a record must not be applied, for two reasons. The
- * region cannot write during the correction, so it cannot enforce the revocation. And the corrected
- * writes would look as if they had been made after seeing the revocation. Anti-entropy delivers the
- * revocation later instead. */
+/* True if another region's transaction `r` revokes access, and must not be applied now. That is so
+ * while this region is the home region and is giving new timestamps to writes that it made with a
+ * wrong clock (restamp.c).
+ *
+ * The region cannot write during that time, so it could not enforce the revocation. Also, the
+ * corrected writes would look as if their author had known of the revocation. Anti-entropy delivers
+ * the revocation later instead. */
 static bool must_follow_restamp(const struct region_state *s, const struct region_record *r)
 {
     if (!s->table->renewing || !span_equal(region_get_key_placement(s->table, REGION_OWN_RULE).home,
@@ -87,13 +89,13 @@ region_may_propose_remote_record(const struct region_state *s,
     return outcome == REGION_APPLIED ? REGION_PROPOSE : REGION_RESUBSCRIBE;
 }
 
-/* True if the region that wrote `op` had already applied our entry `here`, so that the two writes
- * are not concurrent.
+/* True if the region that wrote `op` had already applied `here`, our current entry for the key. The
+ * two writes are then not concurrent.
  *
- * This is normally decided by record number. But the history of the region that wrote `here` may
- * have forked, for example by a disk rollback. One number can then stand for two different records.
- * So if `op` was written before the fork was resolved, `here` counts as applied only if it precedes
- * the fork. */
+ * Normally it is enough to look up the sequence number of `here` in that region's version vector.
+ * But the region that wrote `here` may have reused numbers, for example after a disk rollback. If
+ * `op` was written before that was repaired, a number that may have been reused proves nothing, and
+ * the result is false. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct region_entry *op,
                      const struct region_record *r, const struct region_entry *here)
 {
@@ -130,9 +132,9 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
         return;
     }
     anti_entropy_undo_log_add_losing_write(s, group, &here, op);
-    /* `op` is older than the local entry `here`, but that is a conflict only if the two were
-     * concurrent. They need not be if anti-entropy copied `here` from a region that had already
-     * applied `op`. */
+    /* The incoming write `op` loses to our entry `here`. Report a conflict unless the two may
+     * simply have arrived out of order. That happens if anti-entropy copied `here` from a region
+     * that had already applied `op`. */
     bool came_ahead = !entry_is_in_vector(&here, &s->groups[group].applied) &&
                       op->number <= region_find_writer_state(s, group, op->origin)->ahead.number;
     if (order < 0 && !came_ahead)

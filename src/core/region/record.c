@@ -46,7 +46,7 @@ static void write_body(const struct region_op *op, struct buf *out)
     case REGION_OP_ORIGIN:
         write_origin(op, out);
         break;
-    default: /* REGION_OP_HAND, REGION_OP_HOME and unknown kinds */
+    default: /* changes of home region and unknown operations are already encoded */
         buf_span(out, op->body);
     }
 }
@@ -178,7 +178,7 @@ static bool read_op(struct span *in, struct arena *arena, struct region_op *op)
     case REGION_OP_ORIGIN:
         ok = read_origin(&body, arena, op);
         break;
-    default: /* REGION_OP_HAND, REGION_OP_HOME and unknown kinds */
+    default: /* changes of home region and unknown operations are kept undecoded */
         op->body = body;
         body.len = 0;
     }

@@ -79,11 +79,15 @@ enum region_op_kind {
     REGION_OP_DELETE = 2,
     REGION_OP_USER = 3,
     REGION_OP_ROLE = 4,
-    REGION_OP_HAND = 5,   /* the home region hands a prefix over and stops writing to it */
-    REGION_OP_HOME = 6,   /* the writing region becomes the home of a prefix */
-    REGION_OP_ORIGIN = 7, /* the writing region has switched to a new writer id */
+    REGION_OP_HAND = 5, /* the home region hands a prefix over and stops writing to it */
+    REGION_OP_HOME = 6, /* the writing region becomes the home of a prefix */
+    /* announces that the region now writes its replication records under a new id, as after a
+     * restore */
+    REGION_OP_ORIGIN = 7,
     REGION_OP_KINDS,
-    REGION_OP_PART = 16, /* a part of a CRDT value; its name begins with the key */
+    /* One region's contribution to a CRDT value, such as its total in a counter. Its name begins
+     * with the CRDT's key. */
+    REGION_OP_PART = 16,
 };
 
 enum {
@@ -122,12 +126,16 @@ struct region_op {
         struct {
             struct span region; /* the writer's region name */
             uint64_t old;       /* the region's previous writer id */
-            uint64_t common;    /* the last record of the previous id that all regions agree on */
-            uint64_t chain;     /* cumulative hash of the previous id's records up to `common` */
+            /* number of the last replication record under the id `old` on which all regions
+             * agree */
+            uint64_t common;
+            /* hash of the records that writer `old` wrote, up to number `common` */
+            uint64_t chain;
             const struct region_held *homes;
             size_t n_homes;
         } origin; /* for REGION_OP_ORIGIN */
-        /* The encoded body of REGION_OP_HAND, REGION_OP_HOME (table.h) or an unknown kind. */
+        /* The undecoded bytes of an operation that changes a prefix's home region (REGION_OP_HAND,
+         * REGION_OP_HOME; see table.h), or of one that this release does not know. */
         struct span body;
     };
 };
@@ -140,9 +148,9 @@ struct region_record {
     /* Dependencies: the items of the writer's version vector that have changed since its previous
      * record. */
     struct region_vector deps;
-    /* True if the writing region was in the middle of anti-entropy, and so had copied only some of
-     * the writes that it lacked. `deps` then lists every record that the writer may have seen, and
-     * `applied` lists those that it certainly had. */
+    /* True if the region wrote this record while anti-entropy was still copying other regions'
+     * writes to it. It is then not known exactly which of their records it had seen. `deps` lists
+     * all that it may have seen, and `applied` those that it certainly had. */
     bool ahead;
     struct region_vector applied;
     int64_t time_ms; /* wall-clock time shown to users */
@@ -218,7 +226,9 @@ enum region_outcome {
     REGION_KNOWN, /* the record was already applied */
     REGION_GAP,   /* the previous record is missing */
     REGION_DEPS,  /* a record that the writer had seen is missing */
-    REGION_EPOCH, /* the writer had a newer region table */
+    /* the record was written under a version of the region table that this region does not have
+     * yet */
+    REGION_EPOCH,
     REGION_KIND,  /* the record has an op from a newer release, so replication stops here */
     REGION_CHAIN, /* the hash of the writer's earlier records differs from the local hash */
     REGION_ENDED, /* the writer id is retired, or its region is not in the group */
@@ -232,12 +242,14 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
                                                               uint32_t group, uint64_t writer_id,
                                                               uint64_t chain_hash,
                                                               const struct region_record *r);
-/* Returns the record number that must be applied to satisfy a dependency. If the dependency's
- * writer id is retired, the number is capped at its final record. */
+/* A replicated write must wait for the records that it depends on. Returns the record number to
+ * wait for to satisfy `dep`, normally dep.number. If the stream of dep.origin was closed before
+ * that number, returns its final record's number instead. */
 uint64_t region_last_record_required_by_dependency(const struct region_state *s, uint32_t group,
                                                    struct region_record_id dep);
-/* Returns how many records in the version vector `v` will never be applied, because they come after
- * the final record of a retired writer id. */
+/* Returns how many of the transactions that the version vector `v` covers are lost for good. When a
+ * region is removed or restored, the region table records its last accepted transaction. Any that
+ * it had written after that one will never be applied. */
 uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
                                    const struct region_vector *v);
 
@@ -247,11 +259,13 @@ uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
 enum { REGION_AHEAD_MS = 2000 };
 int64_t region_clock_skew_wait_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms);
 
-/* Returns a counter that increases when a version vector changes other than by applying a record:
- * anti-entropy ended, or records were discarded after a fork. Outboxes and subscriptions must then
- * be reset to region_applied_version_vector and region_get_applied_chain_hash. */
+/* Returns how often this region's position in a replication stream has jumped, instead of advancing
+ * by one record. It jumps when anti-entropy ends, or when diverged records are discarded. Code that
+ * sends or receives records must then restart from region_applied_version_vector and
+ * region_get_applied_chain_hash. */
 uint64_t region_get_version_vector_reset_count(const struct region_state *s);
-/* True while the group is catching up, so that its keys may not match its version vector. */
+/* True while this region is catching up with the other regions of the replication group. The stored
+ * keys may then not match the list of applied replication records (the version vector). */
 bool region_is_catching_up(const struct region_state *s, uint32_t group);
 /* True if the key's prefix is newly shared with this region, which has not yet received all of its
  * existing keys. */
@@ -384,7 +398,8 @@ struct region_verdict {
     /* Upper bound on the number of operations in the write's replication record. Puts to CRDT keys
      * are not counted. */
     size_t ops;
-    size_t bytes;    /* upper bound on the encoded size of those ops */
+    /* upper bound on the encoded size of the operations in the write's replication record */
+    size_t bytes;
     bool typed;      /* true if the request writes a CRDT key */
     bool needs_home; /* true if it writes a key that only the prefix's home may write */
 };

@@ -1,6 +1,7 @@
-/* The leader replicates existing entries, in one new record each: entries written before their
- * prefix was shared, and entries whose records were discarded after a fork. It scans the group
- * until a full pass finds none. */
+/* Sends data that is already stored to the other regions, as one new replicated transaction per
+ * entry. This is needed for keys written before their prefix was replicated, and for writes that
+ * were discarded because the region's history diverged, as after a disk rollback. The leader scans
+ * a replication group until a full pass finds nothing to send. */
 #include "core/region/grant.h"
 #include "core/region/reshare.h"
 #include "core/region/sync_int.h"
@@ -24,11 +25,13 @@ static void reissue(struct region_sync *y, const struct region_entry *e)
                                                          .bytes = e->key });
 }
 
-/* True if the discarded write `e` should become a conflict instead of being replicated again,
- * because it could undo a revocation. For example, a disk rollback brings back a user's revoked
- * role, and the user is then edited. Replicating that edit would restore the role everywhere, as
- * the revocation's marker may be gone. Anything that the edit itself revoked still takes effect,
- * through its own markers. */
+/* Writes that a region made after a disk rollback are normally replicated again. Returns true if
+ * the write `e` must become a conflict instead, because it could undo a revocation.
+ *
+ * For example, the rollback brings back a user's revoked role, and the user is then edited.
+ * Replicating the edited user would restore the role everywhere, because the record of the
+ * revocation may be gone. Access that the edit itself revoked stays revoked, because revocations
+ * are replicated separately. */
 static bool may_undo_revocation(const struct regions *t, const struct region_entry *e)
 {
     int row = e->space == REGION_KEY ? keys_find_reserved_prefix(e->key) : -1;
@@ -50,7 +53,8 @@ static bool visit_entry(void *context, const struct region_entry *e)
     return y->pending < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
 }
 
-/* Continues the scan. Returns true once the group has nothing left to rewrite. */
+/* Continues scanning the replication group for entries that must be sent to the other regions
+ * again. Returns true once a complete scan has found none. */
 static bool scan_group(struct region_sync *y, uint32_t group)
 {
     if (!y->reissuing) {
@@ -79,8 +83,8 @@ static void reissue_users_and_roles(struct region_sync *y)
     arena_close(&arena);
 }
 
-/* Replicates again the revocation markers whose records were discarded, oldest first. Returns true
- * if there were any. */
+/* Sends revocations of access to the other regions again, oldest first, if the replication records
+ * that carried them were discarded. Returns true if there were any. */
 static bool reissue_markers(struct region_sync *y, const struct region_state *s)
 {
     bool found = false;
@@ -128,7 +132,7 @@ bool region_continue_rereplicating_entries(struct region_sync *sync)
         sync->status.doubtful_copy_epoch != state_table(s)->epoch &&
         region_prefix_data_may_be_from_backup(s, rule)) {
         sync->status.doubtful_copy_epoch = state_table(s)->epoch;
-        return true; /* pause, so that the node can report the possible data loss first */
+        return true; /* let the node report the possible data loss before the keys are sent */
     }
     if (move.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return false;

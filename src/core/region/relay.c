@@ -4,7 +4,7 @@
 
 enum {
     RELAY_AFTER_MS = 1000, /* how long records may lag before a third region relays them */
-    RELAY_MS = 3000,       /* minimum time to keep receiving from a relaying region */
+    RELAY_MS = 3000,       /* minimum time to stay with a third region once it relays the records */
     RETRY_MS = 1000,       /* delay after a source could not continue the stream */
 };
 

@@ -22,9 +22,10 @@ struct region_offer {
 struct region_relay_candidates {
     const char *hubs;   /* region names, separated by commas or spaces */
     struct span self;   /* this region's name */
-    struct span writer; /* the region that writes the records; empty if its writer id is retired */
+    /* The region that writes the records; empty if it has stopped writing this stream for good. */
+    struct span writer;
     const struct region_offer *offers;
-    int n;             /* number of offers */
+    int n;             /* Length of `offers`, the regions that could send us the records. */
     int source;        /* index of the current source in `offers`, or -1 */
     uint64_t received; /* number of the last record received */
     uint64_t last;     /* number of the writer's final record, if its id is retired */

@@ -1,6 +1,7 @@
-/* The leader's side of switching this region to a new origin (writer id). It detects that a switch
- * is needed and decides at which record the old stream ends. origin.c executes the resulting
- * commands. */
+/* A region numbers its replicated writes under a writer id (origin), and needs a new id after
+ * events such as a restore or a disk rollback. This file runs on the leader. It detects that a new
+ * id is needed, and decides which write is the last under the old one. origin.c applies the
+ * resulting Raft commands. */
 #include "core/region/sync_int.h"
 
 static bool detect_own_fork(struct region_sync *y, struct peer_group *g, uint32_t group)
@@ -68,9 +69,10 @@ static bool end_is_verified(const struct region_sync *y, const struct region_ret
     uint64_t chain;
     if (e->last <= region_vector_get(region_get_fully_replicated_positions(s, e->group), e->origin))
         return true;
-    /* We lack the last records of this retired writer id. If the id is another region's, they will
-     * simply arrive later. If it is our own, we could write different records under the same
-     * numbers before we adopt the new region table, so our history counts as unverified. */
+    /* A region has stopped writing under the id e->origin, and we lack its last replication
+     * records. If it is another region, they will simply arrive later. If it is our own, we could
+     * reuse their sequence numbers for different records before we adopt the new region table. Our
+     * history may then differ from the other regions', so return false. */
     if (e->last > region_vector_get(region_applied_version_vector(s, e->group), e->origin))
         return e->origin != s->table->origin;
     return sync_lookup_chain_hash(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
@@ -115,7 +117,8 @@ bool region_sync_gossip_would_undo_deletes(const struct region_sync *sync, struc
     return loses;
 }
 
-/* Proposes the switch to a new writer id. */
+/* Proposes that this region start writing its replication records under a new id, as it must after
+ * a restore or a disk rollback. b->endings says where the records of the old id end. */
 static void propose_origin(struct region_sync *y, const struct bisection *b)
 {
     const struct region_state *s = *y->state;
@@ -176,9 +179,10 @@ static const struct report *furthest_report(const struct region_sync *y, uint32_
     return best;
 }
 
-/* Picks the next region to query in the binary search for the point where our history forked. The
- * region must have the version of our records that will be kept. Candidates are taken from
- * t->reports, starting at index `from`. Returns false if there is none. */
+/* After a disk rollback, regions can hold different histories of our writes, and a binary search
+ * finds where they diverge. This picks the next region to query, which must hold the history that
+ * will be kept. It tries the regions' reported positions (regions.reports) from index `from` on.
+ * Returns false if no region is left. */
 static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t from)
 {
     const struct regions *t = (*y->state)->table;
@@ -195,10 +199,10 @@ static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t f
     return false;
 }
 
-/* Starts the binary search for the record at which this region's own history forked, in one group.
- * If another region has a different version of our records, its version is kept and ours is
- * discarded. That order loses less: we can replicate our discarded writes again, whereas no region
- * can repeat another region's writes. */
+/* Starts a binary search, in one replication group, for the point at which the records that we
+ * wrote begin to differ from other regions' copies of them. From that point on, their copies are
+ * kept and ours are discarded. This loses less data than the reverse: we can send our discarded
+ * writes again, but no region can repeat another region's writes. */
 static void begin_group(struct region_sync *y, struct bisection *b)
 {
     const struct regions *t = (*y->state)->table;
@@ -226,10 +230,11 @@ static void end_group(struct region_sync *y, struct bisection *b)
     struct writer_final_position *e = &b->endings[b->group];
     e->common = (struct history_position){ b->common, e->last.chain };
     e->uncertain = b->high > b->common ? b->high : 0;
-    /* After a fork, discarded users, roles and credentials are not replicated again (reissue.c). So
-     * their replication group must stay marked as having discarded entries, which any nonzero
-     * e->uncertain ensures. Use the smallest value, 1, because the discarded records up to that
-     * number also become conflicts (review_uncertain_records). */
+    /* After histories have diverged, our discarded writes to users, roles and credentials are not
+     * sent again (reissue.c). So their replication group must stay marked as holding discarded
+     * entries. Any nonzero e->uncertain sets that mark. But the field is also the sequence number
+     * up to which discarded records become conflicts (review_uncertain_records), so use the
+     * smallest value, 1. */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
         regions_all_confirmed_min_cluster_version(t))
         e->uncertain = 1;
@@ -258,12 +263,13 @@ static uint64_t next_probe(const struct bisection *b, uint64_t serial)
     return serial == 1 ? b->high : b->low + (b->high - b->low + 1) / 2;
 }
 
-/* Processes one reply in the binary search for the fork point, by comparing the peer's chain hash
- * with ours. If either side no longer has the hash, the search moves on to later records, whose
- * hashes are more likely to be kept.
+/* Runs one step of the binary search for the last replication record on which we and a peer region
+ * agree. It compares the peer's cumulative hash of the records up to the probed one with ours. If
+ * either side no longer has that hash, the search moves on to later records, whose hashes are more
+ * likely to be kept.
  *
- * A region restored from a backup knows only the hash of its last record. If no difference is found
- * there, all records in the backup are assumed to precede the fork. */
+ * A region restored from a backup knows only the hash at its last record. If no difference is found
+ * there, all records in the backup are assumed to agree. */
 static void narrow_bisection(struct region_sync *y, struct bisection *b)
 {
     const struct region_state *s = *y->state;

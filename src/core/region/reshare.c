@@ -39,10 +39,10 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
     if (!s->failover_rules || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
-    /* A key was local if it has no replication timestamp. It can also have a timestamp left from an
-     * earlier time when its prefix was shared. When a prefix is shared again, only the keys of the
-     * region that shares it (`founder`) are replicated, so in all other regions such keys count as
-     * local too. */
+    /* A key without a replication timestamp was local. But a local key can still have a timestamp
+     * if its prefix was shared, unshared and then shared again. Only the region that shares it
+     * again (rule->founder) replicates its old keys. In all other regions, the old keys count as
+     * local. */
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
@@ -80,10 +80,11 @@ bool region_losing_write_is_redundant_copy(const struct region_state *s,
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, loser);
     if (is_copy(s, rule, loser))
         return winner->there && winner->hlc > loser->hlc;
-    /* After a prefix's sharing rule changes, one region sends the prefix's keys again. `loser` may
-     * be a copy that we sent for the previous rule, if the rule changed once more while this region
-     * was removed. That rule's fallback region (`heir`) then finished sending in our place. So our
-     * copy is redundant, unless the fallback region has failed since. */
+    /* After a prefix's sharing rule changes, one region sends copies of its keys to the others.
+     * Suppose that we were sending them when we were removed from the federation, and that the rule
+     * has changed again since. `loser` may then be one of our copies for the previous rule, `was`.
+     * The fallback region (was->heir) finished sending in our place, so our copy is redundant
+     * unless that region has failed since. */
     const struct region_table *former = &s->table->former.table;
     const struct region_prefix_rule *was =
         rule ? region_get_prefix_rule(former, rule->prefix) : NULL;
@@ -100,8 +101,8 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
            resent->time_ms < local->time_ms;
 }
 
-/* After a rule change, one region replicates the prefix's existing keys again. Returns the writer
- * id under which it finished doing so, or 0. */
+/* After a prefix's sharing rule changes, one region sends the prefix's existing keys to the others.
+ * Returns the id that this sender had when it finished, or 0 if it has not finished. */
 static uint64_t find_copier(const struct regions *r, const struct region_prefix_rule *rule)
 {
     const struct prefix_home *h = region_find_home_of_prefix(r, rule->prefix);
@@ -147,10 +148,10 @@ void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t la
             region_table_pause_shared_writes(s->table, REGION_END_FORKED, now_ms);
 }
 
-/* True if the region that replicates the prefix's existing keys (rule->founder) is known to have
- * newer data than we do. That is the case if we were restored from a backup or had a disk rollback,
- * and that region has not failed since. A key that we have and it did not send must then have been
- * deleted. */
+/* After a prefix's sharing rule changes, the region rule->founder sends the prefix's keys to the
+ * others. Returns true if its data is known to be newer than ours: we were restored from a backup
+ * or had a disk rollback, and it has not failed since. If we have a key that it did not send, that
+ * key must then have been deleted. */
 static bool founder_has_newer_keys(const struct region_state *s,
                                    const struct region_prefix_rule *rule)
 {
@@ -202,12 +203,13 @@ bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf 
 /* True if the region table shows no failure since `backup` was taken, other than this region's
  * restore from it.
  *
- * This decides whether a restored local key may be replaced without a conflict, if its prefix was
- * shared after the backup. To agree to the sharing, this region had to delete or replicate its keys
- * there. So without a further failure, the other regions have the later state.
+ * This matters for a prefix that was region-local in the backup and is replicated now. Before
+ * replication began, this region had to delete its keys under the prefix or send them to the
+ * others. So unless something else has failed, the others have the newer state, and it can replace
+ * the restored keys without a conflict.
  *
- * Another region's failure counts only if the prefix's rule has been replaced, because that region
- * may then have had the only copy of the keys. */
+ * Another region's failure counts only if the prefix's replication settings have been changed,
+ * because that region may then have had the only copy of the keys. */
 static bool restore_is_only_failure(const struct region_state *s, struct backup_note backup,
                                     const struct region_prefix_rule *rule)
 {
@@ -225,9 +227,11 @@ static bool restore_is_only_failure(const struct region_state *s, struct backup_
            writer_ids_are_of_same_region(backup.origin, s->table->origin);
 }
 
-/* When a region is removed, its writes are discarded in every replication group that had no other
- * region. Some of those writes may be to a prefix that has since moved to another group. They are
- * not lost if the removed region had already copied the prefix's keys to the new group. */
+/* True if the write `e` was discarded, but its value survives in another replication group.
+ *
+ * When a region is removed, its writes are discarded in each group in which it was the only region.
+ * But e's key prefix may have moved to a different group since `e` was written. If the removed
+ * region had already copied the prefix's keys to that group, nothing is lost. */
 bool region_entry_was_resent_after_rule_change(const struct region_state *s,
                                                const struct region_entry *e)
 {
@@ -280,9 +284,9 @@ void region_move_crdt_parts_to_new_group(struct region_state *s)
                 regroup_item(s, x);
 }
 
-/* True once the change to the sharing rule `rule` is complete in this region. Entries that remain
- * from the prefix's earlier rule will then never be replaced by replication or anti-entropy, and
- * can be deleted. */
+/* True once this region has finished switching to `rule`, the new rule for sharing a prefix between
+ * regions. No more copies of the prefix's existing keys will arrive then. Any entry that still
+ * dates from the previous rule can therefore be deleted. */
 static bool is_settled(const struct region_state *s, const struct region_prefix_rule *rule)
 {
     if (s->table->renewing || regions_local_region_removal_reason(s->table))
@@ -328,9 +332,9 @@ void region_delete_leftover_key_after_rule_change(struct region_state *s, uint8_
 
 /* ---- the leader ---- */
 
-/* True if all other regions of the group are ready for the pending rule change. Each must have
- * stopped writing the prefix and must have the records in v, and its writes must be applied
- * here. */
+/* True if all other regions of the replication group are ready for a pending change to how a key
+ * prefix is shared. Each must have stopped writing the prefix, and must have every write in the
+ * version vector `v`. We must also have applied all of its writes. */
 static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
                              const struct region_vector *v)
 {
@@ -355,9 +359,10 @@ void region_activate_rule_change_if_ready(struct region_sync *sync)
     if (region_is_catching_up(s, group) ||
         !peers_are_frozen(sync, group, &(struct region_vector){ 0 }))
         return;
-    /* Before the rule changes, the peers must have applied all records that we have. Compare them
-     * with a snapshot of our version vector, taken once per table version. They might never reach
-     * the live vector, because the group's other prefixes are still being written. */
+    /* Before the prefix's sharing rule changes, the other regions must have applied all replication
+     * records that we have. Give them a fixed target: a copy of our version vector, taken once per
+     * version of the region table. They might never reach the live vector, because other prefixes
+     * in the replication group are still being written. */
     if (sync->frozen_epoch != t->epoch)
         region_vector_copy(&sync->frozen, sync->alloc, &s->groups[group].applied);
     sync->frozen_epoch = t->epoch;
@@ -393,9 +398,9 @@ static bool visit_leftover(void *context, const struct region_entry *e)
     return y->pending < REGION_SYNC_WINDOW / 2;
 }
 
-/* Returns the replication groups in which entries left over from an old sharing rule can now be
- * deleted. A group qualifies if at least one of its prefixes has a changed rule, and is_settled is
- * true for all such prefixes. Bit (id - 1) stands for a group. */
+/* Changing how a key prefix is shared can leave obsolete entries behind. Returns the replication
+ * groups in which those can now be deleted, as a mask with bit (id - 1) for each group. A group
+ * qualifies if it has had such a change, and all of its changes are complete in this region. */
 static uint32_t settled_groups(const struct region_state *s)
 {
     const struct region_table *t = state_table(s);

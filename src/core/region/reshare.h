@@ -9,20 +9,22 @@
  * false below cluster version 18. */
 bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
                                                  const struct region_entry *e);
-/* True if `e` is a local key below a shared prefix that replication does not know about. It would
- * never be sent to other regions, and never be removed here. */
+/* True if the key `e` is under a prefix that regions share, but was written as a local key and has
+ * no replication metadata. Replication would neither send it to other regions nor remove it
+ * here. */
 bool region_entry_is_shared_but_never_replicated(const struct region_state *s,
                                                  const struct region_entry *e);
 
-/* True from cluster version 22 on. After a prefix's sharing rule changes, one region replicates the
- * prefix's keys again, and that version can recover if a region fails in the meantime. */
+/* After a prefix's sharing rule changes, one region sends the prefix's keys to the others. Returns
+ * true if the cluster can recover from a region's failure during that transfer, which needs cluster
+ * version 22. */
 static inline bool region_has_copy_recovery(const struct region_state *s)
 {
     return s->denylist_rules;
 }
-/* After a prefix's sharing rule changes, its existing values are replicated again. Returns true if
- * `loser` is such a copy, and the other regions already have its value or a newer one. It then need
- * not be stored as a conflict. */
+/* True if the write `loser`, which lost to `winner`, need not be stored as a conflict. That
+ * requires two things. It only sent an existing value again after its prefix's sharing rule
+ * changed. And the other regions already have that value or a newer one. */
 bool region_losing_write_is_redundant_copy(const struct region_state *s,
                                            const struct region_entry *loser,
                                            const struct region_entry *winner);
@@ -32,14 +34,16 @@ bool region_losing_write_is_redundant_copy(const struct region_state *s,
 bool region_resent_entry_is_older_than_local(const struct region_state *s,
                                              const struct region_entry *resent,
                                              const struct region_entry *local);
-/* After a prefix's sharing rule changes, one region replicates the prefix's keys again. Returns
- * true if those keys may be outdated. That is the case if the first region with this task failed,
- * and the region that replaced it has also had a restore, a disk rollback or a removal. The region
- * table does not say whether that event came before or after the rule change, so either counts. */
+/* True if the keys that are sent out after a change of the prefix's sharing rule may be outdated.
+ * One region sends them to the others, and a second takes over if it fails. The result is true if
+ * the second has taken over, and has itself been restored, rolled back or removed at some time. Any
+ * time counts, because the region table does not say whether that was before or after the rule
+ * change. */
 bool region_prefix_data_may_be_from_backup(const struct region_state *s,
                                            const struct region_prefix_rule *rule);
-/* Returns the timestamp of the last change of a sharing rule that this region has confirmed, or
- * UINT64_MAX if this region is not in the region table. */
+/* Every region must acknowledge a change to a prefix's replication settings. Returns the timestamp
+ * of the last such change that this region has acknowledged, or UINT64_MAX if this region is not in
+ * the region table. */
 uint64_t region_get_time_of_last_acked_rule_change(const struct region_state *s);
 /* Pauses writes to shared keys if the region table has a change of a sharing rule that this region
  * does not remember confirming, which means that its disk was rolled back. Call this when a new
@@ -48,8 +52,9 @@ uint64_t region_get_time_of_last_acked_rule_change(const struct region_state *s)
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms);
 
-/* True if the discarded entry `e` was written under an earlier rule of its prefix, and its writer
- * has since replicated the prefix's keys again under the new rule. */
+/* When the sharing of a key prefix changes, one region replicates all of the prefix's keys again.
+ * Returns true if the discarded write `e` predates such a change, and was made by the region that
+ * sent the keys again. */
 bool region_entry_was_resent_after_rule_change(const struct region_state *s,
                                                const struct region_entry *e);
 

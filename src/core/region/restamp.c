@@ -14,9 +14,9 @@
 
 /* ---- the floor ---- */
 
-/* True if some other region has applied the replication record with the id `dot`, according to its
- * last heartbeat. A heartbeat also carries the sender's highest timestamp, so we then know an upper
- * bound for the record's timestamp. */
+/* True if some other region's last heartbeat says that it has applied the replicated write `dot`.
+ * That heartbeat also carries the region's highest timestamp, so the write's timestamp cannot be
+ * above that value. */
 static bool is_reported(const struct region_sync *y, uint32_t group, struct region_record_id dot)
 {
     for (size_t i = 0; i < y->peers.n; i++) {
@@ -79,8 +79,8 @@ static bool is_shared_with_a_peer(const struct region_sync *y, uint32_t group)
     return false;
 }
 
-/* True if `origin` is the writer id of a peer that has all of its own records. A peer that is
- * catching up may have lost some of them. */
+/* True if `origin` is the id under which another region currently replicates its writes, and that
+ * region is not catching up. A region that is catching up may have lost some of its own writes. */
 static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64_t origin)
 {
     const struct region_table *t = state_table(*y->state);
@@ -89,14 +89,15 @@ static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64
     return p && !p->groups[group].comparing;
 }
 
-/* True if the highest timestamp in the other regions' heartbeats (region_sync_max_replicated_hlc)
- * is known to be an upper bound for all replication records that we keep. It is for each record
- * that some heartbeat reports as applied.
+/* Correcting the timestamps from a wrong clock needs an upper bound for all valid timestamps.
+ * Returns true if the highest timestamp in the other regions' heartbeats
+ * (region_sync_max_replicated_hlc) is such a bound. That holds if each write that we keep is
+ * reported as applied in some heartbeat.
  *
- * `endings` says how many of our own records are kept in each group. Set `fresh` if every region
- * has sent a heartbeat since we stopped writing. The bound then already covers each sender's own
- * records. Groups that only this region stores are skipped, because no other region can report or
- * write their records. */
+ * `endings` gives the last of our own writes to keep in each replication group. Set `fresh` if
+ * every region has sent a heartbeat since we stopped writing; each sender's own writes are then
+ * covered already. Groups that only this region stores are skipped, because no other region can
+ * report or write their records. */
 static bool floor_is_complete(const struct region_sync *y,
                               const struct writer_final_position *endings, bool fresh)
 {
@@ -151,8 +152,9 @@ clock_correction_decide_next_step(struct region_sync *sync,
 struct queued_write {
     struct tree_node node;
     uint64_t hlc;
-    /* True for a revocation marker. Among entries with the same timestamp, markers sort first, as
-     * they did in the original record. */
+    /* True if the write is a marker that records a revocation of access (revocation.c). Among
+     * writes with the same timestamp, markers sort first, as they did in the original replication
+     * record. */
     bool is_marker;
     uint8_t space;
     size_t key_len;
@@ -198,9 +200,10 @@ bool clock_correction_propose_queued_writes(struct region_sync *sync)
     bool any = r->queue.root != NULL;
     while (r->queue.root && sync->pending < REGION_SYNC_WINDOW / 2) {
         struct queued_write *w = (void *)tree_remove(&r->queue, tree_first(&r->queue));
-        /* r->hlc is 0 if this leader does not know at which value the corrected timestamps start.
-         * Propose the current time in that case. If the replicated state has the starting value,
-         * next_timestamp uses that instead when the command is applied. */
+        /* r->hlc is the counter from which writes made with a wrong clock get their corrected
+         * timestamps. It is 0 if this leader does not know its starting value; use the current time
+         * then. If the replicated state has the starting value, next_timestamp uses that instead
+         * when the command is applied. */
         if (!r->hlc)
             r->hlc = region_next_hlc(*sync->state);
         r->hlc += w->hlc != r->replaced_hlc;
@@ -224,9 +227,10 @@ void clock_correction_clear_write_queue(struct region_sync *sync)
 
 /* ---- the state machine ---- */
 
-/* Returns the corrected timestamp that replaces `old`. From cluster version 23 on, it is computed
- * from a counter in the replicated state, so that a new leader continues the same sequence. If that
- * counter is not set, the timestamp that the leader `proposed` is used. */
+/* Returns the corrected timestamp for a write that got the timestamp `old` while this region's
+ * clock was ahead. From cluster version 23 on, corrected timestamps come from a counter in the
+ * replicated state, so that a new leader continues the same sequence. If that counter is not set,
+ * returns `proposed`, the value that the leader chose. */
 static uint64_t next_timestamp(struct regions *r, uint64_t old, uint64_t proposed)
 {
     if (!r->restamp_hlc)
@@ -246,14 +250,14 @@ bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group
     }
     hlc = next_timestamp(s->table, e->hlc, hlc);
     if (region_find_saved_overwritten_entry(s, e, &rival)) {
-        /* `rival` is a write to the same key that lost to our write `e`, perhaps only because our
-         * clock was ahead. `e` counts as really later on two conditions. Its wall clock time is not
-         * in the future, which shows that it was made after our clock was corrected. And that time
-         * is after the timestamp of `rival`. */
+        /* Our write `e` won against `rival`, another write to the same key, perhaps only because
+         * our clock was ahead. Decide whether `e` really came later. Its wall clock time must be
+         * after the timestamp of `rival`. That time must also not be in the future, which shows
+         * that `e` was written after our clock was corrected. */
         bool is_later = e->time_ms <= now_ms && e->time_ms > region_hlc_ms(rival.hlc);
-        /* If our write is not really later, the competing write `rival` wins, and ours is stored as
-         * a conflict. A write to one of confman's own keys always remains the winner, because it
-         * may record a logout. */
+        /* Our write may have won only because our clock was ahead, so let `rival` win and store
+         * ours as a conflict. Never do this for one of confman's own keys, because our write may
+         * record a logout. */
         if (!is_later && e->space == REGION_KEY && !keys_is_reserved(e->key)) {
             region_entry_store(s, group, &rival);
             conflict_remove(s, &rival);

@@ -31,17 +31,21 @@ struct change {
     json_t *old, *new;
 };
 
-/* Returns a new reference to the value that replaces `current`, or NULL to remove the field. */
+/* Reapplies `c`, an edit that tightened a Vault setting, to `current`, a concurrently written value
+ * of that setting. Returns a new reference to the result, or NULL to remove the setting. */
 typedef json_t *rule(const struct change *c, json_t *current);
 
 struct field {
     const char *name;
     rule *repeat;
-    const char *nothing; /* for a list that must not be empty: an item that allows nothing */
+    /* For an allowlist that a merge must not leave empty: a placeholder item that matches nothing,
+     * such as "(none)". */
+    const char *nothing;
     /* A role's allowed policies are split over two fields, "allowed_policies" and
      * "allowed_policies_glob". For either one, this is the name of the other. */
     const char *partner;
-    int64_t zero;       /* for a numeric field: the value that 0 stands for */
+    /* For a numeric field of a Vault record: the effective value if the field is 0 or missing. */
+    int64_t zero;
     const char *strict; /* for a field with fixed choices: the stricter value */
     const char *unset;  /* for a field with fixed choices: the default value */
     enum record_kind of;
@@ -102,7 +106,8 @@ static json_t *set_of(json_t *list)
     return set;
 }
 
-/* Returns `list` without the items that the change removed. */
+/* Returns a copy of the JSON array `list`, without the items that are in c->old but no longer in
+ * c->new. */
 static json_t *without_removed(const struct change *c, json_t *list)
 {
     json_t *kept = json_array(), *old = set_of(c->old), *new = set_of(c->new);
@@ -128,9 +133,10 @@ static void append_added(const struct change *c, json_t *list)
     json_decref(listed);
 }
 
-/* Applies the change `c` to `current`, another version of a list of who may log in. Items that the
- * change removed are removed from `current` too. If that removes anything, the items that the
- * change added are appended as their replacement. */
+/* Repeats the edit `c` of a login allowlist on `current`, a concurrently written version of that
+ * list. Items that the edit removed are removed from `current` too. Only if that removes something
+ * are the edit's new items added. For example, an edit from [a] to [b] turns [a, x] into [x, b],
+ * but leaves [x] unchanged. */
 static json_t *repeat_allowed(const struct change *c, json_t *current)
 {
     if (c->field->nothing && !json_array_size(current))
@@ -200,8 +206,9 @@ static json_t *repeat_claim(const struct change *c, const char *name, json_t *cu
     return out;
 }
 
-/* Applies the change `c` to `current`, another version of the JWT claims that a login must have. An
- * unlisted claim may have any value, and a claim with an empty list matches no value. */
+/* Reapplies an edit of a Vault role's bound JWT claims to `current`, a concurrently written version
+ * of them. The edit is the difference from c->old to c->new. An unlisted claim may have any value,
+ * and a claim with an empty list matches no value. */
 static json_t *repeat_claims(const struct change *c, json_t *current)
 {
     json_t *all = json_is_object(current) ? json_copy(current) : json_object(), *wanted;
@@ -219,8 +226,9 @@ static json_t *repeat_claims(const struct change *c, json_t *current)
     return json_incref(current);
 }
 
-/* Applies the change `c` to `current`, a JSON object in which each field grants access. Only
- * removed and changed fields are applied, because an added field would grant more access. */
+/* Applies the access-reducing part of the change `c` to `current`, a concurrently written version
+ * of the same JSON object. Each field of the object grants access. So removed and changed fields
+ * are carried over, but added fields are not. */
 static json_t *repeat_members(const struct change *c, json_t *current)
 {
     json_t *all = json_copy(current), *old;
@@ -238,7 +246,9 @@ static json_t *repeat_members(const struct change *c, json_t *current)
 
 /* ---- single values ---- */
 
-/* Reapplies a change to a string that a login must match. An empty string matches every login. */
+/* Carries the change `c` over to `current`, the same field in a concurrently written Vault record.
+ * The field is a string that a login must match; an empty one matches every login. A new nonempty
+ * string replaces `current` if that is empty or still has the old value. */
 static json_t *repeat_text(const struct change *c, json_t *current)
 {
     bool replaced = !json_string_length(current) || json_equal(current, c->old);
@@ -255,8 +265,9 @@ static bool means_the_same(json_t *a, json_t *b)
     return json_equal(a, b) || (is_unset(a) && is_unset(b));
 }
 
-/* Applies the change `c` to `current`, another version of the same setting. This is for settings in
- * which no value is stricter than another, so any change counts as revoking the old value. */
+/* Merges one region's change `c` of a Vault setting into `current`, the value from a concurrent
+ * write. This is for settings in which no value is stricter than another, so any change revokes the
+ * old value. Returns c->new if `current` still equals c->old, and otherwise `current`. */
 static json_t *repeat_replaced(const struct change *c, json_t *current)
 {
     bool revoked = means_the_same(current, c->old) && !means_the_same(current, c->new);
@@ -280,8 +291,9 @@ static json_t *repeat_minimum(const struct change *c, json_t *current)
     return json_incref(higher ? c->new : current);
 }
 
-/* Reapplies a lowered default TTL. A change to 0 is ignored, because 0 means the mount's default,
- * which is unknown here. */
+/* If the change `c` lowered a Vault default TTL, applies the lower limit to `current`, the TTL in a
+ * concurrently written version of the record. A change to 0 is ignored, because 0 means the mount's
+ * default, which is unknown here. */
 static json_t *repeat_default_ttl(const struct change *c, json_t *current)
 {
     return json_integer_value(c->new) ? repeat_limit(c, current) : json_incref(current);
@@ -438,8 +450,8 @@ static json_t *read_record(const struct region_state *s, const struct region_ent
     return read_object(e->value);
 }
 
-/* Returns the built-in default record that applies before the key's first write, if the key has
- * one. */
+/* Returns the settings that a Vault object has before it is first written: the built-in rules for
+ * the policy "default", NULL for an auth method's login records, and otherwise an empty object. */
 static json_t *default_record(const struct region_state *s, const struct region_entry *e)
 {
     if (span_is(e->key, RESTRICTION_DEFAULT_POLICY))
@@ -519,9 +531,10 @@ static void find_denying_policies(const struct region_state *s, json_t *was, jso
     json_decref(old);
 }
 
-/* A concurrent write has added the policies in `names`, which contain deny rules, to a Vault role
- * or user. If `record` lacks one of them, this blocks all its logins, by setting token_bound_cidrs
- * to match no address. Returns true if that changed the record.
+/* Blocks all logins of a Vault role or user (`record`) if it lacks one of the policies in `names`.
+ * Those policies contain deny rules, and a concurrent write added them to another version of the
+ * record. Logins are blocked by setting token_bound_cidrs to match no address. Returns true if that
+ * changed the record.
  *
  * Adding the missing policy instead would be unsafe: it may also grant access, and the write that
  * created it may have been discarded. */

@@ -26,17 +26,19 @@ struct span acl_restriction_extract_from_write(const struct region_state *s,
                                                const struct region_entry *before,
                                                const struct region_entry *after,
                                                struct arena *arena);
-/* The key of a revocation marker can end in a restriction or in a new password hash. Returns true
- * if `key_suffix`, the end of such a key for the entry `e`, is a restriction. */
+/* A revocation is replicated as a marker key, whose suffix can hold a new password hash or a JSON
+ * description of tightened Vault settings. Returns true if `key_suffix`, from a marker for the
+ * entry `e`, holds tightened settings. */
 bool revocation_marker_is_acl_restriction(const struct region_state *s,
                                           const struct region_entry *e, struct span key_suffix);
 /* Applies the restriction to e's value, and returns true if that changed it. */
 bool acl_restriction_apply_to_entry(const struct region_state *s, struct region_entry *e,
                                     struct span restriction, struct arena *arena);
 
-/* Caches a parsed policy while one entry is tested against many restrictions, which accumulate
- * while a region is unreachable. Set `entry` first. Call acl_restriction_checker_clear_cache
- * whenever the entry changes, and when done. */
+/* Caches the parsed Vault policy of `entry` while it is checked against many restrictions. A
+ * restriction is the access-reducing part of an edit, and they accumulate while a region is
+ * unreachable. Set `entry` first. Call acl_restriction_checker_clear_cache whenever the entry
+ * changes, and when done. */
 struct acl_restriction_checker {
     const struct region_entry *entry;
     struct json_t *policy;

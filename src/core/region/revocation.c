@@ -27,12 +27,17 @@ enum { MARKER_BYTES_MAX = 256 << 10 };
  * meaning: access that had been revoked was deliberately granted again. */
 enum { REGRANTED = 0x80 };
 
-/* A decoded revocation marker. Its key consists of the marker prefix, the entry's space, the
- * entry's length-prefixed key, the grant id and the revoking region's writer id. A new password
- * hash or a restriction may follow. */
+/* A decoded revocation marker: a replicated tombstone whose name records that one piece of access
+ * was revoked, such as a user's role.
+ *
+ * The name consists of the marker prefix, the kind of the affected object (`space`: key, user or
+ * role), that object's length-prefixed name, the id of the revoked access (`grant`), and the
+ * revoking region's writer id. A new password hash or a restriction (restriction.h) may follow. */
 struct marker {
     uint8_t space;
-    struct span key; /* empty for the deletion of a role, which applies to all users */
+    /* The key, user or role from which access was revoked. Empty if a role was deleted, because
+     * that affects all users. */
+    struct span key;
     uint64_t grant;
     struct span replacement;
 };
@@ -94,8 +99,8 @@ static void collect_item(void *context, struct alloc *alloc, struct non_kv_item 
     VEC_PUSH(&items->list, alloc, x);
 }
 
-/* Appends the revocation markers of one entry. If `grant` is not NULL, appends only the markers for
- * that grant. */
+/* Appends to `out` the markers that record which access was revoked from one user, role or key. If
+ * `grant` is not NULL, it selects a single item of access, such as membership in one role. */
 static void find_markers(const struct region_state *s, uint8_t space, struct span key,
                          const uint64_t *grant, struct items *out)
 {
@@ -169,13 +174,13 @@ struct change {
     const struct region_entry *entry;
 };
 
-/* Call when a write gives `e` the grant `id`. If that grant was revoked earlier, adds a REGRANTED
- * marker and removes the old revocation markers. If they stayed and this region were later
- * expelled, they would be replicated again and revoke the grant.
+/* Call when a write gives `e` the piece of access identified by `id`, as when a user gets a role.
+ * Each revocation of access is recorded in a replicated marker. If this access has such markers,
+ * they are replaced with a REGRANTED marker. Otherwise, if this region were later expelled, they
+ * would be replicated again and revoke the new grant.
  *
- * Two kinds of marker are kept. The marker of a deleted role still applies to other users. The
- * marker for the deletion of `e` itself keeps the recreated entry from getting its old password or
- * keys back. */
+ * Two kinds of marker are kept. That of a deleted role still applies to other users. That for the
+ * deletion of `e` itself keeps a recreated `e` from getting its old password or keys back. */
 static void note_grant(struct region_state *s, const struct region_entry *e, uint64_t id)
 {
     struct items found = { 0 };
@@ -202,13 +207,14 @@ static void on_grant_changed(void *context, uint64_t id, bool revoked, struct sp
                                                .grant = grant_id_for_role(c->entry->key) });
 }
 
-/* Prepares revocation markers for a write that narrows a Vault record's access (restriction.h). A
- * marker's id is the write's timestamp, big-endian, so that markers sort in write order. They are
- * applied and replicated again in that order.
+/* If a write tightens a Vault setting, such as a role's TTL, queues a marker entry that replicates
+ * the restriction separately, so that a concurrent write cannot undo it (restriction.h). The
+ * marker's id is the write's timestamp in big-endian order, so that markers are applied and resent
+ * in write order.
  *
- * A write that relaxes an earlier restriction adds a REGRANTED marker. The earlier marker is kept,
- * because it may also restrict other fields, which must stay restricted if this region is
- * expelled. */
+ * If the write relaxes an earlier restriction, queues a REGRANTED marker to show that this is
+ * deliberate. The earlier marker is kept, because it may also restrict other fields. Those must
+ * stay restricted if this region is removed from the federation. */
 static void note_restrictions(struct region_state *s, const struct region_entry *before,
                               const struct region_entry *after, struct arena *arena)
 {
@@ -233,9 +239,9 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
         add_marker(s, &m);
 }
 
-/* Queues the revocation marker of a deleted Vault mount or AppRole (parent.h). It goes before all
- * other markers, so that it is in the same replication record as the deletions of the keys that it
- * covers. */
+/* Queues the marker that tells other regions that a Vault mount or AppRole was deleted (parent.h).
+ * Markers that do not fit in one replication record spill into later ones. This one goes first, so
+ * that it travels with the deletions of the mount's or AppRole's keys. */
 static void add_parent_marker(struct region_state *s, struct revocation_parent p)
 {
     add_marker(s, &(struct marker){ REGION_KEY, p.key, p.grant, SPAN_NONE });
@@ -267,8 +273,9 @@ void revocation_prepare_markers_for_local_write(struct region_state *s,
     arena_close(&arena);
 }
 
-/* Revocation markers precede the other operations, so that a receiver has them when it resolves
- * conflicts. Markers that do not fit follow in further records. */
+/* Writes the replication record for a change to users, roles or credentials. Each revocation is
+ * also sent as a special tombstone (a marker). Markers precede `ops`, so that the receiving region
+ * has them when it resolves conflicts. Markers that do not fit follow in further records. */
 void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
                                           const struct region_op *ops, size_t n,
                                           const struct region_write_info *write_info)
@@ -314,11 +321,11 @@ static bool was_regranted(const struct region_state *s, const struct region_entr
     return regranted;
 }
 
-/* True if the region that wrote `e` certainly did not know of the revocation `marker`.
+/* True if the region that wrote `e` certainly did not know of the revocation `marker` at the time.
  *
- * `before` is our version vector from before the last replication record or anti-entropy run, or
- * NULL. If it includes `e` but not the marker, `e` arrived here first. A write is applied only
- * after everything that its writer had seen, so that writer cannot have seen the marker. */
+ * `before` is NULL, or our version vector from just before the latest data arrived from another
+ * region. If it includes `e` but not the revocation, we applied `e` first. Writes are applied in
+ * causal order, so the region that wrote `e` cannot have seen the revocation. */
 static bool was_unseen(const struct region_state *s, const struct region_entry *e,
                        const struct region_entry *marker, const struct region_vector *before)
 {
@@ -334,15 +341,15 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
                                region_writer_last_known_version_vector(s, AUTH_GROUP, e->origin));
 }
 
-/* True if the revocation `marker` must be enforced on `e`, because the writer of `e` may not have
- * known of the revocation.
+/* True if the access that `marker` revokes must be removed from the entry `e`, because the region
+ * that wrote `e` may not have known of the revocation.
  *
- * The writer's version vector cannot prove that it knew: the vector may date from a later write, or
- * include records that were still being copied. The proof is a REGRANTED marker, which a writer
- * leaves when it knowingly restores a revoked grant.
+ * A region that knowingly gives revoked access back says so by replicating a REGRANTED marker. Its
+ * version vector is not enough proof, because the vector may date from a later write, or include
+ * writes that were still being copied.
  *
- * Once all regions have the revocation, no such proof is required. The writer may then have dropped
- * the revocation marker, and so cannot leave a REGRANTED one. */
+ * Once all regions have the revocation, no REGRANTED marker is required. A region may then have
+ * forgotten the revocation, and would not know to send one. */
 static bool applies(const struct region_state *s, const struct region_entry *e,
                     const struct region_entry *marker, uint64_t grant,
                     const struct region_vector *before)
@@ -366,12 +373,14 @@ static void find_parent_markers(const struct region_state *s, const struct regio
     arena_close(&arena);
 }
 
-/* True if `e` belongs to a deleted Vault mount or AppRole, and its writer did not know of the
- * deletion. Sets *cause to the deletion's revocation marker.
+/* True if the key `e` belongs to a deleted Vault mount or AppRole, and the region that wrote `e`
+ * did not know of the deletion. Sets *cause to the replicated marker that records the deletion.
  *
  * When in doubt, returns false. An older release may have recreated the mount without leaving a
- * marker, and a wrong guess would delete its secrets. If anti-entropy copied `e` before its record
- * arrived, we cannot tell yet what the writer knew, so `e` is checked when the record arrives. */
+ * marker, and a wrong guess would delete its secrets.
+ *
+ * Only the replication record of `e` shows what the writing region knew. If anti-entropy copied `e`
+ * ahead of that record, `e` is checked when the record arrives. */
 static bool is_orphan(const struct region_state *s, const struct region_entry *e,
                       const struct region_vector *before, struct region_entry *cause)
 {
@@ -404,12 +413,12 @@ bool revocation_of_parent_will_delete_winning_entry(const struct region_state *s
     return deletes;
 }
 
-/* Writes the key that reserves the name of a deleted Vault policy. Without it, tokens with that
- * policy would get the permissions of a role of the same name. The key holds `last_text`, the
- * policy's last text, which keeps restricting those tokens (node/vault/policy.c).
+/* Writes a placeholder key for a deleted Vault policy. Without it, tokens that list the policy
+ * would get the permissions of a role of the same name. The placeholder holds `last_text`, the
+ * policy's final rules, which keep restricting those tokens (node/vault/policy.c).
  *
- * The region that deleted the policy has written this key already. But its copy may have an older
- * text, or may have been discarded when that region was expelled. */
+ * The region that deleted the policy wrote a placeholder too. But that one may hold older rules, or
+ * may have been discarded when that region was removed by force. */
 static void reserve_policy_name(struct region_state *s, const struct region_entry *deletion,
                                 struct span last_text)
 {
@@ -436,8 +445,9 @@ static void reserve_policy_name(struct region_state *s, const struct region_entr
                                     &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
 }
 
-/* Replaces the entry `lost` with `next`, and replicates that as a new write of this region. The
- * write gets the time and author of the revocation `cause`. */
+/* Enforces the revocation `cause` by replacing the stored entry `lost` with `next`, which lacks the
+ * revoked access. The change is replicated as a new write of this region, with the revocation's
+ * time and author. */
 static void overwrite(struct region_state *s, const struct region_entry *lost,
                       struct region_entry *next, const struct region_entry *cause)
 {
@@ -459,9 +469,9 @@ static void overwrite(struct region_state *s, const struct region_entry *lost,
     region_write_auth_replication_record(s, next->hlc, &op, 1, &about);
 }
 
-/* True if the secret `e` must be deleted, because another write removed the secret and `e` adds
- * nothing new. That is the case if `e` has no versions left, and has the same settings as the
- * removed secret. */
+/* True if the secret `e` must be deleted, because a concurrent write deleted it and nothing in `e`
+ * is worth keeping. That is so if `e` has no versions left, and has the same settings as when it
+ * was deleted. */
 static bool is_removed_secret(const struct region_state *s, const struct region_entry *e,
                               const struct map *revoked, struct arena *arena)
 {
@@ -470,10 +480,12 @@ static bool is_removed_secret(const struct region_state *s, const struct region_
            map_get(revoked, grant_id_for_secret_settings(e, arena));
 }
 
-/* Removes from `e` all access that a revocation marker revokes. If anything was removed, returns
- * true and sets *cause to the newest such marker. Markers that were discarded when a region was
- * expelled are normally ignored. Set `foresee` to apply them too, as if they had already been
- * replicated again. */
+/* Removes revoked access from the user, role or key `e`. Each revocation is recorded in a
+ * replicated marker. If anything was removed, returns true and sets *cause to the newest marker
+ * that applied.
+ *
+ * Markers that were discarded when their region was expelled are normally ignored until they are
+ * replicated again. Set `foresee` to apply them already. */
 static bool remove_revoked(const struct region_state *s, struct region_entry *e,
                            const struct region_vector *before, bool foresee, struct arena *arena,
                            struct region_entry *cause)
@@ -597,8 +609,9 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     bool changed = remove_revoked(s, &next, before, false, &arena, &cause);
     if (changed && s->clock_rules && is_secret(&next))
         secret_entry_advance_updated_timestamp(&next, &arena);
-    /* The old value is stored as a conflict. For a secret, store the new value instead, so that the
-     * conflict does not keep the destroyed versions. */
+    /* `lost` is what the conflict list will show: normally the value before the revocation was
+     * enforced. For a secret, use the value after it, so that destroyed versions do not survive in
+     * the conflict list. */
     struct region_entry lost = e;
     if (is_secret(&e))
         lost.value = next.value;
@@ -647,9 +660,10 @@ static void create_key(struct region_state *s, struct span key, const char *valu
         overwrite(s, &(struct region_entry){ .key = key }, &e, cause);
 }
 
-/* Enforces a restriction, such as a lowered TTL, on a built-in Vault auth method by creating its
- * mount record. A built-in method gets a record only when it is first tuned. That record is missing
- * if the region that tuned it was expelled and its writes were discarded. */
+/* Applies a replicated restriction, such as a lowered TTL, to a built-in Vault auth method that has
+ * no stored mount record, by creating that record. Tuning the method normally creates it. But if
+ * the region that tuned it was removed from the federation and its writes were discarded, only the
+ * restriction is left. */
 static void enforce_on_built_in_mount(struct region_state *s, struct span key, struct arena *arena)
 {
     struct region_entry e = mount_get_default_auth_method_record(s, key, arena), next = e,
@@ -702,8 +716,9 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
     VEC_CLOSE(&users.list, s->alloc);
 }
 
-/* True if this region is the home of confman's own keys, and so must enforce revocations. It
- * enforces them even if an operator has stopped its writes, because no other region can. */
+/* True if this is the home region of confman's own keys, such as users and roles. That region
+ * rewrites entries that still grant revoked access. It does so even if an operator has stopped its
+ * writes, because no other region can. */
 static bool is_home(const struct region_state *s)
 {
     uint8_t may = region_get_key_placement(s->table, REGION_OWN_RULE).may;
@@ -719,13 +734,13 @@ static bool has_grant(const struct region_state *s, struct acl_restriction_check
                : region_entry_has_grant(c->entry, m->grant, s->cascade_rules, s->alloc);
 }
 
-/* Checks whether another region's write `e` deliberately gives revoked access back, that is,
- * whether `e` has a grant whose revocation its writer had seen. If so, adds a REGRANTED marker, so
- * that we do not revoke the grant again. The writer normally sends that marker itself, but cannot
- * if it has already dropped the revocation marker.
+/* Detects that another region's write `e` deliberately gives revoked access back: `e` grants the
+ * access although that region had seen the revocation. Records this in a REGRANTED marker, so that
+ * we do not revoke the access again. The region normally sends that marker itself, but cannot if it
+ * has already forgotten the revocation.
  *
- * Call this before applying the writer's next record, which would change our view of what the
- * writer had seen. */
+ * Call this before applying that region's next transaction, which updates our record of what the
+ * region had seen. */
 static void note_received_grants(struct region_state *s, const struct region_entry *e)
 {
     const struct region_vector *seen =
@@ -748,11 +763,13 @@ static void note_received_grants(struct region_state *s, const struct region_ent
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-/* Enforces the revocations in `r`, a record from another region that was just applied.
+/* Applies the revocations in `r`, a replication record from another region, to the entries stored
+ * here. `r` itself has just been applied.
  *
- * `before` is our version vector without `r`. The entries that it covers arrived before `r`, so
- * their writers cannot have known of these revocations. If anti-entropy had already copied the
- * contents of `r`, the order of arrival proves nothing, and `before` is not used. */
+ * Writes arrive in causal order, so a write that arrived before `r` was made without knowing of
+ * these revocations. The local version vector `before` identifies such writes. It stays empty if
+ * anti-entropy had already copied the contents of `r`, because the order of arrival then proves
+ * nothing. */
 static void enforce_new_markers(struct region_state *s, uint64_t origin,
                                 const struct region_record *r)
 {
@@ -793,10 +810,13 @@ void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_
         enforce_new_markers(s, writer_id, r);
 }
 
-/* A discarded revocation marker is normally replicated again. The exception is a marker that
- * disables a mount or restricts a Vault record, if the other regions already have it (a disk
- * rollback also discards records that they have). They may since have enabled the mount again or
- * lifted the restriction. Repeating the marker would undo that, and delete the mount's new data. */
+/* If the replication record that carried a revocation is discarded, the revocation is normally sent
+ * again. But recovery from a disk rollback also discards records that the other regions already
+ * have.
+ *
+ * A revocation in such a record is not repeated if it disables a Vault mount or tightens a Vault
+ * setting. The other regions may since have enabled the mount again or relaxed the setting.
+ * Repeating the revocation would undo that, and delete the mount's new data. */
 bool revocation_marker_will_be_resent(const struct region_state *s, struct span marker)
 {
     struct region_entry e = region_entry_find(s, REGION_KEY, marker);
@@ -812,9 +832,10 @@ bool revocation_marker_will_be_resent(const struct region_state *s, struct span 
     return !end || e.number > end->last;
 }
 
-/* Replicates revocation markers again after their records were discarded, for example because this
- * region was expelled. Consecutive markers from the same write go into one record, so that the home
- * region rewrites the affected entry only once. */
+/* Sends revocations to the other regions again after the transactions that carried them were
+ * discarded, for example because this region was removed from the federation. Consecutive
+ * revocations from the same write go into one transaction, so that the home region rewrites the
+ * affected entry only once. */
 static void reissue_markers(struct region_state *s, const struct items *markers)
 {
     for (size_t i = 0; i < markers->list.n; i++) {

@@ -4,7 +4,7 @@
 
 enum {
     IDLE_MS = 60000, /* the snapshot is released after this long without a request */
-    PAST_MAX = 1000, /* the most older versions that are sent with a key */
+    PAST_MAX = 1000, /* maximum number of a key's past versions that are sent with it */
     PAST_BYTES_MAX = 16 << 20,
 };
 
@@ -27,8 +27,10 @@ struct anti_entropy_server {
     /* For each hash bucket of entries, the XOR of the peer region's digest and ours. It is 0 if the
      * two digests are equal. */
     uint64_t *digests;
-    struct map hashes; /* the peer's hashes that have not been found here yet */
-    size_t lacks_at;   /* the next slot of `hashes` to send */
+    /* Hashes of the requesting region's entries. A hash is removed when our scan finds the same
+     * entry, so those left at the end are the entries that we lack. */
+    struct map hashes;
+    size_t lacks_at; /* where in `hashes` to resume telling the peer which entries we lack */
     const struct kv_version **past;
 };
 
@@ -84,12 +86,12 @@ static bool handle_chain(struct anti_entropy_server *x, struct decoder *in)
     return true;
 }
 
-/* True if we must not serve the group yet, because we have only part of one of its prefixes. After
- * a prefix's rule changes, its keys are replicated again, and anti-entropy sends only those that
- * have arrived under the new rule. A new region would mistake them for the whole prefix.
+/* True if another region must not copy this replication group from us yet, because it would get
+ * only some keys of a prefix and take them for all.
  *
- * The region that replicates the keys (`founder`) is served anyway, because it must catch up before
- * it can do so. */
+ * After a prefix's sharing rule changes, one region (`founder`) sends all its keys again.
+ * Anti-entropy serves only the keys that have arrived since the change. The founder itself may
+ * always copy from us, because it must catch up before it can send the keys. */
 static bool would_serve_partial_copy(const struct anti_entropy_server *x, uint32_t group)
 {
     const struct region_state *s = *x->sync->state;
@@ -290,8 +292,9 @@ static bool conflict_missing(struct anti_entropy_server *x, const struct region_
 
 static bool peer_lacks_entry(struct anti_entropy_server *x, const struct region_entry *e)
 {
-    /* A conflict record holds its key twice, encoded, so it can be too large for the other region's
-     * log. Such a conflict is not sent. */
+    /* Do not send a stored conflict that is too large for the other region's Raft log. A conflict
+     * can be larger than the original write, because it holds the written key twice: as text and in
+     * base64. */
     if (entry_is_conflict(e))
         return !x->repair && e->value.len <= REGION_OPS_BYTES_MAX && conflict_missing(x, e);
     if (!comparison_uses_hash_for(e))

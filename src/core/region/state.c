@@ -165,8 +165,9 @@ uint32_t region_find_or_add_writer_state(struct region_state *s, uint32_t group,
     const struct writer_state *row = region_find_writer_state(s, group, writer_id);
     if (row)
         return (uint32_t)(row - s->rows.items);
-    /* There is always room for another row. Each writer id and each fork needs one, and both are
-     * limited: ids by the region table, forks by region_pause_or_rewind_on_diverged_history. */
+    /* The array cannot be full. It gains a row for each id under which a region writes, and each
+     * time that diverged records are discarded. The region table limits the number of ids, and
+     * region_pause_or_rewind_on_diverged_history limits the discards. */
     CHECK(s->rows.n < ROWS_MAX);
     VEC_PUSH(&s->groups[group].rows, s->alloc, (uint32_t)s->rows.n);
     VEC_PUSH(&s->rows, s->alloc, ((struct writer_state){ .origin = writer_id, .group = group }));
@@ -187,9 +188,10 @@ static void drop_hashes(struct region_state *s, struct hash_run *run, uint64_t l
     memmove(run->hashes.items, run->hashes.items + n, run->hashes.n * sizeof(uint64_t));
 }
 
-/* If there are too many unconfirmed records to keep all their hashes, those in the middle are
- * dropped. Hashes are needed at the positions that peers report. A peer that has long been cut off
- * is near the oldest record, and the others are near the newest. */
+/* The hashes are kept until all regions have confirmed the replication records. If there are too
+ * many, the oldest and the newest are kept, and those in the middle are dropped. Only the hash at
+ * each peer's position is needed. A peer that has long been cut off is near the oldest record, and
+ * the others are near the newest. */
 void region_save_chain_hash(struct region_state *s, struct writer_state *writer,
                             uint64_t record_number)
 {
@@ -341,8 +343,9 @@ int64_t region_find_revision_by_request_id(const struct region_state *s, const u
     return m ? m->revision : 0;
 }
 
-/* True if the stored conflict may hold a write of the request `m`. Conflicts have no request id, so
- * they are matched by the time of the write. Requests in the same millisecond are distinguished by
+/* True if the losing write in the conflict record `stored` may have come from the client request
+ * `m`. Conflict records have no request id, so this compares the times of the writes. To tell
+ * requests in the same millisecond apart, it also checks that the key was written at the request's
  * revision, unless that revision was compacted. */
 static bool may_be_conflict_of(const struct region_state *s, const struct request_memo *m,
                                const struct kv_version *stored, struct arena *arena)
@@ -389,8 +392,8 @@ bool region_write_may_have_been_discarded(const struct region_state *s, const ui
                                           struct arena *arena)
 {
     const struct request_memo *m = find_request(s, request_id);
-    /* Look for the conflict in the current store, and then in the store as of the request's
-     * revision, in case the conflict has been deleted since. */
+    /* A discarded write leaves a conflict record. Look for one at the current revision, and then at
+     * the request's revision, in case the record has been deleted since. */
     return m && (has_conflict_at(s, m, kv_revision(s->kv), arena) ||
                  has_conflict_at(s, m, m->revision, arena));
 }
@@ -438,8 +441,9 @@ bool region_key_awaits_initial_sync(const struct region_state *s, struct span ke
         s ? region_find_prefix_rule_for_key(s->table, key) : NULL;
     if (!rule || !region_self_is_in_replication_group(s, rule->group))
         return false;
-    /* A region that is catching up lacks the keys only if it has never applied a record of the
-     * group. After an outage or a restore it has them, although they may be outdated. */
+    /* A region also catches up after an outage or a restore, but it then has the keys, even if they
+     * are outdated. It lacks them only if it has never applied a record of this replication
+     * group. */
     if (regions_local_region_is_joining_group(s->table, rule->group) &&
         !s->groups[rule->group].applied.n)
         return true;

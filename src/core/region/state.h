@@ -108,14 +108,16 @@ void region_enable_durable_denylists(struct region_state *s, bool enabled);
  *   new leader can continue it. */
 void region_enable_repeated_restore_handling(struct region_state *s, bool enabled);
 
-/* From cluster version 24 on, a region cancels the correction of its wrong timestamps (restamp.c)
- * if it cannot first catch up with the other regions. A corrected write could otherwise override a
- * write that the region has not received. Call this before each region command. */
+/* Enables a rule of cluster version 24. A region whose clock was ahead gives its writes corrected
+ * timestamps (restamp.c). With this rule, it cancels the correction if it cannot first catch up
+ * with the other regions. A corrected write could otherwise override a write that the region has
+ * not received. Call this before each region command. */
 void region_make_clock_correction_cancelable(struct region_state *s, bool enabled);
 
-/* From cluster version 24 on, the archived versions of a transit key are saved as conflicts if a
- * deletion removes them during a possible split brain (keyring.c). The other home region may have
- * encrypted data with them. Call this before each region command. */
+/* Enables a rule of cluster version 24 for split brains, in which two regions may both act as the
+ * home region. If deleting a transit key then removes its archived versions, they are saved as
+ * conflicts (keyring.c), because the other region may have encrypted data with them. Call this
+ * before each region command. */
 void region_enable_saving_deleted_transit_keys(struct region_state *s, bool enabled);
 
 /* Enables the rules of cluster version 25. Call it before each region command. The rules matter

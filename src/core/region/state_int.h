@@ -17,23 +17,25 @@ enum {
      * instead of one per write. */
     HASH_RUN_MAX = OWN_HASHES_MAX + 8192,
     AUTH_GROUP = 1, /* the replication group that carries users and roles */
-    AUTH_LIST = 0,  /* index in `groups` of the list of users and roles; no real group has id 0 */
+    AUTH_LIST = 0,  /* users and roles are listed in groups[0], as no replication group has id 0 */
 };
 
 /* A flag in non_kv_item.space. It marks the item as a backup copy of an entry that anti-entropy
  * overwrote, kept so that the entry can be restored (hidden.c). */
 enum { SPACE_HIDDEN = 0x80 };
 
-/* Says what happens to a key, user or role whose record was discarded after a region's history
- * forked. Such an entry is called void. Clients can still read it, but replication treats it as
- * absent until it is replaced. These values are stored: append, never renumber. */
+/* A replication record can be discarded after it was applied, for example when the region that
+ * wrote it had a disk rollback. This enum says what happens to the keys, users and roles that the
+ * record wrote. They are called void: clients can still read them, but replication treats them as
+ * absent until they are replaced. These values are stored: append, never renumber. */
 enum fate {
     FATE_VALID,
     FATE_DROP,    /* discarded here; the region that wrote the entry will replicate it again */
-    FATE_REVIEW,  /* discarded here, and reported in the conflict list */
+    FATE_REVIEW,  /* the write is discarded, and saved in the conflict list for review */
     FATE_REISSUE, /* this region will replicate the entry again in a new record */
-    /* The key was written before its prefix was shared between regions, or under an earlier rule
-     * (reshare.c). Used for entries only, never in struct writer_state. */
+    /* The key must still be replicated or removed, because it was written before its prefix was
+     * shared between regions, or before the sharing rule changed (reshare.c). Never used in struct
+     * writer_state. */
     FATE_UNSTAMPED,
 };
 
@@ -44,25 +46,27 @@ struct hash_run {
     uint64_t first;
 };
 
-/* The state of one replication stream, that is, of one writer's records in one group of regions.
- * These structs are the rows of region_state.rows, and the replication metadata of each key (its
- * stamp) refers to a row by index.
+/* Tracks the transactions (records) that one region writes under one writer id in one replication
+ * group. These structs are stored in region_state.rows, and each replicated key has the index of
+ * the one for its writer.
  *
- * When records are discarded after a fork, their row is kept with `cut` and `fate` set, and the
- * stream continues in a new row. This keeps old and new records with equal numbers distinct. */
+ * After a disk rollback, a region can reuse sequence numbers, and some of its records must then be
+ * discarded. Their struct is kept, with `cut` and `fate` set, and later records get a new struct.
+ * This keeps old and new records with equal numbers distinct. */
 struct writer_state {
     uint64_t origin, chain;
-    /* The writer's version vector: the records that it had seen.
+    /* The version vector of the replication records that this writer had applied.
      *
-     * In a row with FATE_REISSUE, this field has another meaning. It says up to which record the
-     * discarded records may also be in the history that survived the fork. Those records become
-     * conflicts (FATE_REVIEW) instead of being replicated again. */
+     * If `fate` is FATE_REISSUE, this struct describes our own discarded records, which we will
+     * send again. The field then holds a sequence number up to which other regions may already have
+     * them. Those records are stored as conflicts instead, because repeating a write could bring
+     * back a deleted key. */
     struct region_vector seen;
     struct history_position
-        ahead;    /* the last record whose writes anti-entropy has copied here, applied or not */
-    uint64_t cut; /* records after this number were discarded, if `fate` is nonzero */
-    /* The number of this writer's newest record whose tombstones we have dropped. It is valid only
-     * if `fate` is 0, which means that no records of this row were discarded. */
+        ahead;    /* anti-entropy has copied data up to this record, which may not be applied yet */
+    uint64_t cut; /* if records were discarded (`fate` is not 0), the last one that was kept */
+    /* We have dropped the tombstones from this writer's replication records up to this sequence
+     * number. Valid only if `fate` is 0, which means that none of these records were discarded. */
     uint64_t forgotten;
     /* Cumulative hashes of this region's own records that some region has not confirmed yet.
      * Comparing them with peers' hashes reveals a disk rollback, even if the on-disk replication
@@ -80,10 +84,12 @@ struct non_kv_item {
     struct tree_node node;
     struct non_kv_item *prev, *next; /* links in the replication group's item list, oldest first */
     struct kv_stamp stamp;
-    /* When the item was added, by the counter region_state.tick. Snapshots that were opened earlier
-     * skip the item. */
+    /* The value of the logical clock region_state.tick when the item was added. Snapshots that were
+     * opened earlier skip the item. */
     uint64_t since;
-    uint64_t until; /* the value of region_state.tick when the item was removed; 0 while live */
+    /* When the item was removed, by the change counter region_state.tick; 0 if it was not.
+     * Snapshots that were opened earlier still see the item. */
+    uint64_t until;
     int64_t time_ms;
     uint32_t key_len;
     uint32_t author_len;
@@ -97,11 +103,12 @@ struct non_kv_item {
 
 struct group {
     struct region_vector applied, stable;
-    VEC(uint32_t) rows; /* indexes in region_state.rows of the streams that were not discarded */
+    /* this group's writers, as indexes into region_state.rows; omits discarded histories */
+    VEC(uint32_t) rows;
     struct non_kv_item *first, *last;
     bool unswept; /* some tombstones may have reached all regions, and can be dropped */
-    /* Some entries may come from discarded records, so this region must not serve as an
-     * anti-entropy source. */
+    /* True if some keys may still hold values from writes that were discarded, as after a disk
+     * rollback. Other regions must not copy our data by anti-entropy while this is set. */
     bool voids;
     /* State of the running anti-entropy comparison with another region. */
     uint64_t comparison, entries;
@@ -125,7 +132,9 @@ struct region_state {
     uint64_t last_hlc, cluster, jumps, rewinds;
     int64_t clock_ms;
     struct tree extras; /* tombstones, users and roles, ordered by enum region_space and key */
-    struct tree parts;  /* the live parts of CRDT values, ordered by the key they belong to */
+    /* The undeleted entries that make up CRDT values, such as set elements and each region's
+     * counter total. They are sorted by the key that they belong to. */
+    struct tree parts;
     size_t tombstones;
     struct map memos;
     struct request_memo *memo_first, *memo_last;
@@ -134,7 +143,7 @@ struct region_state {
     uint64_t tick;
     VEC(struct region_snapshot *) pins;
     VEC(struct non_kv_item *) ended; /* removed entries that an open snapshot may still visit */
-    size_t held; /* the tombstones that are kept only because a region was removed */
+    size_t held; /* Number of tombstones that are kept only in case a removed region returns. */
     struct region_stats counts;
     /* the regions that asked for a repair, as a bit mask of table indexes */
     uint32_t repairs_asked;
@@ -142,7 +151,9 @@ struct region_state {
     int64_t settled_revision;
 
     /* State of the command that is being applied. */
-    bool recovery_rules;   /* see region_enable_data_loss_recovery_features */
+    /* True if the cluster version enables the rules for recovery from data loss
+     * (region_enable_data_loss_recovery_features). */
+    bool recovery_rules;
     bool revocation_rules; /* see region_enable_revocation_features */
     bool cascade_rules;    /* see region_enable_cascading_revocation */
     bool vault_rules;      /* see region_enable_vault_conflict_handling */
@@ -160,14 +171,17 @@ struct region_state {
     struct buf scratch;
     VEC(struct region_applied_record) written;
     VEC(struct span) logged_out;
-    struct span deleted_user; /* see region_last_user_deleted_by_anti_entropy */
+    /* The user that the last command deleted through anti-entropy, or empty. */
+    struct span deleted_user;
     /* The keys of the revocation markers (revocation.c) that will be sent with this region's next
      * replication record. */
     VEC(struct span) markers;
     uint32_t writing;         /* the group being written to */
     struct kv_stamp stamp;
     struct crdt *plans;
-    struct span stale; /* a CRDT key whose stored value must be recomputed from its parts */
+    /* A CRDT key, such as a counter, whose merged value must be recomputed because a region's
+     * contribution has changed. */
+    struct span stale;
     bool began;
 };
 
@@ -196,14 +210,15 @@ bool region_self_is_in_replication_group(const struct region_state *s, uint32_t 
  * permanently lost. */
 bool region_has_applied_version_vector(const struct region_state *s, uint32_t group,
                                        const struct region_vector *v);
-/* True if this region is catching up or switching to a new origin (writer id). */
+/* True if normal replication of the group is paused. That is so while this region joins the group,
+ * copies its data by anti-entropy, or switches to a new id for its replication records. */
 bool region_is_replication_paused(const struct region_state *s, uint32_t group);
-/* True if this region is allowed to apply other regions' records of the group now. It is not
- * allowed to while replication is paused, except when it is preparing to correct wrong timestamps
- * (restamp.c). */
+/* True if this region may now apply other regions' records in this replication group. That is so
+ * unless replication is paused. A pause to correct timestamps from a wrong clock (restamp.c) still
+ * allows it while the correction is being prepared. */
 bool region_can_apply_records(const struct region_state *s, uint32_t group);
-/* True if anti-entropy has copied entries from records that the applied version vector does not
- * include yet. */
+/* True if anti-entropy has copied some writes from another region, but the replication records that
+ * made those writes do not count as applied here yet. */
 bool region_has_partial_anti_entropy_data(const struct region_state *s, uint32_t group);
 void region_advance_fully_replicated_positions(struct region_state *s, uint32_t group,
                                                const struct region_vector *v);
@@ -226,12 +241,15 @@ static inline const struct region_table *state_table(const struct region_state *
 
 enum there { THERE_NOTHING, THERE_VALUE, THERE_DELETED };
 
-/* The value or tombstone of a key, user, role or CRDT part, from this region or another. */
+/* One item that regions replicate, or its tombstone. The item is a key, a user, a role, or one
+ * region's contribution to a CRDT value. */
 struct region_entry {
     struct span key;
     uint8_t space, there;
     bool past;    /* true if this is an older version from the sending region's key history */
-    uint8_t fate; /* enum fate: nonzero if discarded or never replicated; not encoded */
+    /* An enum fate. It is nonzero if the entry was never replicated, or if the replication record
+     * that wrote it was discarded. It is left out when the entry is encoded. */
+    uint8_t fate;
     uint64_t hlc, origin, number;
     int64_t time_ms;
     struct span author;
@@ -278,7 +296,8 @@ int region_entry_compare_write_order(const struct region_state *s, const struct 
                                      const struct region_entry *b);
 struct kv_stamp region_entry_make_kv_stamp(struct region_state *s, uint32_t group,
                                            const struct region_entry *e);
-/* Stores e as its key's entry. THERE_NOTHING removes the existing entry. */
+/* Stores the value or tombstone `e` under e->key. If e->there is THERE_NOTHING, removes whatever is
+ * stored there instead. */
 void region_entry_store(struct region_state *s, uint32_t group, const struct region_entry *e);
 
 /* ---- extra.c: replicated items outside the key-value store ---- */
@@ -298,8 +317,9 @@ bool non_kv_item_try_overwrite_in_place(struct region_state *s, struct non_kv_it
                                         const struct region_entry *e, struct kv_stamp stamp);
 void non_kv_item_remove(struct region_state *s, struct non_kv_item *item); /* `item` may be NULL */
 void non_kv_items_free_removed(struct region_state *s); /* does nothing while a snapshot is open */
-/* Drops a batch of the tombstones that every region of the group has, and of the overwritten
- * entries that hidden.c saved. The group must not be catching up. */
+/* Drops a batch of the tombstones that every region of the replication group has received. Also
+ * drops the backup copies of entries that anti-entropy overwrote (hidden.c). Must not be called
+ * while this region is catching up with the group. */
 void region_purge_fully_replicated_tombstones(struct region_state *s, uint32_t group,
                                               int64_t now_ms);
 /* Call this for each item that is loaded from a checkpoint. It adds the item to the counter s->held
@@ -314,23 +334,23 @@ void non_kv_item_count_if_retained_tombstone(struct region_state *s, struct non_
 void anti_entropy_undo_log_add_entry(struct region_state *s, uint32_t group,
                                      const struct region_entry *local,
                                      const struct region_entry *remote);
-/* Call when a replicated write `loser` loses to the entry `local`. If `local` was copied by an
- * anti-entropy run that is still unfinished, aborting that run would remove it, and `loser` should
- * then win. So this saves `loser`, unless a newer value is already saved. */
+/* Saves `loser`, a write from another region that lost to our stored entry `local`, in case `local`
+ * is undone. That can happen if `local` was copied by an unfinished anti-entropy run: aborting the
+ * run removes it, and `loser` should then win. A newer saved value is not replaced. */
 void anti_entropy_undo_log_add_losing_write(struct region_state *s, uint32_t group,
                                             const struct region_entry *local,
                                             const struct region_entry *loser);
-/* Call when a replicated write `loser` loses to the entry `local`. Saves `loser` if the
- * timestamp of `local` could still be corrected for a wrong clock (restamp.c), because `loser`
- * might then win. */
+/* Call this when another region's write `loser` loses to our entry `local`. `local` may have won
+ * only because our clock was ahead. If its timestamp can still be corrected (restamp.c), this saves
+ * `loser`, which might then win after all. */
 void clock_correction_save_losing_write_if_needed(struct region_state *s, uint32_t group,
                                                   const struct region_entry *local,
                                                   const struct region_entry *loser);
 /* True if `e` is a write of this region that some region has not confirmed. */
 bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
                                          const struct region_entry *e);
-/* Finds the entry that `local` overwrote or won against, if hidden.c has saved it. Returns false
- * otherwise. */
+/* `local` is a key's current entry in this region. Sets *out to the entry that it overwrote or won
+ * a conflict against. Returns false if no usable copy of that entry was saved (hidden.c). */
 bool region_find_saved_overwritten_entry(const struct region_state *s,
                                          const struct region_entry *local,
                                          struct region_entry *out);
@@ -343,14 +363,16 @@ struct region_snapshot {
     uint32_t group;
     int64_t revision;
     uint64_t tick, epoch, rewinds;
-    /* The iterator's position. It visits the keys of the shared prefixes first, then the lists of
-     * tombstones, users, roles and CRDT parts. */
+    /* The iterator's position. It first visits the KV entries of each replicated prefix. Then it
+     * visits the lists of items kept outside the KV store: tombstones, users, roles and each
+     * writer's contributions to CRDT values. */
     size_t rule, list;
     struct buf at;
-    const struct non_kv_item *extra; /* the last list entry visited */
+    const struct non_kv_item *extra; /* the last tombstone, user, role or CRDT item visited */
 };
-/* Opens a snapshot of a replication group. For group 0, the snapshot has the tombstones, users,
- * roles and CRDT parts of all groups, and no keys. */
+/* Opens a snapshot of a replication group's data. Group 0 instead selects, from all groups, the
+ * data that is kept outside the key-value store: tombstones, users, roles and the regions'
+ * contributions to CRDT values. */
 struct region_snapshot *region_snapshot_open(struct region_state *s, uint32_t group);
 /* Returns false if the region table has changed, or records have been discarded, since the snapshot
  * was opened. */
@@ -373,14 +395,15 @@ static inline bool entry_is_conflict(const struct region_entry *e)
 /* Stores a conflict. If `why` is NULL, the reason is derived from the two entries. */
 void conflict_add(struct region_state *s, uint32_t group, const struct region_entry *loser,
                   const struct region_entry *winner, const char *why);
-/* Encodes the conflict between `loser` and `winner` as an entry for a REGION_DO_ENTRY command, and
- * appends it to `out`. Returns false if nothing is lost, if `loser` is a CRDT part, or if the
- * conflict is too large. */
+/* Appends to `out` the payload of a REGION_DO_ENTRY log command that stores the conflict between
+ * the writes `loser` and `winner`. Returns false if no data is lost, if `loser` is a region's
+ * contribution to a CRDT value, or if the conflict is too large. */
 bool conflict_encode_entry(const struct region_state *s, uint32_t group,
                            const struct region_entry *loser, const struct region_entry *winner,
                            struct buf *out);
-/* Stores `loser` as a conflict, after the home region has overwritten it to enforce a
- * revocation. */
+/* Stores the write `loser` as a conflict, because it still granted access that was concurrently
+ * revoked. `winner` is the home region's write that removed the access, and `revoker` is the writer
+ * id of the region that revoked it. */
 void conflict_add_revoked_write(struct region_state *s, const struct region_entry *loser,
                                 const struct region_entry *winner, uint64_t revoker);
 /* Deletes the stored conflict that holds the losing write `loser`, if there is one. */
@@ -395,24 +418,25 @@ void conflict_add_from_remote_region(struct region_state *s, const struct region
  * lost, so that no conflict needs to be stored. */
 bool keyring_preserve_keys_of_losing_write(struct region_state *s, const struct region_entry *loser,
                                            const struct region_entry *winner);
-/* A deletion marker makes the archived versions of a transit key that it lists unusable. This
- * function saves each affected archive entry as a conflict. `key` is the store key of an archive
- * entry or deletion marker that another region wrote; any other key is ignored.
+/* Saves a conflict for each backup copy of a Vault transit key's versions that a deletion of the
+ * transit key has made unusable. `key` is a store key that another region wrote. It is ignored
+ * unless it holds such a copy or a list of deleted versions.
  *
- * Call this only after the whole record is applied. An ordinary deletion writes the marker and
- * removes the archive entries in one record, and must leave no conflict. */
+ * Call this only after the whole transaction is applied. An ordinary deletion writes the list and
+ * removes the copies in one transaction, and must leave no conflict. */
 void keyring_add_conflict_if_archive_deleted(struct region_state *s, struct span key);
-/* Calls keyring_add_conflict_if_archive_deleted for each archive entry that anti-entropy has
- * copied. Call this when the comparison ends, before the version vector advances. */
+/* Anti-entropy may copy archived versions of a Vault transit key that another region has deleted.
+ * The deletion makes them unusable, so this saves them as conflicts. Call it when the anti-entropy
+ * run ends, before the version vector advances. */
 void keyring_add_conflicts_for_deleted_archives(struct region_state *s);
 /* True if `e` holds archived versions of a transit key, which must be saved in a conflict if a
  * concurrent deletion removes them. */
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
                                                const struct region_entry *e);
-/* Call when another region's write `incoming` replaces `local` in the normal order, without a
- * conflict. If `incoming` destroys versions of a transit key while two regions may both be acting
- * as home, saves `local` as a conflict anyway. The other home may have encrypted data with those
- * versions. */
+/* Saves `local` in the conflict list if another region's write `incoming` destroys versions of a
+ * transit key while two regions may both be acting as the home region. The second home region may
+ * have encrypted data with those versions. Call this when `incoming` overwrites `local` and would
+ * not otherwise cause a conflict. */
 void keyring_save_destroyed_keys_as_conflict(struct region_state *s,
                                              const struct region_entry *local,
                                              const struct region_entry *incoming);
@@ -453,40 +477,43 @@ bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group
 /* Returns the operation that records a forced move of the prefix to this region. */
 struct region_op region_build_forced_failover_op(const struct regions *r, struct span prefix,
                                                  struct arena *arena);
-/* If writes to the prefix may have been lost, moves the prefix to a new range of version numbers
- * (era.h), so that the numbers of those writes are not reused. The writes may have been lost in
- * this region or in `earlier_home`, the previous home region, whose name can be empty.
+/* If writes to the prefix may have been lost, makes its keys' version numbers jump to a new range,
+ * so that the lost writes' numbers are not reused (era.h). It considers losses in this region and
+ * in the previous home region, `earlier_home`, which may be empty.
  *
- * Call this in the command that lets this region write as the prefix's home. It does nothing in any
- * other region. */
+ * Call this while applying the Raft command that lets this region write as the prefix's home
+ * region. It does nothing in any other region. */
 void failover_epoch_bump_after_data_loss(struct region_state *s,
                                          const struct region_prefix_rule *rule,
                                          struct span earlier_home, int64_t now_ms);
-/* Gives an entry that is replicated again after a fork a version number from a new range (era.h).
- * Does nothing unless this region is the key's home. */
+/* `e` is a write that is being replicated again because this region made it after a disk rollback.
+ * Gives it a version number from a new range (era.h), because a lost write may have used its old
+ * number. Does nothing unless this region is the key's home. */
 void region_bump_entry_version_after_divergence(struct region_state *s, struct region_entry *e,
                                                 int64_t now_ms);
 /* True if a write to e's key that arrives now may have been made while two regions both acted as
  * its home. */
 bool region_write_may_be_split_brain(const struct region_state *s, const struct region_entry *e);
 
-/* The state that is carried over when a prefix's sharing rule is replaced (reshare.c), so that its
- * version numbers keep rising (era.h). */
+/* Preserves the count of a prefix's home region moves while its sharing rule is replaced
+ * (reshare.c). The keys' version numbers are derived from that count (era.h), and must keep
+ * rising. */
 struct saved_failover_epoch {
-    struct span prefix; /* empty if there is nothing to carry over */
+    struct span prefix; /* the key prefix whose sharing changes; empty if no state was saved */
     uint64_t takeovers;
 };
 struct saved_failover_epoch failover_epoch_save_before_rule_change(const struct region_state *s,
                                                                    struct arena *arena);
 void failover_epoch_carry_over_after_rule_change(struct region_state *s,
                                                  struct saved_failover_epoch saved, int64_t now_ms);
-/* Raises this home region's range of version numbers (era.h) above the versions that the prefix's
- * keys got under earlier sharing rules. */
+/* Moves this home region to a range of key version numbers (era.h) above all versions that the
+ * prefix's keys already have from earlier replication settings. */
 void failover_epoch_raise_above_existing_versions(struct region_state *s,
                                                   const struct region_prefix_rule *rule,
                                                   int64_t now_ms);
-/* For each prefix that this region is about to share as its home, picks a range of version numbers
- * above those that its keys already have (failover_epoch_raise_above_existing_versions). */
+/* Calls failover_epoch_raise_above_existing_versions for each prefix that this region is about to
+ * start replicating as the home region. New writes then get higher version numbers than the
+ * prefix's existing keys. */
 void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
@@ -499,12 +526,15 @@ struct span revocation_marker_get_deleted_user_name(const struct region_state *s
  * region can create this marker by itself from the writes that it receives, so it is normal for the
  * regions' copies to have different timestamps. */
 bool revocation_marker_is_for_regranted_access(const struct region_entry *e);
-/* Prepares a revocation marker (revocation.c) for each grant that a local write has revoked. */
+/* Finds the access that a local write has revoked, such as a role removed from a user. For each
+ * item, queues a marker for the other regions, so that a concurrent write cannot undo the
+ * revocation (revocation.c). */
 void revocation_prepare_markers_for_local_write(struct region_state *s,
                                                 const struct region_entry *before,
                                                 const struct region_entry *after);
-/* Like region_write_replication_record for AUTH_GROUP, but adds the markers that
- * revocation_prepare_markers_for_local_write prepared. */
+/* Writes `ops` as a replication record of the group that holds users and roles (AUTH_GROUP). Adds
+ * the markers that tell other regions which access the write revoked. Call
+ * revocation_prepare_markers_for_local_write first to compute them. */
 void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
                                           const struct region_op *ops, size_t n,
                                           const struct region_write_info *write_info);
@@ -514,8 +544,9 @@ void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
 bool revocation_of_parent_will_delete_winning_entry(const struct region_state *s,
                                                     const struct region_entry *losing_deletion,
                                                     const struct region_entry *winner);
-/* True if revocation markers will apply every change of the losing write `loser` to the winning
- * secret `winner`. */
+/* `loser` and `winner` are concurrent writes to one secret. Returns true if nothing of `loser` is
+ * lost, because it only made revocations, such as destroying a version. Revocations are replicated
+ * separately, and will be applied to `winner` too. */
 bool revocation_will_reapply_losing_secret_write(const struct region_state *s,
                                                  const struct region_entry *loser,
                                                  const struct region_entry *winner);
@@ -528,18 +559,22 @@ bool secret_has_revocation_marker_by_same_region(const struct region_state *s,
  * region has destroyed, so that the conflict does not preserve their data. */
 void revocation_erase_destroyed_secret_versions(const struct region_state *s,
                                                 struct region_entry *loser, struct arena *arena);
-/* True if the deletion e has a revocation marker, so that it takes effect even if it loses to a
- * concurrent write. */
+/* True if the deletion `e` was also replicated as a revocation of access (revocation.c). It then
+ * takes effect even if it loses to another region's concurrent write. */
 bool deletion_has_revocation_marker(const struct region_state *s, const struct region_entry *e);
-/* True if the revocation marker's record was discarded, but revocation_remove_all_revoked_grants
- * will replicate the marker again. */
+/* A revocation is replicated as the tombstone of a special key, `marker`. Returns true if the
+ * replication record that carried it was discarded, but revocation_remove_all_revoked_grants will
+ * send it again. */
 bool revocation_marker_will_be_resent(const struct region_state *s, struct span marker);
-/* Call after applying another region's record. If this is the home region, removes revoked grants
- * from the entries that the record affects. */
+/* Call this after applying another region's replication record `r`. If one region revoked access,
+ * such as a user's role, a concurrent write may have preserved it. In the home region, this removes
+ * such access from the entries that `r` affects. */
 void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_t writer_id,
                                                  const struct region_record *r);
-/* In the home region, removes revoked grants from all entries. `before` is the version vector from
- * before the anti-entropy run that has just ended, or NULL. */
+/* In the home region, removes all access that one region revoked but a concurrent write preserved,
+ * such as a user's role. In any region, also sends again the revocations whose replication records
+ * were discarded. If an anti-entropy run has just ended, `before` is this region's version vector
+ * from before that run; otherwise it is NULL. */
 void revocation_remove_all_revoked_grants(struct region_state *s,
                                           const struct region_vector *before);
 
@@ -551,7 +586,9 @@ void revocation_remove_all_revoked_grants(struct region_state *s,
 bool denylist_local_entry_is_stricter(const struct region_state *s,
                                       const struct region_entry *local,
                                       const struct region_entry *remote);
-/* Replicates again the entries that denylist_local_entry_is_stricter has kept. */
+/* Sends revocations of tokens and certificates to the other regions again, if the transactions that
+ * first carried them were discarded. Anti-entropy keeps such revocations in this region
+ * (denylist_local_entry_is_stricter). */
 void denylist_rereplicate_revoked_credentials(struct region_state *s);
 
 /* ---- receive.c: applying the records of other regions ---- */
@@ -588,9 +625,9 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
 void anti_entropy_abort_merge(struct region_state *s, uint32_t group);
 bool anti_entropy_entry_needs_repair(const struct region_state *s,
                                      const struct region_entry *remote);
-/* Finds the value that the entry `discarded_write` overwrote, if `discarded_write` is another
- * region's write that has since been discarded. This happens when anti-entropy copies a write and
- * the source region is lost before the run completes. Returns false if there is no such value. */
+/* Finds the value to put back when another region's write is discarded: the one that
+ * `discarded_write` overwrote here. Returns false if there is none. A write is discarded in this
+ * way if anti-entropy copied it, and its source region was lost before the run completed. */
 bool anti_entropy_find_entry_to_restore(const struct region_state *s,
                                         const struct region_entry *discarded_write,
                                         struct region_entry *overwritten_out);
@@ -603,8 +640,8 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
 /* What this region knew just before a new version of the region table took effect. */
 struct state_before_table_change {
     uint64_t origin; /* this region's writer id */
-    /* A bit mask of replication groups. In these groups, the records that we have from a retired
-     * writer id may differ from other regions' copies
+    /* Bit mask of the replication groups in which our history may have diverged from the other
+     * regions'. This concerns the records that some region wrote under an id that it no longer uses
      * (region_sync_find_possibly_diverged_groups). */
     uint64_t unverified;
     bool restored; /* this region was restored from a backup, and has written nothing since */
@@ -625,15 +662,17 @@ bool region_has_replicated_data(const struct region_state *s);
 
 /* ---- reshare.c ---- */
 
-/* Returns the sharing rule of the prefix that contains a key or a CRDT part, or NULL. */
+/* Returns the rule by which the key of `e` is shared between regions, or NULL. For a contribution
+ * to a CRDT value, the CRDT's key is used. */
 const struct region_prefix_rule *region_entry_find_prefix_rule(const struct region_state *s,
                                                                const struct region_entry *e);
 /* True if e, received in a record of this group, was written before its prefix's sharing rule was
  * last replaced. */
 bool region_entry_predates_current_prefix_rule(const struct region_state *s, uint32_t group,
                                                const struct region_entry *e);
-/* True if `e` was replicated under an earlier sharing rule of its prefix. Every region under that
- * rule had `e`, because a rule is replaced only once they all have the same writes. */
+/* True if `e` was replicated before the last change to how its key prefix is shared. Every region
+ * that shared the prefix then had `e`, because such a change waits until they all have the same
+ * writes. */
 bool region_entry_was_replicated_under_old_rule(const struct region_state *s,
                                                 const struct region_entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that

@@ -39,7 +39,7 @@ enum {
 struct region_settings {
     uint64_t seed;          /* a random number */
     size_t tombstones_max;  /* expel unresponsive regions at this many tombstones; 0 for never */
-    int64_t expel_after_ms; /* minimum silence before a region is expelled for tombstones_max */
+    int64_t expel_after_ms; /* tombstones_max removes only regions that are silent for this long */
     int64_t repair_ms;      /* interval between anti-entropy repairs; 0 for on demand only */
     size_t answer_bytes;    /* size limit of a reply; 0 means REGION_ANSWER_BYTES */
 };
@@ -52,8 +52,9 @@ struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *c
                                      const struct region_io *io,
                                      const struct region_settings *settings);
 void region_sync_close(struct region_sync *sync);
-/* Records that the state was restored from a backup. Call before any write. This keeps restored
- * keys from being reported as conflicts if their prefix was shared after the backup was taken. */
+/* Records that this region was restored from a backup. Call it before any write. The backup may
+ * hold region-local keys under a prefix that has since been shared between regions. Replacing those
+ * outdated values must not be reported as a conflict. */
 void region_sync_on_backup_restored(struct region_sync *sync);
 /* The local key that stores what region_sync_on_backup_restored recorded, so that it survives
  * restarts and is included in later backups. */
@@ -108,9 +109,12 @@ bool region_sync_may_accept_records_from(const struct region_sync *sync, struct 
 void region_sync_mark_peer_records_unavailable(struct region_sync *sync, struct span region,
                                                uint32_t group);
 
-/* Call before proposing REGION_DO_GOSSIP. If the message's table retires a writer id, our records
- * of that writer may differ from other regions' records with the same numbers. Returns a bit mask
- * of the groups in which the chain hashes cannot prove that they match. */
+/* Returns a bit mask of the replication groups in which our data may have diverged from other
+ * regions' data. Call it before proposing the message `gossip` as REGION_DO_GOSSIP.
+ *
+ * The message may say that a region's stream of writes was closed, as after a disk rollback. Our
+ * copy of that stream could then have different writes under the same numbers. A group's bit is set
+ * unless the history hashes prove that the copies match. */
 uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
                                                    struct span gossip);
 /* After a split brain, adopting the region table in `gossip` discards the writes that our side has
@@ -120,8 +124,9 @@ bool region_sync_gossip_would_undo_deletes(const struct region_sync *sync, struc
 
 /* ---- operator requests ---- */
 
-/* Returns the highest write timestamp that another region has already applied. Correcting a wrong
- * clock (REGION_DO_RESTAMP) cannot change such timestamps, so later writes must get higher ones. */
+/* Returns the highest hybrid logical clock timestamp of any write that another region has applied.
+ * Later writes must get higher timestamps even if this one came from a wrong clock, because a
+ * timestamp can no longer be corrected (REGION_DO_RESTAMP) once it is replicated. */
 uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync);
 /* Schedules an anti-entropy repair against the named region, or against every region if the name is
  * empty. */
@@ -138,9 +143,9 @@ struct region_sync_status {
      * which indicates a disk rollback. */
     uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
-    /* Tells the node to report a possible data loss. It is set to the region table's version when
-     * this region is about to replicate a prefix's keys that may come from an old backup
-     * (region_prefix_data_may_be_from_backup). */
+    /* Tells the node to report a possible data loss: this region is about to send the others a
+     * prefix's keys that may come from an old backup. The value is the region table's version at
+     * that moment. */
     uint64_t doubtful_copy_epoch;
     uint64_t entries; /* entries received by anti-entropy comparisons and repairs */
 };
@@ -159,8 +164,9 @@ struct region_peer_status {
      * rejoins with its data. The count stays after a rejoin, because we cannot tell whether the
      * peer kept its data or was restored from a backup. */
     uint64_t left_behind;
-    /* True if `lost` and `left_behind` may overstate the loss. The peer was replicating a prefix's
-     * existing keys, and those records hold no new writes. */
+    /* True if the record counts `lost` and `left_behind` may overstate the data loss. The peer was
+     * sending the existing keys of a prefix to other regions, so some of the counted replication
+     * records may hold only copies and no new writes. */
     bool counts_copies;
 };
 struct region_peer_status region_sync_get_peer_status(const struct region_sync *sync,

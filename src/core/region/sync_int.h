@@ -5,13 +5,13 @@
 #include "core/region/sync.h"
 
 enum {
-    /* Interval between retries, and between updates of the vector of records that all regions
-     * have. */
+    /* Delay before a failed attempt is retried. It is also how often the leader recomputes which
+     * replication records have reached all regions. */
     SYNC_RETRY_MS = 1000,
     SYNC_SILENT_MS = 5000,  /* a region that is silent for longer gets no requests */
     SYNC_ANSWER_MS = 30000, /* timeout for the reply to a request */
-    /* Timeout for the first request of an exchange. It is short because the request is cheap to
-     * answer, and is lost if the region is not connected. */
+    /* Timeout for the first of a series of requests to another region, as in anti-entropy. It is
+     * short because that request is cheap to answer, and is lost if the region is not connected. */
     SYNC_OPEN_MS = 3000,
     SYNC_RETURN_S = 60, /* how long a pending rejoin may block other table changes */
     /* The maximum number of times that we ask a peer to repair its wrong entries and then check it
@@ -53,17 +53,18 @@ struct peer_group {
      * most SYNC_RECHECKS. */
     int rechecks;
     int64_t recheck_ms;
-    /* The peer's reported replication progress, which decides when tombstones can be dropped. A
-     * report stays in `waiting` until this region has applied all records that it names, and then
-     * moves to `counted`. */
+    /* Version vectors of the replication records that the peer has, which decide when tombstones
+     * can be dropped. `counted` is the one in use. A newer one stays encoded in `waiting` until
+     * this region has applied all of its records too. */
     struct buf waiting;
     struct region_vector counted;
     uint64_t counted_epoch;
-    /* for each writer id of the peer, the last record that it reported having written. */
+    /* The number of the last replication record that the peer region reports having written, for
+     * each id that it has written under. */
     struct region_vector wrote;
-    /* The peer's writer id if its latest records may be mere copies of existing keys, and 0
-     * otherwise. A region writes such copies when it starts to share a prefix. Losing those records
-     * loses no new writes. */
+    /* The peer region's writer id while it may be sending the existing keys of a newly replicated
+     * prefix, and 0 otherwise. Its latest replication records may then hold only copies of old
+     * data, so losing them need not mean losing client writes. */
     uint64_t copying_origin;
     int64_t covered_ms; /* everything the peer had at this time is applied here; 0 if unknown */
 };
@@ -74,8 +75,8 @@ struct sync_peer {
     bool auth, drained, trusted, clock_ahead;
     uint64_t origin, proof;
     int64_t heard_ms, rtt_ms, ask_from_ms;
-    /* True if region_sync_set_time_of_peer_state has set state_ms for the peer's last
-     * heartbeat. */
+    /* True if the age of the peer's last heartbeat is known. The heartbeat then shows the peer's
+     * state as of `state_ms` or later. */
     bool timed;
     int64_t state_ms;
     struct peer_group groups[REGION_GROUPS_MAX + 1];
@@ -101,26 +102,33 @@ struct bisection {
     uint64_t version; /* table version when the search began; 0 if none is running */
     uint32_t group;
     bool begun;
-    bool diverged;      /* the search has found a chain hash that differs from ours */
-    uint64_t low, high; /* the last record that both histories share is searched in low..high */
-    uint64_t common;    /* the records up to this number are the same in both histories */
+    /* True once a peer's cumulative hash of our replication records has differed from our own. */
+    bool diverged;
+    /* The range of a binary search for the last replication record that is the same here and in the
+     * other region. */
+    uint64_t low, high;
+    /* Our replication records up to this number are known to equal the other region's copies of
+     * them. */
+    uint64_t common;
     size_t report;      /* the region being queried, as an index into regions.reports */
     struct writer_final_position endings[REGION_GROUPS_MAX + 1];
 };
 
-/* State of the scan for entries left over from a replaced sharing rule. */
+/* State of the scan that runs after a prefix's replication settings have changed. It deletes old
+ * entries that were not replicated again under the new settings (reshare.c). */
 struct sweep {
     struct region_snapshot *pin;
     uint64_t version; /* regions_get_change_count when the scan began */
-    uint32_t done;    /* bit (id - 1) is set for each group without leftover entries */
-    bool found;       /* the current pass has found a leftover entry */
+    uint32_t done;    /* bit (id - 1) is set once that replication group has nothing to delete */
+    bool found;       /* the current pass has found an entry to delete */
 };
 
 struct restamp {
-    uint64_t version; /* regions_get_change_count when this timestamp correction began */
+    uint64_t version; /* the region table's change count when we began to fix wrong timestamps */
     int64_t since_ms; /* when the current wait for heartbeats began */
-    /* The corrected timestamp that was assigned last. It is 0 until the highest valid timestamp is
-     * known, and counts up from there (restamp.c). */
+    /* Writes made while the clock was ahead get new timestamps, one by one (restamp.c). This is the
+     * last timestamp assigned. It counts up from the highest timestamp of any unaffected write, and
+     * is 0 until that is known. */
     uint64_t hlc;
     uint64_t replaced_hlc; /* the original timestamp of the write that was corrected last */
     struct tree queue;
@@ -142,7 +150,8 @@ struct region_sync {
     size_t pending; /* commands proposed and not yet applied */
     int64_t now_ms, wall_ms, duty_ms, stable_ms, repair_ms;
     int64_t returning_s; /* how long another region's rejoin has been pending */
-    /* Since when each group has lacked records; 0 if it lacks none. */
+    /* For each replication group, the time since which this region has needed to catch up; 0 if it
+     * does not. */
     int64_t needy_ms[REGION_GROUPS_MAX + 1];
     struct buf bytes; /* payload of the command being built */
     struct exchange exchange;
@@ -150,12 +159,13 @@ struct region_sync {
     struct restamp restamp;
     struct comparison *comparison;
     struct region_snapshot *reissuing;
-    size_t reissued;        /* entries rewritten in this pass */
-    uint32_t reissue_group; /* groups with a lower id are done */
+    /* Number of entries that the current scan has found and queued to be replicated again. */
+    size_t reissued;
+    uint32_t reissue_group; /* the replication group being scanned for entries to send again */
     uint64_t reissue_version;
     struct sweep sweep;
-    /* The records that all regions must have before a prefix's pending sharing rule
-     * (region_table.target) takes effect. */
+    /* A version vector of the writes that all regions must have applied before a pending change to
+     * the sharing of a key prefix (region_table.target) takes effect. */
     struct region_vector frozen;
     uint64_t frozen_epoch;
     struct region_sync_status status;
@@ -167,7 +177,8 @@ void sync_propose_command(struct region_sync *sync, struct region_command c);
 struct buf *sync_get_scratch_buffer(struct region_sync *sync); /* clears and returns sync->bytes */
 /* Proposes a change of the region table, at most once per SYNC_RETRY_MS. */
 void sync_propose_region_table_change(struct region_sync *sync, struct region_change c);
-/* Starts a new exchange with p, or ends the current exchange if p is NULL. */
+/* Starts a new sequence of requests and replies with the region `peer_or_null`, dropping the
+ * current one. NULL only ends the current one. */
 void sync_start_or_end_exchange_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null);
 /* Begins a request and returns the buffer for its body. sync_send_request_to_peer sends it. */
 struct buf *sync_begin_request(struct region_sync *sync, enum message_kind kind);
@@ -185,8 +196,9 @@ bool sync_group_is_unused(const struct region_table *t, uint32_t group);
  * region table. */
 bool sync_peer_has_same_region_table(const struct region_sync *sync, const struct sync_peer *p,
                                      uint32_t group);
-/* True if we have applied everything that the peer had at since_ms. The peer must also have our
- * region table, and must neither have a forked history nor be running anti-entropy. */
+/* True if we have applied every write that the region `p` had at the time `since_ms`. Returns false
+ * if that region has a different region table, has a write history that diverges from ours, or is
+ * itself catching up by anti-entropy. */
 bool sync_caught_up_with_peer(const struct region_sync *sync, const struct sync_peer *p,
                               uint32_t group, int64_t since_ms);
 /* Looks up the cumulative hash of a writer's records up to `record_number`. Returns false if
@@ -199,12 +211,13 @@ bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint
  */
 bool sync_chain_hash_differs_from_local(const struct region_sync *sync, uint32_t group,
                                         uint64_t writer_id, struct history_position tail);
-/* Compares a peer's replication positions `positions` with ours. Returns the id of a writer whose
- * cumulative hash differs, or 0. If several differ, this region's own id is preferred. Our own id
- * is also returned if we have lost the hash needed to check it. */
+/* Returns the id of a writer whose transactions differ between a peer region and this region, or 0.
+ * It compares the cumulative hashes in the peer's `positions` with ours. If several writers differ,
+ * this region's own id is preferred. That id is also returned if we no longer have the hash needed
+ * to check our own writes. */
 uint64_t sync_find_diverged_writer(const struct region_sync *sync, uint32_t group,
                                    const struct replication_positions *positions);
-/* True if this region can serve the group to a region that is catching up. */
+/* True if another region can catch up by copying this region's data for the replication group. */
 bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group);
 void sync_propose_fully_replicated_positions(struct region_sync *sync, uint32_t group);
 
@@ -248,20 +261,22 @@ struct fork_check {
     /* requests sent for the cumulative hash of the writer that is being verified */
     int attempts;
     uint64_t source_serial; /* serial number of the last request to the source region */
-    /* Our last record from each writer whose cumulative hash no other region could confirm. */
+    /* The write histories that may have diverged, because no other region could confirm our hash of
+     * them. Maps each one's writer id to the number of the last record that we have. */
     struct region_vector unverified;
 };
 /* Continues to check that the anti-entropy source has the same history of each writer as we do.
  * Call it only while no request is waiting for a reply. Returns true once all writers have been
  * checked. */
 bool fork_check_continue_comparing_histories(struct region_sync *sync, struct fork_check *check);
-/* Makes further requests go to the region that anti-entropy copies from. The check for diverged
- * histories may have redirected them to the region that wrote the records. */
+/* Directs further anti-entropy requests back to the region that we are copying data from. To check
+ * whether its replication records differ from ours, we may have been querying a third region: the
+ * one that wrote them. */
 void fork_check_switch_back_to_source_region(struct region_sync *sync,
                                              const struct fork_check *check);
-/* True if the local entry `e` comes from a writer whose history we could not verify against the
- * source region's. The source then may never have had `e`, even though it has applied a record with
- * the same number. */
+/* True if anti-entropy could not verify that we and the peer region have the same history for the
+ * region that wrote our entry `e`. Equal sequence numbers may then stand for different records. So
+ * the peer may never have had `e`, even if its version vector covers it. */
 bool fork_check_is_entry_unverified(const struct region_sync *sync, const struct fork_check *check,
                                     const struct region_entry *e);
 
@@ -272,7 +287,9 @@ bool anti_entropy_client_continue_comparison(struct region_sync *sync);
 void anti_entropy_close(struct region_sync *sync);
 /* Returns the group that an anti-entropy repair is running for, or 0. */
 uint32_t anti_entropy_group_under_repair(const struct region_sync *sync);
-/* Hashes an entry. The top bits depend only on the key, and select the bucket. */
+/* Hashes a replicated entry, so that two regions can compare their copies. Anti-entropy sorts the
+ * hashes into buckets by their top bits. Those bits depend only on the entry's key, so all versions
+ * of a key land in the same bucket. */
 uint64_t anti_entropy_hash_entry(uint64_t id, const struct region_entry *e);
 
 static inline size_t comparison_bucket_index(uint64_t hash, unsigned bits)
@@ -280,8 +297,9 @@ static inline size_t comparison_bucket_index(uint64_t hash, unsigned bits)
     return bits ? (size_t)(hash >> (64 - bits)) : 0;
 }
 
-/* True for the entries that anti-entropy compares by hash: values that are not discarded.
- * Tombstones are always sent. */
+/* True if anti-entropy compares the entry's hash to decide whether to send it. That excludes
+ * tombstones, which are always sent, and values that replication treats as absent (e->fate is
+ * set). */
 static inline bool comparison_uses_hash_for(const struct region_entry *e)
 {
     return e->there == THERE_VALUE && !e->fate;

@@ -27,8 +27,10 @@
 #include "base/span.h"
 
 enum {
-    REGIONS_MAX = 32,        /* limited because each region replicates to all others */
-    REGION_ENDED_MAX = 1000, /* limit on retired writer ids; each counts once per group */
+    REGIONS_MAX = 32, /* limited because each region replicates to all others */
+    /* Limit on the former ids of regions that the table remembers. An id counts once per
+     * replication group. */
+    REGION_ENDED_MAX = 1000,
     REGION_GROUPS_MAX = 32,
     REGION_RULES_MAX = 1000,
     /* Maximum length of a region name. Names consist of a-z, 0-9 and -, because they are also used
@@ -83,15 +85,17 @@ struct region_prefix_rule {
     struct span prefix;
     uint8_t kind;        /* REGION_HOME or REGION_REPLICATED */
     uint32_t group;      /* group id */
-    struct span founder; /* the region that shared the prefix, and may have had keys there before */
+    /* The region that began sharing the prefix. It sends the keys that it already had there to the
+     * other regions. */
+    struct span founder;
     uint8_t type;        /* how concurrent values merge (enum region_merge_policy) */
     struct span webhook; /* URL of a webhook that merges concurrent values, or empty */
     /* The timestamp at which this rule replaced the prefix's earlier rule, or 0 if there was none.
      * Entries with timestamps up to this one were written under the earlier rule. */
     uint64_t since;
-    /* The fallback region for replicating the prefix's existing keys under this rule. It has those
-     * keys from the prefix's earlier rule. If the region `founder` is removed or loses data, the
-     * fallback takes over, and both fields then name it. */
+    /* After a change to how the prefix is shared, the region `founder` replicates its existing keys
+     * again. `heir` is a fallback region that also has those keys. If `founder` is removed or loses
+     * data, `heir` takes over the job, and both fields then name it. */
     struct span heir;
     uint32_t previous_group; /* the group of the rule that this one replaced, or 0 */
 };
@@ -115,7 +119,9 @@ struct region_retired_writer {
     uint64_t origin;
     uint32_t group;
     uint64_t last;    /* number of the final record; later records are never accepted */
-    uint64_t chain;   /* cumulative hash of the writer's records up to the final one */
+    /* cumulative hash of all replication records written under this writer id, up to record
+     * `last` */
+    uint64_t chain;
     struct span name; /* name of the region that used this writer id */
     uint8_t why;      /* why the writer id was retired (enum writer_retirement_reason) */
     uint64_t epoch;   /* the version of the region table that retired the writer id */
@@ -125,8 +131,9 @@ struct region_retired_writer {
     uint32_t rewinds;
     uint64_t common, common_chain;
 };
-/* Placeholder for region_retired_writer.last in a proposed table. The final record is not known
- * until all regions have confirmed. */
+/* The value of region_retired_writer.last while the writer's final record is unknown. It becomes
+ * known once every region has acknowledged the proposed region table and reported the last record
+ * that it has from that writer. */
 #define REGION_LAST_OPEN UINT64_MAX
 
 struct region_table {
@@ -140,11 +147,13 @@ struct region_table {
     /* Records with timestamps up to this time are accepted even if they are ahead of the local
      * clock (REGION_CHANGE_ACCEPT). */
     int64_t accepted_ms;
-    bool upgraded; /* see regions_all_confirmed_min_cluster_version */
+    /* True once every region has confirmed that its members support cluster version 12. */
+    bool upgraded;
     /* A pending rule that will replace the current rule of its prefix; the prefix is empty if there
      * is none. A rule of kind REGION_LOCAL stops sharing the prefix. See reshare.c. */
     struct region_prefix_rule target;
-    /* Timestamp of the last replacement of a rule. All later writes have higher timestamps. */
+    /* Timestamp at which the replication settings of any prefix were last replaced. All later
+     * writes have higher timestamps. */
     uint64_t cut;
 };
 
@@ -184,7 +193,8 @@ void regions_close(struct regions *r);             /* r may be NULL */
 
 const struct region_table *
 regions_current_table(const struct regions *r); /* the table in force, or NULL */
-/* Returns the proposed next table that is in this region's log, or NULL. */
+/* Returns the next version of the region table if one has been proposed and recorded in this
+ * region's Raft log, but is not active yet. Otherwise returns NULL. */
 const struct region_table *regions_proposed_table(const struct regions *r);
 struct span regions_local_name(const struct regions *r);   /* this region's name, or empty */
 uint64_t regions_local_writer_id(const struct regions *r); /* this region's writer id, or 0 */
@@ -204,19 +214,19 @@ bool regions_local_region_is_drained(const struct regions *r);
  * that was written after the upgrade, because a record waits for the table version that its writer
  * had. */
 bool regions_all_confirmed_min_cluster_version(const struct regions *r);
-/* Returns the regions that have not confirmed this region's proposed table, as a bit mask of
- * indexes into that table. */
+/* Returns the other regions that have yet to confirm our proposed change to the region table. Bit i
+ * stands for region i of the proposed table. Returns 0 if we have no proposal pending. */
 uint32_t regions_get_missing_acks_for_proposed_table(const struct regions *r);
-/*
- * Lists the writer ids of the regions that must have a tombstone before it can be dropped: the
- * group's regions in the current and the proposed table. Writes at most 2 * REGIONS_MAX ids to out.
- * A region that has not reported its id yet is listed as 0, and has no records.
- */
+/* Lists the regions that must receive a deletion before its tombstone can be dropped: those of the
+ * replication group, in both the current and the proposed region table. `out` gets the id under
+ * which each region writes, at most 2 * REGIONS_MAX in all. A region that has not reported its id
+ * yet is listed as 0, and has no records. */
 size_t regions_list_writers_that_need_tombstones(const struct regions *r, uint32_t group,
                                                  uint64_t *out);
-/* True if this region is allowed to accept the record. A record is refused if it comes after the
- * final record of a retired writer id. All records of a writer id are refused while a proposal to
- * retire that id, which this region has confirmed, is still pending. */
+/* True if this region may accept transaction `number` from the writer `writer_id`. When a region is
+ * removed or restored, the regions agree on the last valid transaction of its writer id, and refuse
+ * any later one. While they are still agreeing, a region that has acknowledged the proposal refuses
+ * all transactions of that id. */
 bool regions_may_accept_replication_record(const struct regions *r, uint32_t group,
                                            uint64_t writer_id, uint64_t number);
 
@@ -270,15 +280,16 @@ struct region_home_move {
     struct span prefix; /* the key prefix whose home region moves */
     struct span to;     /* the target region of REGION_MOVE_HAND */
 };
-/* Validates a move of a home region, and appends the body of the operation that this region must
- * write: REGION_OP_HOME if *home is set, else REGION_OP_HAND. Errors: ERR_REGION_RULE if no rule
- * has the prefix, ERR_REGION_UNKNOWN, ERR_REGION_ELSEWHERE, ERR_REGION_MOVING,
- * ERR_REGION_ABSENT. */
+/* Validates a change of a prefix's home region, and appends to `body` the operation that this
+ * region must replicate. Sets *home to true if this region takes over (REGION_OP_HOME), and to
+ * false if it hands the prefix to another (REGION_OP_HAND). Errors: ERR_REGION_RULE if no rule has
+ * the prefix, ERR_REGION_UNKNOWN, ERR_REGION_ELSEWHERE, ERR_REGION_MOVING, ERR_REGION_ABSENT. */
 enum err regions_prepare_home_move(const struct regions *r, const struct region_home_move *m,
                                    bool *home, uint32_t *group, struct buf *body) MUST_CHECK;
-/* Finds a step that the leader must propose automatically: REGION_MOVE_TAKE or REGION_MOVE_OPEN.
- * Returns false if there is none. The caller must delay REGION_MOVE_OPEN until every key below the
- * prefix has been replicated. */
+/* Finds an announcement to the other regions that the leader must propose by itself, or returns
+ * false. REGION_MOVE_TAKE says that this region takes over as the home of a prefix that was handed
+ * to it. REGION_MOVE_OPEN lets other regions write a newly shared prefix; the caller must delay it
+ * until all existing keys below the prefix have been replicated. */
 bool regions_find_home_move_to_propose(const struct regions *r, struct region_home_move *out);
 /* Returns the number of times that the key's home region had moved when the given record was
  * written, as far as the record's writer knew. */
@@ -290,7 +301,9 @@ struct region_home_status {
     struct span region; /* the region that writes below the prefix */
     struct span handed; /* the region that is about to take over, or empty */
     uint64_t turn;
-    bool open; /* true once the prefix's existing keys are replicated, so that others may write */
+    /* true once the keys from before the prefix was shared are replicated, so other regions may
+     * write */
+    bool open;
 };
 struct region_home_status regions_get_home_region_status(const struct regions *r,
                                                          const struct region_prefix_rule *rule);
@@ -337,14 +350,16 @@ enum region_change_kind {
     REGION_CHANGE_REJOIN, /* this region was removed and requests to rejoin */
     REGION_CHANGE_EXPEL,  /* removes silent regions automatically; they rejoin by themselves */
     REGION_CHANGE_RENEW,  /* gives this region a new writer id; proposed automatically */
-    /* Makes the regions agree again on the last record of a retired writer id. This is needed if
-     * the region table names a last record that no remaining region has. Proposed automatically. */
+    /* For each writer id that is no longer in use, the region table stores the number of its last
+     * replication record. This change makes the regions agree on that number again, if no remaining
+     * region has that record. Proposed automatically. */
     REGION_CHANGE_RECOUNT,
     /* makes regions_all_confirmed_min_cluster_version return true; proposed automatically */
     REGION_CHANGE_UPGRADE,
     REGION_CHANGE_UNSHARE, /* ends the sharing of `prefix` */
-    /* Replaces a prefix's sharing rule with the pending rule in region_table.target. The change's
-     * `id` field holds the timestamp of the switch. Proposed automatically. */
+    /* Activates a prefix's new replication settings, which have been waiting in
+     * region_table.target. The change's `id` field is the timestamp at which they take effect. The
+     * server proposes this by itself. */
     REGION_CHANGE_SWITCH,
     REGION_CHANGE_KINDS
 };

@@ -208,12 +208,13 @@ static uint64_t last_failure(const struct region_table *t, struct span name)
     return 0;
 }
 
-/* Returns a version of the region table in which `rule` was already in force, or UINT64_MAX if none
- * is known.
+/* Returns a version of the region table in which the sharing rule `rule` was already in force, or
+ * UINT64_MAX if none is known.
  *
- * The table does not record when a rule took effect, but it does record when a region failed. If
- * `heir` equals `founder`, the region that first had to replicate the prefix's keys failed while
- * this rule was in force. The version that recorded the failure is then the result. */
+ * The table does not record when a rule took effect, but it does record when a region failed. After
+ * a rule change, rule->founder sends the prefix's keys to the other regions. If it fails,
+ * rule->heir replaces it, and the two fields become equal. That failure happened under this rule,
+ * so its table version is the result. */
 static uint64_t epoch_after_change(const struct region_table *t,
                                    const struct region_prefix_rule *rule)
 {
@@ -226,11 +227,12 @@ static uint64_t epoch_after_change(const struct region_table *t,
     return UINT64_MAX;
 }
 
-/* Chooses the region that takes over replicating a prefix's existing keys. The rule's fallback
- * region (`heir`) may have failed too, so every region that is in both the old and the new group is
- * considered. The one whose last failure is oldest is chosen, because it is the most likely to have
- * intact data. Regions that failed at table version `before` or later are passed over. The default
- * is `heir`. */
+/* Chooses a region to finish copying a prefix's keys to its new replication group, after the
+ * copying region has failed. The default is the designated fallback, rule->heir. But that region
+ * may have failed too, so every region in both the old and the new group is considered.
+ *
+ * The one whose last failure is oldest wins, because its data is the most likely to be intact.
+ * Regions that failed at region table version `before` or later are passed over. */
 static struct span choose_heir(const struct regions *r, const struct region_table *t,
                                const struct region_prefix_rule *rule, uint64_t before)
 {
@@ -249,9 +251,10 @@ static struct span choose_heir(const struct regions *r, const struct region_tabl
     return best;
 }
 
-/* Updates the prefix rules when the region `name` is removed. A rule's founder is the region that
- * replicates the prefix's existing keys. Where `name` had that job, the rule's fallback region
- * (`heir`) takes over. A pending rule change that `name` started is cancelled. */
+/* Reassigns the work of the removed region `name`. For each shared prefix, one region
+ * (rule->founder) sends the existing keys to the others. Where that was `name`, a fallback region
+ * (rule->heir) takes over. If `name` had begun to change how a prefix is shared, that change is
+ * cancelled. */
 static void replace_founder(const struct regions *r, struct draft *d, struct span name)
 {
     for (struct region_prefix_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++)
@@ -302,8 +305,9 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
 {
     const struct region_table *was = &r->now.table;
     struct span returning = region_name_of_rejoining_region(r);
-    /* If a removed region is in the middle of rejoining, cancel the rejoin by retiring its writer
-     * id, because that region may have failed again. If it is alive, it will simply retry. */
+    /* If a region that was removed earlier is in the middle of rejoining, cancel its attempt,
+     * because it may have failed again. To do so, list the writer id that it is rejoining with as
+     * no longer usable. If the region is alive, it will simply retry. */
     if (returning.len && was->n_ended < REGION_ENDED_MAX) {
         d->ended[d->table.n_ended++] = (struct region_retired_writer){ .origin = r->proposer,
                                                                        .group = 1,
@@ -323,9 +327,9 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
     return weight > was->n_regions ? ERR_OK : ERR_REGION_MINORITY;
 }
 
-/* For each prefix whose existing keys this region has yet to replicate, passes that job to the
- * rule's fallback region (`heir`), if there is one. After a restore or a disk rollback, our own
- * keys may be outdated. */
+/* When a prefix gets a new sharing rule, one region must send its existing keys to the others. For
+ * each prefix where we have not finished that job, this assigns it to a fallback region (`heir`),
+ * if there is one. After a restore or a disk rollback, our own keys may be outdated. */
 static void hand_over_copies(const struct regions *r, struct draft *d)
 {
     for (struct region_prefix_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++) {
@@ -335,8 +339,9 @@ static void hand_over_copies(const struct regions *r, struct draft *d)
         if (region_is_in_replication_group(&d->table, heir, rule->group))
             rule->founder = rule->heir = heir;
         else if (r->restore_rules && heir.len)
-            /* No other region can take over. Equal `heir` and `founder` record that our keys may be
-             * outdated (region_prefix_data_may_be_from_backup). */
+            /* No other region can replicate the prefix's existing keys, so we must send ours, which
+             * may be outdated. Record that by naming this region (`founder`) as its own fallback
+             * (`heir`). region_prefix_data_may_be_from_backup tests for this. */
             rule->heir = rule->founder;
     }
 }
@@ -354,9 +359,10 @@ static enum err renew(const struct regions *r, const struct region_change *c, st
     return err;
 }
 
-/* The region table names the final record of each retired writer id. Wherever this region lacks
- * that record, resets its number to "unknown", so that the regions determine it again. This is
- * needed when the only region that had the last records has lost them or left. */
+/* Makes the regions agree again on the last valid transaction of writer ids that are no longer in
+ * use, such as a removed region's. For each such id whose agreed last transaction is missing here,
+ * sets that number to "unknown" in the new region table. This is needed when the only region that
+ * had the last transactions has lost them or left. */
 static enum err reopen_ended_origins(const struct regions *r, struct draft *d,
                                      const struct regions_callbacks *around)
 {
@@ -457,8 +463,9 @@ static enum err check_changeable(const struct region_table *t,
     return t->target.prefix.len ? ERR_REGION_PENDING : ERR_OK;
 }
 
-/* Sets the pending rule that will replace `rule`. This region will replicate the prefix under the
- * new rule, so it must have a complete copy. */
+/* Makes `target` the pending replacement for `rule`, which says how a prefix is shared between
+ * regions. After the switch, this region must send the prefix's existing keys to the others. So
+ * this fails unless it has all of those keys. */
 static enum err set_target(const struct regions *r, struct draft *d,
                            const struct region_prefix_rule *rule, struct region_prefix_rule target)
 {
@@ -529,7 +536,8 @@ static enum err change_rule(const struct regions *r, const struct region_change 
         return ERR_REGION_INSIDE;
     target.kind = c->rule_kind;
     target.webhook = c->webhook.len ? c->webhook : rule->webhook;
-    /* If this is the group's only prefix, just add the new regions to the group. */
+    /* The prefix is being shared with more regions. If no other prefix uses its replication group,
+     * just add those regions to the group. */
     if (!c->force && !c->webhook.len && is_alone_in_group(t, rule)) {
         was->regions = regions;
         return region_table_adds_replica_without_data(r, t) ? ERR_REGION_JOINING : ERR_OK;
@@ -670,9 +678,9 @@ static enum err build_draft(struct regions *r, const struct region_change *c, st
     }
 }
 
-/* True if the proposed table `t`, which removes a region, may replace the proposal that is already
- * pending. That is allowed in two cases. The pending proposal is our own, and so may be stuck
- * waiting for the lost region. Or it came from the region that `t` removes. */
+/* True if the proposed region table `t`, which removes a region, may replace the pending proposal.
+ * It may replace our own proposal, which may be stuck waiting for that region's confirmation. It
+ * may also replace a proposal from the region that it removes. */
 static bool replaces_proposal(const struct regions *r, const struct region_table *t)
 {
     return r->proposer == r->origin || region_find_retired_writer_id(t, 0, r->proposer);

@@ -1,7 +1,8 @@
 /* Encodes and applies the gossip messages that carry the region table.
  *
- * Logging another region's proposal confirms it. So one message type serves both to acknowledge a
- * proposal and to announce that a proposal was withdrawn. */
+ * A message holds the sender's current table and its pending proposal for the next one, if any. A
+ * region confirms another's proposal by writing it to its own Raft log, and then includes it in its
+ * messages. A proposer withdraws by leaving it out. So one message type is enough. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 #include "base/prng.h"
@@ -131,8 +132,9 @@ enum step {
     STEP_PEER_CONFIRMED, /* the sender has confirmed this region's proposal */
     STEP_REFUSED,        /* the sender refused our proposal, so it is withdrawn */
     STEP_CONFIRM,        /* confirm the sender's proposal, replacing any pending one */
-    STEP_FORGOTTEN,      /* the sender has a proposal of ours that we forgot in a disk rollback */
-    STEP_WITHDRAWN       /* the pending proposal was withdrawn by its proposer */
+    /* the sender holds a table change that we proposed, but have since lost in a disk rollback */
+    STEP_FORGOTTEN,
+    STEP_WITHDRAWN /* the pending proposal was withdrawn by its proposer */
 };
 
 static bool same_table(const struct region_table *a, const struct region_table *b,
@@ -178,7 +180,9 @@ static enum err check_addressing(const struct regions *r, const struct gossip *w
                : ERR_OK;
 }
 
-/* True if the message carries the sender's own proposal, and this region can confirm it. */
+/* True if the gossip message has a new region table that the sender itself proposes, and that this
+ * region can vote on. The table must list this region, be the next version after ours, and not have
+ * been refused here already. */
 static bool has_confirmable_proposal(const struct regions *r, const struct gossip *w)
 {
     uint64_t epoch = r ? r->now.table.epoch : 0;
@@ -195,7 +199,9 @@ static bool expels_sender(const struct regions *r, const struct gossip *w)
     return w->origin != r->proposer && was_removed(&r->next.table, w->origin);
 }
 
-/* True if this region is trying to rejoin, and the sender has a proposal with higher priority. */
+/* True if this removed region's proposal to rejoin must give way to a competing change of the
+ * region table in the gossip message `w`. That change wins if it removes regions, or if it comes
+ * from another rejoining region with a lower writer id. */
 static bool rejoin_must_yield(const struct regions *r, const struct gossip *w)
 {
     return regions_local_region_removal_reason(r) && w->next.epoch == r->next.table.epoch &&
@@ -238,14 +244,15 @@ static enum step evaluate_as_proposer(const struct regions *r, const struct goss
                : STEP_NOTHING;
 }
 
-/* Decides how to handle the gossip message `w` while this region has confirmed another region's
- * proposed table. We stay with that proposal until its proposer withdraws it, replaces it or is
- * expelled. */
+/* Decides how to handle the gossip message `w` when we have already voted for another region's
+ * proposed change to the region table. We keep that vote until the proposer withdraws or replaces
+ * its proposal, or is itself removed. */
 static enum step evaluate_as_confirmer(const struct regions *r, const struct gossip *w)
 {
     bool stands = w->next.epoch && w->proposer == r->proposer && w->serial == r->serial;
     if (!r->now.table.epoch && w->now.epoch >= r->next.table.epoch)
-        return STEP_WITHDRAWN; /* we are joining, but the federation has moved on without us */
+        /* the proposal to add us is obsolete: another table took its epoch */
+        return STEP_WITHDRAWN;
     if (w->origin == r->proposer)
         return stands || w->version <= r->seen  ? STEP_NOTHING
                : has_confirmable_proposal(r, w) ? STEP_CONFIRM
@@ -256,9 +263,9 @@ static enum step evaluate_as_confirmer(const struct regions *r, const struct gos
                : STEP_NOTHING;
 }
 
-/* True if adopting the sender's table would undo an upgrade: our table says that all regions are
- * upgraded (regions_all_confirmed_min_cluster_version), and the sender's does not. This can happen
- * after a split brain. */
+/* True if our region table records that all regions have reached a minimum cluster version, but the
+ * table in the gossip message `w` does not. Adopting that table would undo the upgrade. This can
+ * happen after a split brain. */
 static bool would_downgrade(const struct regions *r, const struct gossip *w)
 {
     return regions_all_confirmed_min_cluster_version(r) && !w->now.upgraded;
@@ -268,8 +275,8 @@ static bool should_adopt(const struct regions *r, const struct gossip *w)
 {
     if (would_downgrade(r, w))
         return false;
-    /* A region without a table adopts only a table that it confirmed earlier and that includes
-     * it. */
+    /* This region is joining and has no region table yet. It accepts the sender's table only if it
+     * has confirmed a proposed table, and the sender's is at least as new and lists this region. */
     if (!r->now.table.epoch)
         return r->next.table.epoch && w->now.epoch >= r->next.table.epoch &&
                region_find_index_by_writer_id(&w->now, r->origin) >= 0;
@@ -323,7 +330,9 @@ static void drop_next(struct regions *r)
         r->self.len = 0;
 }
 
-/* Records this region's last applied record of each writer id that the proposed table retires. */
+/* The proposed region table can close streams of replicated writes, such as a removed region's.
+ * Stores in r->lasts how far this region has applied each one, so that the regions can agree on
+ * where it ends. An end that is already agreed is kept. */
 static void record_last_positions(struct regions *r, const struct regions_callbacks *around)
 {
     r->lasts.n = r->reports.n = 0;
@@ -357,7 +366,8 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
         return ERR_REGION_SEAL;
     int named = region_find_index_by_name(&w->next, w->to);
     if (!r->now.table.epoch && w->next.regions[named].origin)
-        /* This cluster has never joined, but the proposal lists it as an existing region. */
+        /* We have never joined other regions, but the proposed region table gives our name to a
+         * region that has already joined. */
         return ERR_REGION_FOREIGN;
     int at = region_find_index_by_writer_id(&w->next, r->origin);
     return at >= 0 && !span_equal(w->next.regions[at].name, w->to) ? ERR_REGION_COPY : ERR_OK;
@@ -403,8 +413,9 @@ bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r)
     return proposes_new_origin(r) && !regions_get_missing_acks_for_proposed_table(r);
 }
 
-/* Completes the proposed table with what the confirming regions reported: the final records of
- * retired writer ids, and the ids of new regions. */
+/* Copies the proposed region table to *t, and fills in what the other regions reported when they
+ * confirmed it. That is the writer id of each new region, and the last replication record of each
+ * writer id that is taken out of use. Returns t->ended, in modifiable form. */
 static struct region_retired_writer *fill_in_proposal(const struct regions *r, struct arena *arena,
                                                       struct region_table *t)
 {
@@ -427,9 +438,10 @@ static struct region_retired_writer *fill_in_proposal(const struct regions *r, s
     return ended;
 }
 
-/* Activates the proposed table once all regions have confirmed it. A proposal for a new writer id
- * is left to region_activate_new_writer_id, because the leader must first find where the histories
- * diverge. */
+/* Puts the proposed region table into effect once all regions have acknowledged it. The exception
+ * is a table that gives this region a new id for its writes, as after a disk rollback. The leader
+ * must first find where the regions' copies of our earlier writes diverge, and
+ * region_activate_new_writer_id then activates the table. */
 static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;
@@ -528,7 +540,8 @@ enum err regions_gossip_apply(struct regions *r, struct span word, struct arena 
     }
     for (int i = 0; i < 3 && err == ERR_OK && step != STEP_NOTHING; i++) {
         apply_step(r, &w, step, arena, around);
-        step = evaluate(r, &w); /* a newly adopted table may come with a proposal */
+        /* one message can hold both a newer table and a proposal for the next */
+        step = evaluate(r, &w);
     }
     return err;
 }

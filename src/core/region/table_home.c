@@ -65,8 +65,9 @@ bool region_must_send_initial_sync(const struct regions *r, const struct region_
     return span_equal(rule->founder, name_of(&r->self)) && !region_is_initial_sync_done(r, rule);
 }
 
-/* True if this region has been made the prefix's home, but has yet to announce its takeover with a
- * REGION_OP_HOME record. The announcement must be repeated after a change of writer id. */
+/* True if this region has been made the prefix's home, but has yet to announce that to the others
+ * with REGION_OP_HOME. An announcement is tied to the id under which this region writes. It must be
+ * repeated when that id changes, for example after a restore. */
 static bool must_take_over(const struct regions *r, const struct region_prefix_rule *rule)
 {
     const struct prefix_home *h = region_find_home_of_prefix(r, rule->prefix);

@@ -41,8 +41,9 @@ static inline struct span home_prefix(const struct prefix_home *h)
     return span_of(h->prefix, h->prefix_len);
 }
 
-/* Records that the writer `origin` became the prefix's home with its record `number`. `turn` is the
- * home generation, a counter that increases with each move of the home region. */
+/* One move of a key prefix's home region. `origin` is the id under which the new home writes its
+ * replication records, and `number` is the record in which it became the home. `turn` increases
+ * with each move. */
 struct home_generation {
     size_t home; /* index into regions.homes */
     uint64_t turn, origin, number;
@@ -53,19 +54,21 @@ struct history_position {
     uint64_t number, chain;
 };
 
-/* Another region's report of the last record that it has from our old writer id, which the proposed
- * table retires. */
+/* When this region proposes to write its replication records under a new id, each other region
+ * reports the last record that it received under the old id. This is one such report. */
 struct report {
     uint32_t place, group;
     struct history_position tail;
 };
 
-/* Describes, for one replication group, at which record this region's old writer id ends. The
- * fields correspond to those of struct region_retired_writer. */
+/* After a restore, a disk rollback or a clock correction, a region numbers its transactions under a
+ * new writer id. This struct says which transactions under the previous id remain valid in one
+ * replication group. The fields correspond to those of struct region_retired_writer. */
 struct writer_final_position {
     struct history_position last, common;
-    /* Nonzero if the exact record at which the two histories diverged is unknown. The records after
-     * `common`, up to this number, may then be in both histories. */
+    /* After a disk rollback, our replication records diverge from the copies that other regions
+     * have. This is 0 if the point of divergence is known exactly. Otherwise the records after
+     * `common`, up to this number, may or may not be the same on both sides. */
     uint64_t uncertain;
     uint32_t rewinds;
 };
@@ -75,29 +78,34 @@ struct regions {
     struct region_owned_table now, next;
     struct region_name self;
     uint64_t origin, version;
-    struct region_owned_table former; /* once removed: the last table that included this region */
+    /* if this region was removed, the last table that listed it */
+    struct region_owned_table former;
     uint8_t
         renewing;   /* enum writer_retirement_reason: why this region needs a new writer id, or 0 */
-    bool reissuing; /* true while discarded entries are replicated again under the new writer id */
+    bool reissuing; /* true while this region resends writes that replication had discarded */
     bool drained;   /* true if an operator has stopped this region's writes */
-    bool auth;      /* true if authentication was enabled at the last table command */
+    /* True if this region had authentication enabled when it last applied a command on the region
+     * table. It is sent to the other regions in gossip. */
+    bool auth;
     uint64_t proof; /* fingerprint of the seal key */
     uint32_t auth_groups; /* bit (id - 1) is set if a peer in that group has authentication on */
     /* True if the cluster version supports recovery from repeated restores
      * (region_enable_repeated_restore_handling). Not saved in checkpoints. */
     bool restore_rules;
-    /* The progress of a timestamp correction (restamp.c): the last corrected timestamp that was
-     * assigned, and the original timestamp of that write. restamp_hlc starts at the highest valid
-     * timestamp. */
+    /* Progress in giving new timestamps to writes that were made while the clock was ahead
+     * (restamp.c). These are the new and the original timestamp of the last corrected write.
+     * restamp_hlc starts at the highest timestamp of any unaffected write. */
     uint64_t restamp_hlc, restamp_replaced_hlc;
 
     uint64_t proposer;  /* writer id of the region that proposed the table `next` */
     uint64_t serial;    /* serial number of the proposal `next` */
     uint64_t seen;      /* the sequence number of the gossip message that proposed `next` */
-    uint32_t confirmed; /* for our own proposal: mask of the regions in `next` that confirmed */
+    uint32_t confirmed; /* if we proposed the table `next`: bit i is set once its region i agrees */
     uint64_t origins[REGIONS_MAX]; /* the writer ids that the confirming regions reported */
     VEC(struct report) reports;
-    /* The highest record position reported for each retired writer id in the proposed table. */
+    /* The proposed region table can close streams of replicated writes, such as a removed region's.
+     * For each one in next.table.ended, this is the furthest position that any region reports
+     * having applied. The stream will end there. */
     VEC(struct history_position) lasts;
 
     uint64_t refused;        /* writer id of the region whose proposal this region refused */
@@ -107,7 +115,7 @@ struct regions {
     struct region_name refuser;    /* the region that refused our last proposal */
     enum err refuser_why;
 
-    VEC(uint32_t) joining; /* groups that this region has not caught up with yet */
+    VEC(uint32_t) joining; /* replication groups whose data this region has yet to catch up on */
     VEC(struct prefix_home) homes;
     VEC(struct home_generation) turns;
 };
@@ -122,7 +130,9 @@ bool region_decode_item_count(struct span *s, size_t max, size_t *out);
 /* Returns the rule whose prefix matches the key, or NULL. */
 const struct region_prefix_rule *region_find_prefix_rule_for_key(const struct regions *r,
                                                                  struct span key);
-/* Returns the key's group, or 0 if the key is local or is the computed value of a CRDT. */
+/* Returns the id of the replication group that replicates the key, or 0 if the key is local to this
+ * region. Also returns 0 for a CRDT key, such as a counter: each region computes its value from
+ * separately replicated entries. */
 uint32_t region_get_replication_group_of_key(const struct regions *r, struct span key);
 uint8_t region_get_crdt_type_of_key(const struct regions *r, struct span key);
 /* Returns the home region's state for the prefix, or NULL if none has been recorded. */
@@ -144,8 +154,9 @@ bool writer_ids_are_of_same_region(uint64_t a, uint64_t b);
 void region_table_pause_shared_writes(struct regions *r, enum writer_retirement_reason why,
                                       int64_t now_ms);
 bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r);
-/* Activates the confirmed table that gives this region a new origin (writer id).
- * `last_record_by_group` is indexed by group id. */
+/* Switches this region to a new id for numbering its transactions, by activating the region table
+ * that all regions have acknowledged. last_record_by_group[g] says which transactions under the
+ * previous id remain valid in replication group g. */
 void region_activate_new_writer_id(struct regions *r,
                                    const struct writer_final_position *last_record_by_group,
                                    struct arena *arena);
@@ -155,15 +166,15 @@ struct span region_name_of_rejoining_region(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
 void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
 
-/* After a sharing rule changes, the prefix's keys are copied from its old replication group to its
- * new one. Returns true if, during such a copy, the table `next` would put a region that lacks the
- * keys into both groups. That is unsafe because a region in both groups is assumed to have the
- * keys: it answers reads during the copy, and may have to finish the copy. */
+/* True if the proposed region table `next` is unsafe while a prefix's keys are being copied from
+ * one replication group to another. It is unsafe if a region that lacks the keys would be in both
+ * groups. A region in both groups is assumed to have the keys: it answers reads during the copy,
+ * and may have to finish the copy. */
 bool region_table_adds_replica_without_data(const struct regions *r,
                                             const struct region_table *next);
-/* True if the change `c` does nothing but add regions to a replication group that some prefix used
- * to belong to. The added regions would not have that prefix's keys, although its rule still names
- * the group as `previous_group`. */
+/* True if the change `c` only adds regions to a replication group that some prefix has moved out
+ * of. Membership in a prefix's previous group suggests that a region has the prefix's keys, but the
+ * added regions would not have them. */
 bool region_change_only_adds_to_reused_group(const struct region_table *t,
                                              const struct region_change *c);
 
@@ -172,18 +183,20 @@ bool region_change_only_adds_to_reused_group(const struct region_table *t,
 /* True once the region that shared the rule's prefix has replicated all keys that it already had
  * there. */
 bool region_is_initial_sync_done(const struct regions *r, const struct region_prefix_rule *rule);
-/* True if this region shared the rule's prefix, and has yet to replicate the keys that it already
- * had there. */
+/* When a prefix is shared, one region (rule->founder) must send the keys that already exist under
+ * it to the other regions. True if that is this region, and it has not finished. */
 bool region_must_send_initial_sync(const struct regions *r, const struct region_prefix_rule *rule);
 void region_add_home_move_to_history(struct regions *r, struct span prefix,
                                      struct home_generation generation);
 /* Undoes the home region changes that the writer `writer_id` made after the given record number. */
 void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t writer_id,
                                          uint64_t record_number);
-/* Clears the recorded home region of each prefix whose rule the new table t replaces or drops. */
+/* Forgets the home region, and its past moves, of each key prefix that the new region table `t`
+ * stops sharing or shares under a different rule. */
 void region_clear_homes_of_changed_prefixes(struct regions *r, const struct region_table *t);
-/* True if an operation that moves a home region was written under an earlier sharing rule of its
- * prefix. */
+/* `body` is a replicated operation that gives a prefix a new home region. Returns true if it is
+ * outdated, because the rule for sharing that prefix between regions has been replaced since it was
+ * written. */
 bool region_home_move_is_stale(const struct regions *r, struct span body, uint32_t group,
                                uint64_t hlc);
 /* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */
@@ -195,7 +208,8 @@ void region_update_prefix_home_if_newer(struct regions *r, struct span prefix,
                                         const struct prefix_home *home);
 bool region_prefix_home_is_in_group(const struct regions *r, const struct prefix_home *home,
                                     uint32_t group);
-/* True if the proposed region table would replicate the key. Sets *shared_by_this_region if this
- * region is the one that shares the key's prefix. */
+/* True if the key would be replicated between regions once the pending change to the region table
+ * takes effect. Sets *shared_by_this_region if this region started the sharing of the key's prefix,
+ * and the prefix does not hold CRDT values. */
 bool region_proposed_table_replicates_key(const struct regions *r, struct span key,
                                           bool *shared_by_this_region);

@@ -18,8 +18,8 @@ static void save_table(struct buf *out, const struct region_owned_table *c)
     buf_close(&bytes);
 }
 
-/* Writes two lists: the prefixes' home regions, then the history of their generations. A byte 1
- * precedes each item, and a byte 0 ends each list. */
+/* Encodes two lists: the current home region of each prefix, then the history of which region
+ * became its home when. A byte 1 precedes each item, and a byte 0 ends each list. */
 void region_encode_prefix_homes(const struct regions *r, uint32_t group, struct buf *out)
 {
     for (size_t i = 0; i < r->homes.n; i++) {

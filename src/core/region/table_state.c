@@ -210,8 +210,9 @@ void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group)
 
 /* ---- origins ---- */
 
-/* A region's new writer id is its old id plus a pseudo-random step of at most ORIGIN_STEP_BITS
- * bits. Ids less than 2^LINEAGE_BITS apart are taken to belong to the same region.
+/* A region numbers its transactions under a writer id, which it replaces after events such as a
+ * restore. The new id is the previous one plus a pseudo-random step of at most ORIGIN_STEP_BITS
+ * bits. Ids less than 2^LINEAGE_BITS apart are assumed to belong to the same region.
  *
  * The step is small for two reasons. Writer ids break ties between writes, so a new id should not
  * change the order of regions. And a region must be able to tell its own later ids from those of
@@ -229,9 +230,12 @@ bool writer_ids_are_of_same_region(uint64_t a, uint64_t b)
     return (a > b ? a - b : b - a) >> LINEAGE_BITS == 0;
 }
 
-/* Stops writes to shared keys until this region has a new writer id. Also raises r->version, the
- * sequence number of our gossip messages, to at least the current time. After a disk rollback,
- * other regions may remember a higher number, and would ignore our messages as outdated. */
+/* Stops writes to shared keys until this region has a new id under which to number its replication
+ * records.
+ *
+ * Also raises r->version, the sequence number of our gossip messages, to at least the current time.
+ * After a disk rollback, other regions may remember a higher number, and would ignore our messages
+ * as outdated. */
 void region_table_pause_shared_writes(struct regions *r, enum writer_retirement_reason why,
                                       int64_t now_ms)
 {
@@ -258,8 +262,8 @@ static void follow_origin(struct regions *r, const struct region_table *t, int64
     }
 }
 
-/* Puts a region table into force. This region has to catch up with each replication group that it
- * enters, unless the group is new. */
+/* Makes `t` the active region table. If that adds this region to an existing replication group, the
+ * region is marked as having to copy the group's data from the others. */
 void region_table_activate(struct regions *r, const struct region_table *t, int64_t now_ms)
 {
     const struct region_table *was = &r->now.table;

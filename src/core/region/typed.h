@@ -1,9 +1,9 @@
 /* typed: values that merge (CRDTs): counters, sets, siblings, first writer, maximum and minimum.
  *
- * Such a value consists of parts. A part is an ordinary entry that has a single writer, so
- * replication, anti-entropy and changes of writer id need no special cases for CRDTs. The key
- * itself is a local view that each region recomputes whenever one of its parts changes.
- */
+ * Such a value is stored as several parts, each written by only one region. For example, a counter
+ * has one running total per region. Parts are replicated like ordinary keys, so replication,
+ * anti-entropy and recovery need no special cases for CRDTs. The key that clients read is not
+ * replicated: each region recomputes it whenever a part changes. */
 #pragma once
 #include "core/region/state_int.h"
 
@@ -14,21 +14,22 @@ enum { OP_OVERHEAD_BYTES = 40, PART_OVERHEAD_BYTES = REGION_ELEMENT_MAX + 256 };
 /* The kinds of part that a CRDT value consists of. Stored in the parts' names. */
 enum crdt_tag {
     TAG_EXISTS = 'e', /* marks that a set exists, even if it is empty */
-    /* A transfer of a bounded counter's share. `text` names the giving and the receiving region;
-     * `amount` is the total transferred so far. */
+    /* Each region may spend only its own share of a bounded counter. This entry records that one
+     * region gave some of its share to another. `text` names both regions, and `amount` is the
+     * total given so far. */
     TAG_TRANSFER = 'g',
     TAG_MEMBER = 'm', /* an element of a set, held in `text` */
     TAG_TOTAL = 'n',  /* a counter's total: `amount` sums one writer's additions */
-    /* A counter reset, which cancels one writer's total. `id` is that writer, and `amount` and
-     * `serial` are copied from its total at the time of the reset. */
+    /* A counter is the sum of one running total per writing region. A reset cancels one such total.
+     * `id` identifies the total's writer, and `amount` and `serial` are copied from the total at
+     * the time of the reset. */
     TAG_RESET = 'r',
-    TAG_VALUE = 'v', /* a value that no later write has replaced */
+    TAG_VALUE = 'v', /* one writer's value for the key, kept until a later write replaces it */
 };
 
-/*
- * One part of a CRDT value. The entry's name holds the key, tag, text, id and writer id; the
- * entry's value holds the rest.
- */
+/* One component of a CRDT value, such as a set element or one region's total in a counter. Each is
+ * replicated as its own key-value entry. That entry's key encodes the CRDT's key, `tag`, `text`,
+ * `id` and `origin`. Its value encodes `serial`, `amount`, `region` and `value`. */
 struct crdt_part {
     uint8_t tag;
     struct span text;
@@ -42,7 +43,8 @@ struct crdt_part {
     bool changed;               /* true if the current command modifies the part */
 };
 
-/* A CRDT key with the parts from which its value is merged. */
+/* A CRDT key, with the contributions (parts) from which its value is computed. For a counter, these
+ * include one running total per region. */
 struct crdt {
     struct span key;
     uint8_t type; /* the kind of CRDT (enum region_merge_policy) */
@@ -55,41 +57,46 @@ struct crdt {
 /* ---- typed_part.c ---- */
 
 bool crdt_part_from_entry(const struct region_entry *e, struct span *key, struct crdt_part *out);
-/* Encodes a part as an entry. The entry's name and value point into s->scratch. */
+/* Encodes one component of the CRDT value at `key`, such as a set element, as an entry that can be
+ * replicated. The result's key and value point into s->scratch. */
 struct region_entry crdt_part_to_entry(struct region_state *s, struct span key,
                                        const struct crdt_part *p);
 struct crdt *crdt_load_parts(const struct region_state *s, struct span key, struct arena *arena);
-/* Finds or adds the CRDT part with this name, and marks it as changed. The pointer is valid until
- * another part is added. */
+/* Finds or adds one component of a CRDT value, such as a set element or one writer's counter total,
+ * and marks it as changed. The tag, text, id and writer id of `name` identify the component. The
+ * pointer is valid until another component is added. */
 struct crdt_part *crdt_part_upsert(struct crdt *crdt, struct crdt_part name);
 
 /* ---- typed_view.c ---- */
 
 bool crdt_parse_integer(struct span text, int64_t *out);
-/* Returns the region's share of a bounded counter. */
+/* A bounded counter's value is divided among the regions. Returns the amount that `region` holds:
+ * its own additions, plus transfers from other regions, minus transfers to them. */
 int64_t crdt_get_region_share_of_bounded_counter(const struct crdt *crdt, struct span region);
-/* Returns the winning part of a first-writer, max or min value, or NULL. */
+/* For a key with the merge policy first-writer, max or min, returns the stored write that
+ * determines its value: the earliest, the highest or the lowest. Returns NULL if there is none. */
 const struct crdt_part *crdt_find_winning_part(const struct crdt *crdt);
 struct span crdt_format_concurrent_value_id(const struct crdt *crdt, const struct crdt_part *p);
-/* Merges the parts of a CRDT key, and stores the resulting value and type in `out`. Returns false
- * if the key does not exist. */
+/* Computes a CRDT key's value from all regions' contributions, for example by summing a counter's
+ * totals. Stores the value and its type in `out`. Returns false if the key does not exist. */
 bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, struct kv_put *out);
-/* Ensures that the merged value of a CRDT key is computed only once, after all its changed parts
- * are stored. Call this before storing a part of the key `next_key`, and with an empty span at the
- * end of a command. If the previous call named a different key, this call writes that key's merged
- * value to the store. */
+/* A CRDT key's value is computed from several stored entries, such as a set's elements. This
+ * function makes sure that it is computed only once when a command changes many of them. Call it
+ * before storing an entry of `next_key`, and with an empty span at the end of the command. If the
+ * previous call named a different key, that key's value is now computed and stored. */
 void crdt_flush_merged_value_of_previous_key(struct region_state *s, struct span next_key);
-/* Rewrites `loser`, an internal part of a CRDT value that lost a conflict, as a client operation
- * such as {"add": 5}. Users can then read and redo it from the conflict list. Returns false if
- * there is nothing to report. Set `may_exist_elsewhere` if other regions may still have the part
- * although `winner` is empty. */
+/* A CRDT value is stored as several internal entries, such as one counter total per region. This
+ * rewrites `loser`, such an entry that lost a conflict, as a client operation like {"add": 5},
+ * which users can read and redo from the conflict list. Returns false if there is nothing to
+ * report. Set `may_exist_elsewhere` if other regions may still have the entry although `winner` is
+ * empty. */
 bool crdt_rewrite_lost_update_as_client_op(struct region_state *s, struct region_entry *loser,
                                            const struct region_entry *winner,
                                            bool may_exist_elsewhere);
 
 /* ---- typed_write.c ---- */
 
-/* Returns the CRDT parts that the current command changed when it wrote `v`, a new version of a
- * CRDT key. */
+/* A CRDT value is merged from separately replicated parts, such as each region's total in a
+ * counter. Returns the parts that the current command changed when it wrote the new value `v`. */
 const struct crdt *crdt_get_changed_parts(struct region_state *s, const struct kv_version *v,
                                           struct arena *arena);

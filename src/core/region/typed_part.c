@@ -1,4 +1,5 @@
-/* Encodes and decodes the parts of CRDT values, and finds the parts of a key. */
+/* Encodes, decodes and looks up the parts of CRDT values. A part is a separately replicated
+ * component, such as one set element or one region's total in a counter. */
 #include "core/region/typed.h"
 
 struct span crdt_key_from_part_name(struct span name)
@@ -7,8 +8,9 @@ struct span crdt_key_from_part_name(struct span name)
     return span_sized(&name, SIZE_MAX, &key) ? key : SPAN_NONE;
 }
 
-/* Decodes one part of a CRDT value from its stored entry. The timestamp and writer id in the
- * entry's name are big-endian, so that parts sort in the order in which they were written. */
+/* A CRDT value is stored as several entries, such as one for each set element. Decodes one of them,
+ * and sets *key to the key that it belongs to. The timestamp and writer id in the entry's name are
+ * big-endian, so that entries sort in the order in which they were written. */
 bool crdt_part_from_entry(const struct region_entry *e, struct span *key, struct crdt_part *out)
 {
     enum { IDS = 1 + 2 * sizeof(uint64_t) };
@@ -65,7 +67,8 @@ static struct crdt_part *insert(struct crdt *t, size_t at)
     return &t->parts[at];
 }
 
-/* Orders parts like their encoded names. The two orders agree because texts contain no NUL. */
+/* Compares two of the entries that make up a CRDT value, such as two elements of a set. The order
+ * is the same as the byte order of their stored names, because `text` never contains a NUL. */
 static int compare(const struct crdt_part *a, const struct crdt_part *b)
 {
     int order = a->tag != b->tag ? a->tag - b->tag : span_compare(a->text, b->text);

@@ -1,4 +1,6 @@
-/* Computes the merged value of a CRDT key that clients read. It depends only on the key's parts. */
+/* Computes the value that clients read from a CRDT key, such as a counter or a set. It depends only
+ * on the replicated entries stored for that key, such as each region's total or the set's
+ * elements. */
 #include <inttypes.h>
 #include <stdio.h>
 #include "base/number.h"
@@ -193,9 +195,9 @@ void crdt_flush_merged_value_of_previous_key(struct region_state *s, struct span
 static void write_lost_operation(const struct crdt_part *p, struct span writer, int64_t kept,
                                  bool exact, struct jsonw *w)
 {
-    /* Report how much was lost: the discarded total minus the total that survived (`kept`). If
-     * `exact` is false, we do not know how much of the discarded total `kept` includes, so report
-     * all of it. */
+    /* Compute how much of a counter was lost. If a region's discarded total is 10 and its surviving
+     * total (`kept`) is 7, then 3 was lost. If `exact` is false, we do not know how far the two
+     * overlap, so report all 10. */
     int64_t amount = (int64_t)((uint64_t)p->amount - (exact ? (uint64_t)kept : 0));
     jsonw_object(w);
     if (p->tag == TAG_TOTAL) {
@@ -215,9 +217,10 @@ static void write_lost_operation(const struct crdt_part *p, struct span writer, 
     jsonw_object_end(w);
 }
 
-/* True if the CRDT part `gone` was deleted only because its writer stored a newer part in its
- * place, as when a set element is added again. The conflict list must not show such a deletion as a
- * removal, because restoring it would undo the newer write. */
+/* A CRDT value, such as a set, is stored as several entries. Returns true if the entry `gone` was
+ * deleted only because the same region stored a newer one in its place, as when a set element is
+ * added again. The conflict list must not show that as a removal, because restoring the removal
+ * would undo the newer write. */
 static bool was_replaced(struct region_state *s, struct span key, const struct crdt_part *gone,
                          const struct region_entry *lost)
 {
@@ -229,15 +232,15 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
     return false;
 }
 
-/* Compares two versions of one writer's total in a counter: `lost` was discarded, and `won`
- * survives. Returns true if `lost` is `won` plus later additions. The amount lost is then exactly
- * their difference. */
+/* A replicated counter stores a running total for each writing region. `lost` is a discarded
+ * version of one such total, and `won` is the version that survives. Returns true if `lost` was
+ * reached by adding to `won`. The amount lost is then exactly their difference. */
 static bool continues_winner(const struct region_state *s, const struct region_entry *lost,
                              const struct region_entry *won)
 {
     uint32_t group = region_entry_group_id(s, lost);
-    /* Return false if this region has left the replication group. It then cannot know how much of
-     * the counter's total the other regions kept. */
+    /* A region that has left the replication group cannot compute the lost amount, because it does
+     * not know which additions to the counter the other regions kept. */
     if (s->failover_rules && lost->fate == FATE_REVIEW &&
         !region_self_is_in_replication_group(s, group))
         return false;

@@ -11,7 +11,7 @@ struct operation {
     struct region_state *s;
     struct crdt *t;
     const struct jdoc *body;
-    struct crdt_part fresh; /* template for the part that this operation adds */
+    struct crdt_part fresh; /* initial fields of the element or value that this write adds */
 };
 
 static bool amount_of(const struct jdoc *v, int64_t *out)
@@ -66,9 +66,10 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
     return add_to_part(crdt_part_upsert(o->t, gift), amount);
 }
 
-/* True if this region is allowed to reclaim the share of a bounded counter that belongs to `from`,
- * a region that has left the group. Only the group's first region is allowed to, and only after all
- * surviving writes of removed regions have arrived. */
+/* A bounded counter's value is divided among the regions of a replication group. Returns true if
+ * this region may take over the amount held by `from`, a region that has left the group. Only the
+ * region listed first in the group may do so. It must first have applied all writes of removed
+ * regions that were not discarded. */
 static bool may_reclaim(const struct region_state *s, uint32_t group, struct span from)
 {
     const struct region_table *t = state_table(s);
@@ -265,8 +266,9 @@ enum err region_rewrite_txn_crdt_ops_as_puts(struct region_state *s, struct kv_t
     return err;
 }
 
-/* Returns the CRDT parts that a write changes. Deleting the key resets a counter; for other types
- * it deletes all parts that this region has. */
+/* Returns the CRDT value for the write `v`, with the changed components marked, such as set
+ * elements or per-writer counter totals. If `v` deletes the key, a counter is reset. For other
+ * types, every component that this region knows of is deleted. */
 const struct crdt *crdt_get_changed_parts(struct region_state *s, const struct kv_version *v,
                                           struct arena *arena)
 {

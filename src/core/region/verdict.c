@@ -38,9 +38,10 @@ static bool check_key(struct check *j, struct span key, bool lease)
     struct region_key_placement place = region_get_key_placement(j->state->table, key);
     bool ours;
     if (place.kind == REGION_LOCAL) {
-        /* The key is still local, but a pending proposal may be about to share its prefix. If so,
-         * refuse writes that break the conditions for sharing: only the proposing region may have
-         * keys there, and no key may have a lease. */
+        /* The key is local to this region, but a pending change to the region table may start
+         * replicating its prefix. If so, refuse writes that would break the conditions for that: no
+         * key under the prefix may have a lease, and only the region that proposed the change may
+         * have keys there. */
         if (region_proposed_table_replicates_key(j->state->table, key, &ours) && (lease || !ours))
             refuse(j, lease ? ERR_REGION_LEASE : ERR_REGION_JOINING, key);
         j->local = key;
@@ -67,9 +68,9 @@ static bool check_key(struct check *j, struct span key, bool lease)
     return true;
 }
 
-/* Checks a put and counts its bytes. The replication record carries the stored value even if the
- * request does not (ignore_value). The bytes of a CRDT key are counted later, by
- * region_rewrite_crdt_put_as_merged_value. */
+/* Checks that this region may make the put, and adds the value's size to the bytes to replicate.
+ * With etcd's ignore_value, the key's stored value is replicated, so its size counts instead. A
+ * CRDT key's bytes are counted later, by region_rewrite_crdt_put_as_merged_value. */
 static void check_put(struct check *j, const struct kv_put *put)
 {
     if (!check_key(j, put->key, put->lease != 0) ||
@@ -79,7 +80,9 @@ static void check_put(struct check *j, const struct kv_put *put)
     j->out->bytes += kept ? kv_value(kept).len : put->value.len;
 }
 
-/* A bounded counter cannot be deleted, because other regions would keep spending their shares. */
+/* Checks that this region may delete the key, and adds the deletion to the size of the replication
+ * record. A bounded counter cannot be deleted: each region holds a share of its limit, and the
+ * others would keep spending theirs. */
 static void check_key_deletion(struct check *j, struct span key)
 {
     uint8_t type = region_get_crdt_type_of_key(j->state->table, key);
@@ -219,9 +222,10 @@ struct search {
     bool leases, found;
 };
 
-/* Scan callback that looks for a key below x->prefix (a leased key, if x->leases is set).
- * Region-local keys are skipped. So are the seal's keys: every cluster creates them when it is
- * unsealed, and the home region's keys will replace them. */
+/* Scan callback that looks for any store key under the searched prefix, or for one with a lease if
+ * search.leases is set. It skips keys that are never replicated. It also skips the seal's records
+ * (KEYS_SEAL): every cluster creates those when it is unsealed, and the home region's will replace
+ * them. */
 static bool search_key(void *context, struct span key, const struct kv_version *v)
 {
     struct search *x = context;

@@ -1,13 +1,15 @@
-/* Verifies that an anti-entropy source has the same history of each stream as this region. A writer
- * whose disk was rolled back reuses record numbers, so the source's longer stream may not contain
- * our records. Anti-entropy overwrites our chain hash, which is the last evidence of such a fork.
- * So the hash is verified first, by querying the source and then the region that wrote the
- * stream. */
+/* Before anti-entropy copies from a region that is ahead of us, verifies that its history includes
+ * the transactions that we have applied. Sequence numbers do not prove that, because a region whose
+ * disk was rolled back reuses them.
+ *
+ * So for each writer we compare the cumulative hash up to our last transaction. We ask the region
+ * that we copy from, and then the writing region. This must come first, because anti-entropy
+ * overwrites our hash, which is the last evidence of a difference. */
 #include "core/region/sync_int.h"
 
-/* Number of requests for a writer's cumulative hash. The first goes to the region that we copy
- * from. The other two go to the region that wrote the records, whose connection may have only just
- * come up. */
+/* How many times to request the hash of a region's write history, which shows whether our copy has
+ * diverged. The first request goes to the region that anti-entropy copies from. The other two go to
+ * the region that made the writes, whose connection may have only just come up. */
 enum { VERIFY_ATTEMPTS = 3 };
 
 /* True if every region is known to have applied the record `dot`. Each region tracks such records
@@ -49,8 +51,9 @@ void fork_check_switch_back_to_source_region(struct region_sync *sync,
     x->serial = check->source_serial;
 }
 
-/* Verifies our chain hash of one stream. Returns false while waiting for a reply. `answer` is the
- * hash in the last reply, or 0. */
+/* Checks that the transactions which we have from the writer h->origin match another region's, by
+ * requesting their cumulative hash. Returns false while waiting for a reply. `answer` is the hash
+ * in the last reply, or 0. */
 static bool verify_stream(struct region_sync *y, struct fork_check *v, const struct head *h,
                           uint64_t answer)
 {
@@ -59,9 +62,10 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
         h->origin, region_vector_get(region_applied_version_vector(s, v->group), h->origin)
     };
     uint64_t chain = region_get_applied_chain_hash(s, v->group, h->origin);
-    /* There is nothing to verify if the source region has no more records than we do, if the reply
-     * matches our chain hash, or if all regions have confirmed our last record. The same holds if
-     * our chain hash is 0, which means that we already found a fork and discarded the records. */
+    /* The check is finished if the hash in the reply matches ours. It is unnecessary if the region
+     * that we copy from is not ahead of us, or if all regions have confirmed our last transaction
+     * from this writer. It is also unnecessary if our hash is 0, which means that we have already
+     * found a mismatch and discarded the transactions. */
     if (last.number >= h->applied.number || !chain || answer == chain || is_stable(y, v, last))
         return true;
     if (!v->attempts) {

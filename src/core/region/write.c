@@ -6,8 +6,9 @@ uint64_t region_next_hlc(const struct region_state *s)
 {
     uint64_t clock = region_hlc(s->clock_ms);
     uint64_t cut = state_table(s)->cut;
-    /* New timestamps must be above `cut`, the time of the last rule change. They must also skip cut
-     * + 1, which is reserved for the keys that are copied under the new rule (reshare.c). */
+    /* `cut` is the timestamp of the last change to how any key prefix is shared between regions.
+     * Such a change replicates the prefix's existing keys again, and cut + 1 is reserved for those
+     * copies (reshare.c). So a new write needs a timestamp above both. */
     cut += cut && region_has_copy_recovery(s);
     uint64_t last = s->last_hlc > cut ? s->last_hlc : cut;
     return clock > last ? clock : last + 1;
@@ -39,9 +40,10 @@ void region_advance_applied_position(struct region_state *s, uint32_t group, uin
         s->last_hlc = r->hlc;
 }
 
-/* Computes which records of other writers a new record depends on. These are normally the records
- * in our version vector. Anti-entropy may also have copied writes from later records. Clients may
- * have read those writes, so their records count too. */
+/* Computes the causal dependencies of this region's next replication record: the other regions'
+ * records whose writes our clients may have read. Those are the records that we have applied, and
+ * any later ones whose writes anti-entropy has already copied here. `deps` gets only the positions
+ * that changed since our previous record. */
 static void find_deps(struct region_state *s, uint32_t group, struct region_vector *deps)
 {
     const struct group *g = &s->groups[group];
@@ -214,7 +216,9 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
 
 /* ---- replicating keys written before their prefix was shared, or discarded after a fork ---- */
 
-/* Returns the timestamp for a key that is replicated under this rule for the first time. */
+/* Returns the hybrid logical clock timestamp for an existing key that is replicated because its
+ * prefix got a new sharing rule. It is the key's write time `time_ms`, or now if that is unknown or
+ * in the future. It is always later than the rule change (rule->since). */
 static uint64_t first_timestamp(const struct region_prefix_rule *rule, int64_t time_ms,
                                 int64_t now_ms)
 {

@@ -73,8 +73,9 @@ static size_t size_without_status(struct span value, struct arena *arena)
     return size;
 }
 
-/* True if nothing but the status grows in an instance's record. A Eureka client reports its health
- * by registering again. The status has a size limit, so repeated writes cannot add up. */
+/* True if the put updates a service instance's record, and nothing in the record grows except its
+ * health status. That is how a Eureka client reports its health: it registers again. The status has
+ * a size limit, so repeating such writes cannot keep growing the store. */
 static bool reports_status(const struct write *w)
 {
     size_t rest = updates_instance(w) ? size_without_status(w->put->value, w->arena) : 0;
@@ -138,9 +139,9 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
     return false;
 }
 
-/* True if switching the flag off has no effect, because it is already off. The write still has an
- * effect in two cases: if it sets another of the fields that switch a flag off, or if it ends a
- * rollout of the flag. */
+/* True if a put that switches a flag off is redundant, because the flag is already off. A flag has
+ * several fields that can switch it off. The put is not redundant if it uses one more of them, or
+ * if it ends a rollout of the flag. */
 static bool was_off(const struct write *w)
 {
     if (!w->old || !flagset_is_flag_switched_off(kv_value(w->old), w->arena))
@@ -160,8 +161,8 @@ static bool adds_no_version(const struct write *w)
            w->put->value.len <= w->old->value_size + s[0].n * FIELD_BYTES;
 }
 
-/* True if a write to a secret only deletes, restores or destroys versions. A deletion stores its
- * time, so each version can grow once. */
+/* True if a write to a secret only deletes, undeletes or destroys versions. Such writes need little
+ * space: a version grows only once, by the timestamp of its deletion. */
 static bool changes_only_versions(const struct write *w)
 {
     struct secret *s = ARENA_ARRAY(w->arena, struct secret, 2);
@@ -193,7 +194,8 @@ static bool ends_rollout(const struct write *w)
     return false;
 }
 
-/* True if the put pauses a running rollout. Its state keeps at most ROLLOUT_LOG_MAX events. */
+/* True if the put pauses a running rollout. Such writes cannot keep growing the store, because a
+ * rollout's state logs at most ROLLOUT_LOG_MAX events. */
 static bool pauses_rollout(const struct write *w)
 {
     struct span paused = SPAN("{\"state\":\"paused\"");
@@ -284,9 +286,10 @@ static bool only_reads(const struct kv_op *ops, size_t count)
     return true;
 }
 
-/* A transaction may use the reserve only if all its puts may, and it gets the lowest class among
- * them. Switching off flags that are already off gets a lower class than an emergency, because a
- * client could repeat it until the reserve is used up. */
+/* Decides whether a write may use the space that is reserved for when the store is full, and with
+ * which priority (class). A transaction qualifies only if all its puts do, and gets the lowest
+ * priority among them. Switching off flags that are already off does not count as an emergency,
+ * because a client could repeat it until the reserve is used up. */
 struct request_reserve space_reserve_classify_write(const struct kv *kv, const struct request *r,
                                                     struct arena *arena)
 {

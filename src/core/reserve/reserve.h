@@ -17,9 +17,9 @@ struct request_reserve space_reserve_classify_write(const struct kv *kv, const s
  * revocation needs. */
 int64_t space_reserve_limit_bytes(enum reserve_class class);
 
-/* True if a put from another region may switch something off or revoke access. Earlier writes of
- * the key may still be queued, so the check does not assume that the stored value is the one that
- * the put replaces. */
+/* True if a put replicated from another region might switch a flag off, end a rollout, delete a
+ * secret's version or revoke access. The check cannot rely on the stored value being the one that
+ * the put replaces, because earlier writes of the key may still be queued. */
 bool writing_key_might_disable_or_revoke(const struct kv *kv, struct span key, struct span value,
                                          struct arena *arena);
 bool deleting_key_might_revoke_access(struct span key);

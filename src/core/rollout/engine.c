@@ -154,8 +154,9 @@ static bool continue_rollout(struct step_context *x)
     return x->s->phase != ROLLOUT_GOING && enter_phase(x, ROLLOUT_GOING, "continued", "");
 }
 
-/* Adds clients to the current wave by raising its hash bound, as far as the limit on concurrent
- * restarts allows. */
+/* Gives the new values to more clients of the current wave, as far as the limit on concurrent
+ * restarts allows. A client gets them once the hash of its labels is below the wave's threshold, so
+ * this raises that threshold. */
 static bool fill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
@@ -182,9 +183,9 @@ static void set_goal(struct step_context *x, int64_t goal)
     x->s->final_goal = stop < goal ? goal : 0;
 }
 
-/* Resumes adding clients to a wave that was paused before it reached its full size. A wave pauses
- * to give an observation period to an environment whose clients missed an earlier, smaller wave
- * (rollout_find_bucket_where_wave_must_pause). */
+/* Lets a paused rollout wave grow to its full size. A wave pauses so that no environment skips a
+ * smaller wave. For example, if an environment had no clients during the 10% wave, the 50% wave
+ * pauses for observation once 10% of that environment's clients have the new values. */
 static bool continue_wave(struct step_context *x)
 {
     set_goal(x, x->s->final_goal);
@@ -192,9 +193,9 @@ static bool continue_wave(struct step_context *x)
     return true;
 }
 
-/* Uses the clients that another region has selected for the next wave in its report. Returns the
- * hash value below which those clients lie. Returns 0 if the report is outdated, or if the wave
- * matches no client in that region. */
+/* Takes the next wave's clients from another region's report. Clients get the new values in the
+ * order of their label hashes, and the result is the hash threshold that includes the reported
+ * clients. Returns 0 if the report is outdated, or if the wave matches no client in that region. */
 static int64_t adopt_wave(struct step_context *x, const struct rollout_region_report *report)
 {
     if (report->wave != (int64_t)x->s->n_waves || report->bound != rollout_current_wave_bound(x->s))
@@ -204,9 +205,9 @@ static int64_t adopt_wave(struct step_context *x, const struct rollout_region_re
     return report->goal;
 }
 
-/* Adds to the next wave one client group from each other region that can acknowledge the new
- * values. Each region names such a group in its report (`canary`). Returns the wave's hash bound
- * `goal`, raised if necessary to include those groups. */
+/* Adds a canary from each other region to the next wave. A canary is a client group that sends
+ * acknowledgements, and each region names one in its report. The wave reaches only clients whose
+ * label hash is below `goal`. Returns `goal`, raised if necessary to include the canaries. */
 static int64_t pick_remote_canaries(struct step_context *x, int64_t goal)
 {
     struct rollout_selection *all = &x->s->selection;
@@ -261,12 +262,13 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
            rollout_count_client_groups(grown, x->f->census).in > x->k->in;
 }
 
-/* Limits how many replacement clients are added to the current wave at once, so that not too many
- * restart together. `grown` is the rollout's state with all replacements selected. Returns its
- * selection, reduced as needed.
+/* When clients leave the current wave, others are selected to replace them. This function limits
+ * how many are added at once, so that not too many restart together. `grown` is the rollout's state
+ * with all replacements selected. Returns its selection, reduced as needed.
  *
- * fill_wave paces restarts by raising the wave's hash bound gradually. That does not work here,
- * because a replacement whose hash is already below the bound gets the new values immediately. */
+ * Normally fill_wave paces restarts by slowly raising the hash threshold below which selected
+ * clients get the new values. That does not help here, because a replacement may already be below
+ * the threshold. */
 static struct rollout_selection limit_refill(const struct step_context *x,
                                              struct rollout_state grown)
 {
@@ -304,10 +306,10 @@ static bool refill_wave(struct step_context *x)
     return fill_wave(x);
 }
 
-/* Called for a wave in which no client sends acknowledgements. Returns true if the rollout is also
- * blocked for another reason: an unresponsive member, another region's report or a gate. While no
- * host runs the new values, a Prometheus query that uses $in or $out cannot have a result, so it
- * does not count as blocking. */
+/* Called when none of a rollout wave's clients sends acknowledgements. Returns true if something
+ * else blocks the rollout too: an unresponsive member, another region's report or a gate. A
+ * Prometheus gate that uses the host lists $in or $out does not count while no host runs the new
+ * values, because it cannot have a result then. */
 static bool is_blocked_besides_silence(const struct step_context *x)
 {
     if (x->f->census->silent.len ||

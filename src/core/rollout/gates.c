@@ -38,12 +38,12 @@ static int64_t duration_true_ms(int64_t *since_ms, bool holds, int64_t now_ms)
     return holds ? now_ms - *since_ms : -1;
 }
 
-/* True if the new values seem to make clients disconnect: groups with the new values disconnect at
- * a higher rate than groups with the old.
+/* True if the rollout seems to make clients disconnect: client groups with the new values
+ * disconnect at a higher rate than those with the old.
  *
- * If no group has the old values, there is nothing to compare with. The result is then true if more
- * than 10% have disconnected, or if a tracked process has disappeared and the failures exceed
- * errors_max. */
+ * If all groups have the new values, either of two signs counts instead. More than 10% of them have
+ * disconnected. Or a client process has vanished, and the disconnects, failures and restart loops
+ * together exceed the plan's errors_max. */
 static bool has_excess_disconnects(const struct rollout *r, const struct rollout_counts *k)
 {
     const struct rollout_state *s = &r->state;

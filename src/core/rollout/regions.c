@@ -109,16 +109,17 @@ struct span rollout_build_region_report(const struct rollout *shared,
     if (!is_current(own, s)) {
         if (inputs->census->silent.len && k.failed <= r->plan.errors_max)
             return SPAN_NONE;
-        /* Client groups that have disappeared since our last report may have crashed because of the
-         * new values. Add them to the groups that had those values, so that the gates see them as
-         * disconnected. */
+        /* Client groups that have disappeared since this region's last report may have crashed
+         * because of the new values. Add their number to s->units, the groups expected to be
+         * running the new values. The rollout's gates then count them as disconnected. */
         int64_t fewer = own->tally.units > k.units ? own->tally.units - k.units : 0;
         rollout_state_set_client_group_counts(s, &k);
         s->units += fewer;
         if (inputs->tracks)
             rollout_start_tracking_wave_clients(s, inputs, arena);
-        /* If client groups have disappeared since our last report, their processes were never
-         * tracked. Mark the list of tracked processes as incomplete. */
+        /* Tracking starts with the processes that are connected now, so it misses the clients that
+         * have disappeared since this region's last report. If there are any, mark the list as
+         * incomplete. */
         s->roster.partial = s->roster.partial || fewer;
         k = rollout_count_client_groups(s, inputs->census);
     }

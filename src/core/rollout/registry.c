@@ -25,8 +25,8 @@ void rollout_service_index_clear(struct rollout_service_index *index)
     index->built = false;
 }
 
-/* Adds a registry record to the index. It replaces an earlier record only if the same user wrote
- * both. */
+/* Indexes the service registration `v` under `hash`. The index keeps one registration per user for
+ * each hash, so `v` replaces an earlier one only if the same user wrote both. */
 static void add(struct rollout_service_index *g, const struct kv *kv, uint64_t hash,
                 const struct kv_version *v)
 {
@@ -57,7 +57,8 @@ static void drop(struct rollout_service_index *g, uint64_t hash, const struct kv
         map_remove(&g->records, hash);
 }
 
-/* Adds or removes a record in the index. Most records name no client and are skipped unparsed. */
+/* Adds the service registration `v` to the index by rollout client, or removes it if `there` is
+ * false. Most registrations have no "client" field, and are skipped without being parsed. */
 static void index_record(struct rollout_service_index *g, const struct kv *kv,
                          const struct kv_version *v, bool there)
 {

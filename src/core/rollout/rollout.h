@@ -42,7 +42,8 @@ enum {
     ROLLOUT_BY_MAX = 8, /* Maximum number of labels by which clients are grouped into units. */
     ROLLOUT_REPORTERS_MAX = 16,
     ROLLOUT_PLAN_BYTES_MAX = 64 << 10,
-    /* Maximum total size of the flag definitions that combine old and new values. */
+    /* A flag that is being rolled out gets a generated definition, which gives some users the new
+     * value and the others the old one. This limits the total size of those definitions. */
     ROLLOUT_MIX_BYTES_MAX = 1 << 20,
     ROLLOUT_LOG_MAX = 50,
     ROLLOUT_APPROVALS_MAX = 10,
@@ -71,7 +72,8 @@ enum {
     /* A rollout held or paused this long is rolled back. */
     ROLLOUT_ABANDONED_MS = 7 * 24 * 3600 * 1000,
 };
-/* A wave includes the clients whose hash is below its bound; this bound includes all. */
+/* A rollout wave covers the clients whose 32-bit hash is below a threshold. This threshold covers
+ * all clients. */
 #define ROLLOUT_BOUND_ALL (INT64_C(1) << 32)
 #define ROLLOUT_HEADER "x-confman-client"
 
@@ -80,7 +82,8 @@ enum {
 /* Parses a header like "billing; instance=pod-7; zone=a; restarts". Returns an error message or
  * NULL. */
 const char *rollout_parse_labels_header(struct span header, struct arena *arena, struct span *out);
-/* Builds the labels from a client's hello message. json is an object of strings, or empty. */
+/* Builds the labels from a client's hello message. `labels_json` is a JSON object of strings, or
+ * empty. */
 struct span rollout_build_client_labels(struct span client, struct span instance,
                                         struct span labels_json, struct arena *arena);
 /* Returns the labels as a JSON object, without "client", "instance" and "boot_id". */
@@ -220,19 +223,23 @@ struct rollout_tracked_processes {
     int64_t grown_ms;
     uint32_t restarts, disconnects;
     uint32_t rebakes; /* counts the process restarts that reset the wave's observation period */
-    bool partial;     /* some processes with the new values are missing from the roster */
-    bool populated;   /* the current wave had clients when it was last extended, at grown_ms */
-    bool vacated;     /* a process has shut down cleanly since grown_ms */
+    /* True if this list is incomplete: some client processes have the new values but are not in
+     * it. */
+    bool partial;
+    bool populated; /* the current wave had clients when it was last widened (at grown_ms) */
+    /* a process has shut down cleanly since clients were last added to the wave */
+    bool vacated;
 };
 
 /* Keeps a small wave from reaching many clients that the rollout does not know about.
  *
- * A wave gives the new values to all clients whose hash is below a bound, and the bound is chosen
- * to include enough known clients. If the only known client hashes to 90% of the range, a wave of
- * one client would also reach 90% of all other readers. So the range ends at limits[wave], and
- * clients above that limit are included only if they are listed in `picks`. */
+ * A client gets the new values if its hash is below the wave's threshold, which is raised until it
+ * includes enough known clients. Suppose hashes ran from 0 to 99, and the only known client had 90.
+ * A wave meant for that one client would then also reach 90% of the unknown ones. So the threshold
+ * is capped at limits[wave], and the chosen clients above the cap are listed individually in
+ * `picks`. */
 struct rollout_selection {
-    uint64_t limited; /* bit i is set if the hash range of wave i ends at limits[i] */
+    uint64_t limited; /* bit i is set if limits[i] applies to wave i */
     int64_t limits[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_pick {
         uint32_t wave, bucket; /* a wave's index, from 0, and a client group's hash */
@@ -249,9 +256,10 @@ struct rollout_state {
      * get the new values. If clients restart to apply them, the bound is raised to this goal in
      * small steps. */
     int64_t goal;
-    /* If nonzero, the current wave grows in two stages: it pauses at `goal` for a full observation
-     * period, and then continues to this hash bound. The pause gives a small first step to an
-     * environment that had no clients during an earlier, smaller wave. */
+    /* If nonzero, the current wave grows in two stages. It first covers the clients whose hash is
+     * below `goal`, waits a full observation period, and then covers those below this value. An
+     * environment that had no clients during an earlier, smaller wave thus still starts with only a
+     * few clients. */
     int64_t final_goal;
     /* Numbers of connected client groups with the new values (units) and without them (others) when
      * the current wave last grew. */
@@ -362,7 +370,8 @@ const struct kv_version *rollout_select_key_version_for_client(const struct roll
 void rollout_apply_client_view_to_range_result(const struct rollout_view *v,
                                                const struct kv_range *range, struct arena *arena,
                                                struct kv_range_result *found);
-/* Returns the maximum number of items that rollout_apply_client_view_to_range_result can remove. */
+/* Counts the keys that running rollouts delete for this client. At most that many items are removed
+ * from a range read by rollout_apply_client_view_to_range_result. */
 size_t rollout_count_staged_deletes(const struct rollout_view *v);
 
 /* ---- local overrides: flags that are switched off in this region only ---- */
@@ -387,7 +396,8 @@ const struct kv_version *rollout_find_local_flag_override(const struct rollout_v
 struct rollout_version_info {
     struct span key; /* key of the config or flag itself */
     int64_t id;      /* the rollout that changes the key, or 0 */
-    int64_t number;  /* version number to report: that of the old value, or 1 for a new key */
+    /* version shown to the client: the key's before the rollout, or 1 if it is new */
+    int64_t number;
     bool staged;     /* true if the new value was served */
     bool local;      /* true if this region's override, which switches the flag off, was served */
 };
@@ -425,11 +435,13 @@ int64_t rollout_active_set_mod_revision(const struct rollout_index *index);
 const struct rollout_set *rollouts_active_at_revision(const struct rollout_index *index,
                                                       const struct kv *kv, int64_t revision,
                                                       struct arena *arena);
-/* Returns synthetic change events, without values, for the flags whose served definition was
- * switched by the last change. */
+/* A rollout can change the definition that is served for a flag without writing the flag's key.
+ * Sets *out to a change event, without a value, for each flag to which the latest revision did
+ * that. Returns their number. */
 size_t rollout_synthesize_flag_change_events(const struct rollout_index *index, const struct kv *kv,
                                              struct arena *arena, struct kv_change **out);
-/* The users whose service registrations can belong to a client. */
+/* Says whose registrations to trust when a rollout looks up one of its clients in the service
+ * registry. */
 struct rollout_registrants {
     /* The user that the client authenticated as; that user's registration is preferred. */
     struct span own;
@@ -496,7 +508,8 @@ struct rollout_client {
     /* identifies the client's process: a hash of its user, name, instance and boot_id label */
     uint32_t process;
     int64_t gone_ms;     /* how long ago the client's connection ended */
-    /* A nonzero hash of the environment's name; 0 without ROLLOUT_HAS_ENVIRONMENT. */
+    /* A hash of the name of the environment that the client reads. It is 0 if and only if the
+     * client lacks the flag ROLLOUT_HAS_ENVIRONMENT. */
     uint32_t environment;
 };
 uint32_t rollout_compute_client_process_id(struct span user, struct span client,
@@ -542,26 +555,26 @@ struct rollout_counts {
      * values, and `others_polling` the rest. */
     int64_t polling, others_polling;
     int64_t newest; /* client groups in the current wave */
-    /* Client groups that are in a crash loop, and groups that were healthy but are no longer
-     * registered. */
+    /* Counts of client groups (clients that get new values together). `looping` counts those in a
+     * crash loop, and `unregistered` those that were healthy but have left the service registry. */
     int64_t looping, unregistered;
     const struct rollout_process *a_looping, *a_lost, *a_unregistered;
     /* These count individual clients, not groups of clients. */
     int64_t unnamed, registered, health_unknown;
     /* True if the current wave has clients, but none of them sends acknowledgements. */
     bool wave_silent;
-    /* True if wave_silent is set, but probably only because no client has tried the new values yet.
-     * That is assumed if the wave has polling clients, none of them has read the values, and no
-     * client group has failed or disconnected. */
+    /* True if no client in the wave sends acknowledgements, but probably only because none has
+     * fetched the new values yet. That is assumed if the wave has polling clients, none of them has
+     * read the values, and no client group has failed or disconnected. */
     bool wave_untried;
     const struct rollout_client *a_failed, *a_pending, *a_critical;
 };
 struct rollout_counts rollout_count_client_groups(const struct rollout_state *s,
                                                   const struct rollout_census *c);
 
-/* Counts of units (groups of clients that switch together) for a wave or a zone.
- * rollout_count_client_groups_per_wave counts a unit under the first wave that includes it,
- * assuming for future waves that the clients stay the same. */
+/* Counts the client groups in a wave or a zone. A group (unit) is a set of clients that get the new
+ * values together. rollout_count_client_groups_per_wave counts each group under the first wave that
+ * includes it. For future waves, it assumes that the clients stay the same. */
 struct rollout_client_group_counts {
     struct span name; /* name of the zone or region */
     int64_t units, in, running, failed;
@@ -569,8 +582,8 @@ struct rollout_client_group_counts {
 void rollout_count_client_groups_per_wave(
     const struct rollout_plan *p, const struct rollout_state *s, const struct rollout_census *c,
     struct rollout_client_group_counts out[ROLLOUT_ALL_WAVES_MAX]);
-/* Counts the units per zone, smallest zone first. Returns max + 1 if there are more than max
- * zones. */
+/* Counts the client groups in each zone, and stores the counts in `out`, smallest zone first.
+ * Returns the number of zones, or max + 1 if there are more than `max`. */
 size_t rollout_count_client_groups_per_zone(const struct rollout_state *s,
                                             const struct rollout_census *c,
                                             struct rollout_client_group_counts *out, size_t max);
@@ -623,7 +636,7 @@ enum { ROLLOUT_BUILTIN_GATES = 2 };
  * each wave). */
 struct rollout_leader_state {
     size_t n_waves; /* number of started waves when the timers below were last reset */
-    int64_t bound;  /* the current wave's hash bound when the timers below were last reset */
+    int64_t bound;  /* at the last timer reset, the wave covered clients with a hash below this */
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
     int64_t census_ms, empty_ms, unregistered_ms;
     /* The sum of all regions' rollout_tracked_processes.rebakes at the previous step. When the sum
@@ -676,18 +689,23 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
 struct rollout_region_report {
     struct rollout_client_group_counts tally; /* tally.name is the region */
     int64_t revision;           /* revision of the report; 0 if there is none */
-    int64_t wave, bound;        /* the wave number and its hash bound at the time of the report */
-    /* Numbers of that region's client groups with the new values (`units`) and without them
-     * (`others`), when clients were last added to the wave. */
+    /* The rollout's progress when the report was made: the number of started waves, and the hash
+     * value below which the current wave's clients get the new values. */
+    int64_t wave, bound;
+    /* How many of the reporting region's client groups had the new values (`units`), and how many
+     * did not (`others`), when clients were last added to the wave. A client group is a set of
+     * clients that switch to the new values together. */
     int64_t units, others;
-    /* The next wave's clients in the reporting region all have hashes below this value. It is 0 if
-     * the wave matches no client there. */
+    /* Waves select clients by a hash of their labels. The clients that the next wave would select
+     * in the reporting region all have hashes below this value. It is 0 if the wave matches no
+     * client there. */
     int64_t goal;
     /* Narrows down which of that region's clients the next wave would cover. If NULL, the wave
      * covers all matching clients whose hash is below `goal`. */
     const struct rollout_selection *selection;
-    /* A client group in that region that the next wave must include, so that someone acknowledges
-     * the new values. Holds the group's hash bucket + 1, or 0 if none is needed. */
+    /* Identifies a group of clients in the reporting region that the next wave must include, so
+     * that the wave has a client that sends acknowledgements. The value is the group's hash bucket
+     * plus 1, or 0 if no such group is needed. */
     int64_t canary;
     enum rollout_verdict verdict;
     struct span why;

@@ -34,7 +34,8 @@ int64_t rollout_wave_fraction(const struct rollout_wave *w);
 
 /* ---- census.c ---- */
 
-/* A unit: the connected clients that share a hash bucket and so get new values together. */
+/* The connected clients whose labels hash to the same bucket, and which therefore get a rollout's
+ * new values together. Other code calls such a group a unit. */
 struct rollout_client_group {
     const struct rollout_client *first, *pending, *failed;
     struct rollout_client_bucket place;
@@ -67,16 +68,18 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
  * wave. */
 void rollout_start_tracking_wave_clients(struct rollout_state *s,
                                          const struct rollout_inputs *inputs, struct arena *arena);
-/* Fills in the counts that come from the tracked processes. Returns the number of client groups in
- * which a process has disappeared without a clean shutdown. */
+/* Adds to `counts` what is known from `r`, the client processes that the rollout watches for
+ * restarts and disconnects. Returns the number of client groups in which a process has disappeared
+ * without a clean shutdown. */
 int64_t rollout_count_tracked_processes(const struct rollout_tracked_processes *r,
                                         const struct rollout_census *c,
                                         struct rollout_counts *counts);
 
 /* ---- selection.c ---- */
 
-/* True if the wave selects this client. The client gets the new values only once the wave's hash
- * bound has also risen above its bucket, which this function does not check. */
+/* True if the client is one of those that the rollout wave will reach. It may not have the new
+ * values yet. That also requires its hash (bucket.bucket) to be below the wave's rising threshold
+ * in s->bounds, which this function does not check. */
 bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,
                                   struct rollout_client_bucket bucket);
 /* These two functions read and write the JSON fields "limits" and "picks". */
@@ -85,8 +88,9 @@ void rollout_encode_client_selection(struct jsonw *w, const struct rollout_selec
 
 /* ---- waves.c ---- */
 
-/* Selects the client groups of the next wave, and updates s->selection. Returns the hash bound that
- * includes all of them, or 0 if no client matches the wave. */
+/* Chooses the clients of the next wave, and updates s->selection. A wave covers clients whose hash
+ * is below a threshold. Returns the threshold that includes all chosen clients, or 0 if no client
+ * matches the wave. */
 int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct rollout_state *s,
                                          const struct rollout_census *c);
 /* Returns the hash value at which the current wave must pause for observation, or ROLLOUT_BOUND_ALL
@@ -95,8 +99,9 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 int64_t rollout_find_bucket_where_wave_must_pause(const struct rollout_plan *p,
                                                   const struct rollout_state *s,
                                                   const struct rollout_census *c);
-/* Returns how far the current wave's hash bound can rise without restarting too many instances of
- * one application at once. */
+/* A wave gives the new values to the clients whose label hash is below a threshold. Returns the
+ * highest threshold for the current wave that does not restart too many instances of one
+ * application at once. */
 int64_t rollout_max_bucket_within_restart_limit(const struct rollout_plan *p,
                                                 const struct rollout_state *s,
                                                 const struct rollout_census *c,

@@ -127,7 +127,8 @@ static struct sighting find_in_census(const struct rollout_census *c,
     return s;
 }
 
-/* Returns the index of the first process whose bucket is not below the given one. */
+/* Returns the index of the first process whose label hash is at least `bucket`. The list is sorted
+ * by that hash, so this finds where a client group's processes start. */
 static size_t first_of_unit(const struct rollout_tracked_processes *r, uint32_t bucket)
 {
     size_t low = 0;
@@ -364,9 +365,10 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
     return u.changed;
 }
 
-/* Updates the list of tracked client processes (the roster) after a wave has gained clients.
- * Processes that disappeared earlier are forgotten, because the gates have since passed or were
- * skipped. If the list cannot hold all processes, those of the newest wave have priority. */
+/* Updates the list of client processes that the rollout watches for restarts and disconnects. Call
+ * it after more clients have been given the new values. Processes that disappeared earlier are
+ * forgotten, because the rollout's health gates have since passed or were skipped. If the list
+ * cannot hold all processes, those of the newest wave have priority. */
 void rollout_start_tracking_wave_clients(struct rollout_state *s,
                                          const struct rollout_inputs *inputs, struct arena *arena)
 {
@@ -399,8 +401,9 @@ static void count_unit_once(int64_t *count, const struct rollout_process **last,
     *last = p;
 }
 
-/* True if a process that was healthy is no longer registered. A process that has yet to acknowledge
- * its first change is exempt: it is still starting, and has its own timeout. */
+/* True if a client process was once a healthy service instance, but is now missing from the service
+ * registry. A process that has neither restarted nor acknowledged the new values is exempt: it is
+ * still starting, and a separate timeout covers it. */
 static bool lacks_registration(const struct rollout_process *p, const struct rollout_client *c)
 {
     return p->flags & ROLLOUT_WAS_HEALTHY &&

@@ -144,8 +144,8 @@ void rollout_enter_phase(struct rollout_state *s, enum rollout_phase phase,
     log_event(s, event);
 }
 
-/* True if the stored reason for a hold should be replaced. Updates are rate-limited, because a
- * reason can contain a measurement that changes with every poll. */
+/* True if `why` should replace the stored explanation of why the rollout is on hold. Updates are
+ * rate-limited, because the text can contain a measurement that changes with every poll. */
 static bool reason_needs_update(const struct rollout_state *s, struct span why, int64_t wall_ms)
 {
     int64_t logged_ms = s->n_log ? s->log[s->n_log - 1].at_ms : 0;
@@ -173,7 +173,8 @@ static bool lacks_approval(const struct rollout *r)
            (int64_t)r->state.n_approvals < rollout_approvals_needed(&r->plan);
 }
 
-/* Without authentication, users have no names and every approval counts. */
+/* Adds the approval of user `by` to the rollout's state. Returns why it is refused, or NULL.
+ * Without authentication `by` is empty, so self-approvals and repeated approvals count too. */
 static const char *approve(const struct rollout *r, struct span by, struct rollout_state *s)
 {
     if (!lacks_approval(r))
@@ -215,10 +216,10 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
         log_event(next, event);
         if (paused)
             return "it is paused: resume it first";
-        /* A hold at the gate "write" means that the write of the rollout's next step was refused,
-         * which skipping cannot fix. The first skip request is still accepted, because it makes us
-         * check the guards again, and they may allow the step by now. Only a repeated request gets
-         * this error. */
+        /* The gate name "write" means that the rollout is on hold because the transaction for its
+         * next step was refused. Skipping ahead cannot override that. Accept the user's first skip
+         * request anyway, because it triggers a new check of the guards, which may allow the step
+         * by now. Refuse only a repeated request. */
         if (r->state.skip && next->phase == ROLLOUT_HELD && span_is(next->gate, "write"))
             return "its next step is refused, and that cannot be skipped: confman rollout status "
                    "shows the reason";

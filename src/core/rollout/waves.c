@@ -23,16 +23,17 @@ static bool is_region(const struct rollout_wave *w)
     return w->where && w->where->n == 1 && span_is(w->where->items->name, "region");
 }
 
-/* Returns how many of the `all` matching client groups a wave should include, given its count or
- * share. */
+/* Returns how many client groups the rollout wave should include: its fixed count, or else its
+ * percentage of `all`, rounded up. `all` is the number of groups that match the wave. */
 static int64_t planned_units(const struct rollout_wave *w, int64_t all)
 {
     return w->count ? w->count : (all * w->share + ROLLOUT_SHARE_SCALE - 1) / ROLLOUT_SHARE_SCALE;
 }
 
-/* Returns the hash bound that gives the next wave its planned number of client groups. The bound is
- * raised until it includes a client that sends acknowledgements, since other clients cannot confirm
- * that the new values work. */
+/* A rollout wave covers the client groups whose hash is below a threshold. Returns the threshold
+ * that gives the next wave its planned number of groups. It is raised until the wave includes a
+ * client that sends acknowledgements, since other clients cannot confirm that the new values
+ * work. */
 static int64_t bound_for_units(const struct rollout_plan *p, const struct rollout_state *s,
                                const struct rollout_census *c)
 {
@@ -100,9 +101,10 @@ static int64_t limit_for_units(const struct rollout_wave *w, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-/* Adds client groups to s->selection.picks until the next wave has its planned size. If none of
- * them sends acknowledgements, also adds the first group that does. A quarter of the array is
- * reserved for such extra groups. Returns false if a group did not fit. */
+/* Selects individual client groups for the next wave until it has its planned size, and lists them
+ * in s->selection.picks. If none of the wave's groups sends acknowledgements, also adds the first
+ * group that does, as a canary. A quarter of `picks` is reserved for canaries. Returns false if a
+ * group did not fit. */
 static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
                        const struct rollout_census *c)
 {
@@ -127,9 +129,10 @@ static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
     return fits;
 }
 
-/* Selects the client groups of the next wave. First it widens the wave's hash range as far as
- * possible without exceeding `limit`, or the planned size in any environment. If an environment
- * needs more groups, they are then listed individually. Returns false if that list is full. */
+/* Selects the client groups for a rollout's next wave. The wave takes all matching groups whose
+ * hash is below a threshold. That threshold is raised as far as possible, without passing `limit`
+ * or exceeding the wave's planned size in any environment. Environments that are still short get
+ * further groups, which are listed one by one. Returns false if that list is full. */
 static bool select_units(const struct rollout_wave *w, struct rollout_state *s,
                          const struct rollout_census *c, int64_t limit)
 {
@@ -158,8 +161,9 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     if (!c->limits || w->flags || rollout_wave_targets_all_clients(w) || (!w->count && !w->share) ||
         !count_matching_units(c, s->n_waves))
         return lowest_bound(p, s, c);
-    /* If the wave has no limit yet, start the limit at the wave's current bound. Clients below that
-     * bound already have the new values, and a lower limit would take them away. */
+    /* Clients whose hash is below s->bounds already have the new values. x->limits caps the hashes
+     * that the wave selects. If the wave has no cap yet, start it at that bound, because a lower
+     * cap would take the new values away from some clients. */
     if (!(x->limited >> s->n_waves & 1))
         x->limits[s->n_waves] = s->bounds[s->n_waves];
     size_t n_picks = x->n_picks;
@@ -218,9 +222,9 @@ int64_t rollout_find_bucket_where_wave_must_pause(const struct rollout_plan *p,
         for (size_t i = 0; i + 1 < s->n_waves; i++) {
             const struct rollout_wave *w = &p->waves[i];
             int64_t want = planned_units(w, count_matching_units(&one, i));
-            /* Pause when this environment reaches the planned size of the earlier wave i. If that
-             * wave has no size or matches none of the environment's clients, pause after one client
-             * group. */
+            /* Keep this environment from skipping the earlier wave i: pause once as many of its
+             * clients have the new values as that wave planned. If that wave has no size, or
+             * matches none of these clients, pause after one client group. */
             int64_t bound = want && count_matching_units(&one, i)
                                 ? bound_to_reach(s, &one, UINT64_C(1) << i, want)
                                 : bound_to_reach(s, &one, UINT64_MAX, 1);
@@ -233,7 +237,8 @@ int64_t rollout_find_bucket_where_wave_must_pause(const struct rollout_plan *p,
 
 struct application {
     int64_t units, down;
-    /* Hash bucket + 1 of the client group counted last, so that each group is counted once. */
+    /* Identify the group of clients that was last counted in `units` and in `down`, so that a group
+     * with several clients counts once. Each is the group's hash bucket plus 1. */
     int64_t last, last_down;
 };
 
@@ -388,9 +393,9 @@ static bool groups_by(const struct rollout_plan *p, const char *label)
     return false;
 }
 
-/* True if the plan groups clients by labels other than "client", and the client `x` has none of
- * those labels. Only the client's hash is available here, not its labels. So compare it with the
- * hash of a client that has the same name and no other labels. */
+/* True if the rollout assigns clients to waves by labels, such as "zone", and the client `x` has
+ * none of them apart from its name (the label "client"). Only the hash of the client's labels is
+ * available here. So this tests whether the name alone gives the same hash. */
 static bool lacks_unit_labels(const struct rollout_plan *p, const struct rollout_client *x,
                               struct arena *arena)
 {
@@ -461,9 +466,10 @@ static const char *add_for_configs(struct wave_builder *x)
     return NULL;
 }
 
-/* In a rollout that a guard requires, flags must start with a small wave too. If the plan's first
- * wave applies only to configs, this adds one for flags, with the same share but at most 1%.
- * Nothing is added if the next flag wave (`next_share`) is already that small. */
+/* Makes sure that flags start with a small wave if a guard requires the rollout. This is needed
+ * when the plan's first wave applies only to configs. Adds a flag wave with the same percentage,
+ * but at most 1%. Adds nothing if `next_share`, the size of the next flag wave, is already that
+ * small. */
 static void replace_first_wave(struct wave_builder *x, int64_t next_share)
 {
     if (!x->asked->guarded || !x->asked->n_waves)
@@ -475,8 +481,9 @@ static void replace_first_wave(struct wave_builder *x, int64_t next_share)
         add_wave(x, (struct rollout_wave){ .share = share });
 }
 
-/* Adds the waves for flags. If the plan also changes configs, a wave's "where" and "each" filters
- * select client applications and are not applied to the users of flags. */
+/* Adds the waves that roll out feature flags to end users. If the rollout also changes configs, it
+ * skips the requested waves that have a "where" or "each" filter, because those filters then
+ * describe client applications, not end users. */
 static const char *add_for_flags(struct wave_builder *x)
 {
     static const int64_t percents[] = { 1, 10, 50 };

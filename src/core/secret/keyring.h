@@ -49,7 +49,8 @@ int64_t keyring_next_version(int64_t last, int64_t failover_epoch);
 /* Returns a fingerprint of one version of a transit key. It stays the same if the version is
  * re-encrypted with another root key. */
 uint64_t keyring_key_fingerprint(const struct secret_key *k);
-/* True if `marker`, the value of an entry below KEYRING_DELETED, lists the fingerprint. */
+/* True if `marker`, the stored record of a transit key's deletion (KEYRING_DELETED), lists the key
+ * version with this fingerprint. */
 bool keyring_deletion_marker_lists_fingerprint(struct span marker, uint64_t fingerprint);
 /* True if `marker` lists the fingerprint of at least one of `keys`. */
 bool keyring_deletion_marker_lists_any_key(struct span marker, const struct secret_keys *keys);
@@ -61,11 +62,13 @@ struct keyring_loss {
     /* An archive entry below KEYRING_NEW, with the encryption keys that only the losing ring
      * has. */
     struct keyring_entry keep;
-    bool only_keys; /* archiving `keep` preserves everything, so no conflict is reported */
+    /* true if only the encryption keys in `keep` would be lost, so no conflict is reported */
+    bool only_keys;
 };
-/* Computes what is lost when `won` replaces `lost` as the value of the key ring at `ring_key`.
- * `won` is empty if the ring has no value afterwards, and `deleted` is true if a deletion caused
- * that. Nothing is kept of a deleted transit key, because it was destroyed on purpose. */
+/* Finds the encryption keys that would be lost when a conflict between regions replaces the key
+ * ring `lost` with `won`. `ring_key` is the ring's path in the store. `won` is empty if the ring no
+ * longer exists afterwards, and `deleted` is true if a deletion caused that. The result is empty
+ * for a deleted transit key, because it was destroyed on purpose. */
 struct keyring_loss keyring_find_keys_lost_in_conflict(struct span ring_key, struct span lost,
                                                        struct span won, bool deleted,
                                                        struct arena *arena);

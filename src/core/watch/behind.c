@@ -331,7 +331,9 @@ static void read_large_revision(struct watch_hub *hub, struct run *r, const stru
     r->next++;
 }
 
-/* Reads complete revisions for a set of watchers, up to its limit for one step. */
+/* Reads the next stretch of history for the lagging watchers in `r`, and puts their events into
+ * `news`. It covers at most r->look changes, and stops at the end of a revision. A larger revision
+ * is left to read_large_revision. */
 static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
                       struct arena *arena, struct watch_news *news)
 {

@@ -10,13 +10,17 @@ struct run {
     struct entry *first; /* circular list of the watchers; NULL if this struct is unused */
     int64_t next;
     size_t look; /* history entries per step; fewer if each matches many watchers */
-    /* State for reading a revision that is too large for one step. No watcher joins this set until
-     * the revision is delivered. */
-    /* the matches so far; NULL unless a large revision is being read */
+    /* The following fields are used while a revision with very many changes is read over several
+     * steps. No watcher is added to this group until that revision has been delivered. */
+    /* Collects the watchers' events while a revision is read over several steps; otherwise NULL. */
     struct watch_matcher *match;
     struct kv_cursor cursor; /* where to continue reading */
-    int64_t compact;    /* the store's compact revision when reading the large revision began */
-    struct arena arena; /* freed one step after the revision's events are delivered */
+    /* The store's compaction revision when `cursor` began to read a revision that is too large for
+     * one step. */
+    int64_t compact;
+    /* Memory for reading a revision that is too large for one catch-up step. It is freed in the
+     * step after that revision's events are delivered. */
+    struct arena arena;
 };
 
 enum { RUNS = 4 };

@@ -42,8 +42,8 @@ struct x509_cert_info {
     struct span uri, serial; /* serial is lower-case hexadecimal */
     int64_t from_s, until_s;
 };
-/* Parses the first certificate of the chain. Unless `signers` is empty, one of the CA certificates
- * in it must have signed that certificate. */
+/* Parses the first certificate of `chain`. If `signers` is not empty, the certificate must be
+ * signed by one of the CA certificates in `signers`. */
 bool x509_parse_cert(struct span chain, struct span signers, struct arena *arena,
                      struct x509_cert_info *out);
 

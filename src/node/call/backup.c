@@ -126,8 +126,9 @@ static void scan_done(struct job *job)
     }
 }
 
-/* A leader may be stalled or deposed without knowing it. Its old state must not become the newest
- * backup, so a backup begins only after a read barrier. */
+/* Starts the pending backup once a read index confirms that this member's state is current. A
+ * leader may be stalled or deposed without knowing it, and its old state must not become the newest
+ * backup. */
 static bool begin_when_current(struct node *n)
 {
     struct backups *b = n->state.serve->backups;

@@ -210,10 +210,12 @@ void call_prepare_rest(struct call *call);
 /* Validates a REST write and may rewrite its request. Returns false if the call has been answered
  * instead (a refusal or a dry run). */
 bool call_validate_write(struct call *call);
-/* Validates a raw write before it is proposed. It checks what the state machine cannot: access to
- * the server's own records, prerequisites of flags, and guards (ERR_GUARD_RAW). A refusal is
- * written to the audit log. If a concurrent write could invalidate these checks, `*fence` is set to
- * extra compares that must be proposed with the write. They are valid for this loop iteration. */
+/* Validates a raw write, which changes store keys directly as an etcd Put does, before it is
+ * proposed. It checks what the state machine cannot: access to the server's own records,
+ * prerequisites of flags, and guards (ERR_GUARD_RAW). A refusal is written to the audit log.
+ *
+ * If a concurrent write could invalidate these checks, `*fence` is set to extra compares that must
+ * be proposed with the write. They are valid for this event loop iteration. */
 enum err call_check_raw_write(struct call *call, const struct request *r,
                               const struct request_fence **fence) MUST_CHECK;
 /* Marks a call that may stay open indefinitely, so that it is ended when the node stops. */

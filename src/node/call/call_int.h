@@ -411,8 +411,9 @@ enum err call_apply_read_consistency_level(struct call *call, struct request *r)
 /* Retries a write whose validation rules changed before it was applied. Returns true if it handled
  * the reply. */
 bool call_retry_if_stale(struct call *call, const struct reply *reply);
-/* If a raw write failed because a concurrent write invalidated its guard check, checks and proposes
- * it again. Returns true if it handled the reply. */
+/* A direct key-value write, such as an etcd Put, is checked against the guards before it is
+ * proposed. If it then failed because a concurrent write made that check outdated, this checks and
+ * proposes it again. Returns true if it handled the reply. */
 bool call_retry_raw_write(struct call *call, const struct reply *reply);
 
 /* ---- call_gateway.c: the JSON gateway ---- */

@@ -57,8 +57,8 @@ static bool is_sending_body(const struct call *call)
     return call->begun && !call->method && !rest_is_event_stream(call->rest);
 }
 
-/* It is safe to end calls while iterating over the list, because an ended call stays in the list
- * until the end of the event loop iteration. */
+/* Ends every call that could still read the store. Iterating over the list meanwhile is safe,
+ * because an ended call stays in it until the end of the event loop iteration. */
 void call_abort_all(struct node *n)
 {
     for (size_t i = 0; i < n->state.serve->calls.n; i++) {

@@ -47,7 +47,8 @@ static void hold_next_message(struct held_messages *held, struct span message)
         call_refuse(&held->request, ERR_BODY_TOO_LARGE);
 }
 
-/* Ends the wait, and returns the messages with their length prefixes. */
+/* Returns the gRPC messages that were buffered while the call waited for a read index, each with a
+ * length prefix. Detaches the waiting request from the call. */
 static struct span take_held_messages(struct call_request *request)
 {
     struct span all =
@@ -184,7 +185,8 @@ static bool reads_state(const struct request *r)
 static bool store_is_ready(const struct call *call, const struct request *r)
 {
     const struct node *n = call->node;
-    /* Unsealing is the only action on the seal route with the type REQUEST_AUTH_STATUS. */
+    /* Detect an unseal request. It has no request type of its own, but no other action on the seal
+     * route uses REQUEST_AUTH_STATUS. */
     if (r->type == REQUEST_AUTH_STATUS && call->rest && call->rest->route == ROUTE_SEAL_ACTION)
         return call_can_unseal(n);
     if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
@@ -360,14 +362,16 @@ void call_renew_lease(struct call *call, int64_t lease)
         forward_await_read_index(n, &call->waiter, lease);
 }
 
-/* True if the client chose the keys and leases of the request itself. */
+/* True if the request accesses the store directly, through etcd's API or /v1/keys. On other routes,
+ * the server chooses the store keys and leases. */
 static bool is_raw(const struct call *call)
 {
     return !call->rest || rest_is_raw_kv_request(call->rest);
 }
 
-/* Starts a write of etcd's Lock or Election service. The state machine authorizes the keys that it
- * writes, but this member decides whether a new contender may read the keys of the others. */
+/* Starts a write of etcd's Lock or Election service. Write permissions are checked when the request
+ * is applied. But a client that joins the queue also reads the other waiters' keys, and this member
+ * checks that permission itself. */
 static void store_lock(struct call *call, const struct request *r, struct span message,
                        bool may_catch_up)
 {

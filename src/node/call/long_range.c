@@ -184,7 +184,8 @@ static bool scan_step(struct long_range *x, enum err *e)
     CHECK(!x->found && x->at < x->n_parts);
     struct range_part *p = &x->parts[x->at];
     bool more = kv_range_cursor_step(p->work, READING_STEP_KEYS);
-    /* Do not measure yet. Which pairs are within the range's limit is known only after sorting. */
+    /* Do not add up the response's size yet. Which key-value pairs fall within the request's limit
+     * is known only after sorting. */
     if (more && p->measured > kv_range_cursor_result(p->work)->n)
         return true;
     more = measure(x, p, e) || more;

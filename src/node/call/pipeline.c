@@ -146,9 +146,9 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     }
     request->stage = CALL_AT_BARRIER;
     request->barrier = consistency;
-    /* Set how long the wait for the read index may last if the leader is slow but reachable. An
-     * ordinary read, whose timeout is below CALL_CONFIRM_MS, gets no extension and uses possibly
-     * stale data instead. Other requests may wait up to CALL_SLOW_LEADER_MS. */
+    /* Set the deadline for getting a read index from a leader that is slow but reachable. An
+     * ordinary read waits only for patience_ms, which is below CALL_CONFIRM_MS, and then uses
+     * possibly stale data. Other requests may wait up to CALL_SLOW_LEADER_MS. */
     request->barrier_limit_ms =
         loop_now_ms(n->loop) + (patience_ms < CALL_CONFIRM_MS ? patience_ms : CALL_SLOW_LEADER_MS);
     if (consistency == CALL_AVAILABLE)
@@ -173,12 +173,12 @@ static enum err authorize(struct call_request *request)
     return e;
 }
 
-/* True if the request counts against the rate limit of the item's prefix.
+/* True if the request counts against the rate limit of the prefix that contains item.key.
  *
- * Resources of type CALL_ANYONE and CALL_USER have not been authorized at this point. They count
- * only if the caller has some permission under the key, because otherwise anyone could use up
- * another team's limit. A request with credential_optional always counts, because its protocol has
- * authorized it already. */
+ * If item.verb is CALL_ANYONE or CALL_USER, no permission on the key has been checked. The request
+ * then counts only if the caller has some permission under the key, because otherwise anyone could
+ * use up another team's limit. If request->credential_optional is set, it always counts, because
+ * its API has done its own authorization. */
 static bool counts_against_prefix(const struct call_request *request, struct call_resource item)
 {
     struct node *n = request->call->node;
@@ -256,7 +256,9 @@ static void advance(struct call_request *request)
                           request->writes ? CALL_CONFIRM_MS : CALL_CATCH_UP_MS))
             return;
         e = authorize(request);
-        /* A write that did not wait for a read index may have missed a recent grant. */
+        /* Before denying a write, wait for a read index unless it already has one. The caller may
+         * have just been granted the permission, in an entry that this member has not applied
+         * yet. */
         if (e == ERR_PERMISSION_DENIED && request->writes &&
             !call_pass_or_await_read_barrier(request, CALL_AVAILABLE))
             return;
@@ -352,9 +354,9 @@ static enum err propose(struct call *call, const struct request *r)
         return ERR_OK;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
         call_await_physical_compaction(call);
-    /* `fence` holds the compares that fail if the guard check has become outdated. Attach it only
-     * now that the write is known to stay in this region, because its revisions would mean nothing
-     * in another region. */
+    /* `fence` holds compares that fail the write if the data that the guards checked has changed
+     * since. They use this region's revision numbers, which mean nothing elsewhere. So attach them
+     * only now that the write is known not to be forwarded to another region. */
     if (fence) {
         fenced = *r;
         fenced.fence = fence;

@@ -156,7 +156,9 @@ struct call_request {
     /* The authentication error that was ignored because credential_optional is set. */
     enum err credential_error;
     bool timed_out;       /* The time limit of the last call_suspend has passed. */
-    int64_t barrier_limit_ms; /* The latest loop time at which a CALL_AVAILABLE barrier gives up. */
+    /* The time at which a request with CALL_AVAILABLE consistency stops waiting for a read index,
+     * at the latest. */
+    int64_t barrier_limit_ms;
     bool barrier_skipped; /* True if a CALL_AVAILABLE request gave up waiting for a read index. */
     unsigned conflicts;   /* Number of commit attempts whose compares have failed. */
 
@@ -242,8 +244,9 @@ enum err call_rate_limit_forwarded_request(struct call *call) MUST_CHECK;
 /* Counts a login against the rate limit of the user whose credential it has just verified, unless
  * the request was admitted as that user. Fails with ERR_RATE_LIMITED. */
 enum err call_rate_limit_login(struct call_request *request, struct span user) MUST_CHECK;
-/* With --rate-limit-streams, counts the request that opens a stream against the rate limits of its
- * author and its key. Fails with ERR_RATE_LIMITED. */
+/* If --rate-limit-streams is set, counts the opening of a stream against the rate limits of the
+ * calling user (r->author) and of the key prefixes that `r` accesses. Fails with
+ * ERR_RATE_LIMITED. */
 enum err call_admit_stream(struct call *call, const struct request *r) MUST_CHECK;
 /* Counts a request that has no call, such as a DNS query, against a user's rate limit. Returns
  * false if the request exceeds the limit. */

@@ -1,9 +1,9 @@
 /* regional: hooks through which a call interacts with other regions. node/routing implements them.
  *
- * The hooks `head`, `rest`, `message`, `local_read`, `may_subscribe`, `may_stream` and `moved` are
- * called even if this member knows of no regions. The member may be lagging, and not yet know that
- * its cluster has become a region. The other hooks require that a region table exists or that
- * call->regional is set. */
+ * Most hooks are called only if this member has a list of regions (the region table), or if
+ * call->regional is set. But a lagging member may not know yet that its cluster has joined other
+ * regions. So these hooks are called in any case: `head`, `rest`, `message`, `local_read`,
+ * `may_subscribe`, `may_stream` and `moved`. */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
@@ -46,8 +46,8 @@ struct regional_hooks {
     /* Called when a write failed with `e` as it was applied. Handles the case that the home region
      * of the write's keys has changed meanwhile. */
     bool (*moved)(struct call *call, enum err e);
-    /* Forwards a write made during a login to the home region. The reply arrives later through
-     * call->waiter. */
+    /* Forwards the write `r`, which a login needs to make, to the home region of its keys. The
+     * reply arrives later through call->waiter. */
     bool (*delegate)(struct call *call, const struct request *r);
     /* Called before this region plans a write to confman's own data. Delays the call until this
      * region has every write that the home region has acknowledged, and then calls go_on. Rejects

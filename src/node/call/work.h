@@ -21,8 +21,8 @@ struct work_ops {
     /* Protocol handlers that use call_authenticate_and_decode_http: decodes call->http, and submits
      * or answers the request. */
     void (*decode)(struct call *call);
-    /* Protocol handlers only: authentication has finished, successfully or not, so input can be
-     * processed. */
+    /* Called when authentication has finished, successfully or not, so that the call's input can
+     * now be processed. Only protocol handlers set this callback. */
     void (*known)(struct call *call);
     /* The read index has been applied locally, or the wait failed with e. */
     void (*read)(struct call *call, enum err e);

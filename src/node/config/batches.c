@@ -141,9 +141,9 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     if (out.kind != OUTCOME_WRITES)
         return rejection_text(n, &out);
     struct kv_op *ops = ARENA_ARRAY(&n->turn, struct kv_op, r->txn.n_success + 2);
-    /* Insert the two bookkeeping operations after the changes. If the transaction ends with a put
-     * of the fence key, which orders guarded writes (core/config/fence.c), that put must stay
-     * last. */
+    /* After the changes, insert the two operations that record the batch's progress. The
+     * transaction may end with a put of "confman/fence", the key by which guarded writes detect
+     * concurrent ones (core/config/fence.c). That put must stay last. */
     size_t changes = r->txn.n_success - machine_puts_fence(r);
     memcpy(ops, r->txn.success, changes * sizeof(*ops));
     memcpy(ops + changes, bookkeeping, 2 * sizeof(*ops));
@@ -221,7 +221,8 @@ static void on_step_reply(struct waiter *t, const struct reply *reply)
 
 static const struct waiter_ops flight_ops = { .replied = on_step_reply };
 
-/* Proposes the batch's next step. Returns false if the batch can make no progress now. */
+/* Proposes the next transaction of a batch, which is a bulk write split into several transactions.
+ * Returns false if the batch can make no progress now. */
 static bool propose_step(struct node *n, struct running *r, struct flight *f)
 {
     const struct kv_version *next;

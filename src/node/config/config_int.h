@@ -60,7 +60,9 @@ struct pace {
      * counts the bulk writes' own requests. `others` is the count of all other requests when it was
      * last sampled. */
     uint64_t own, others;
-    int64_t busy_ms; /* other clients count as active until this time */
+    /* Bulk writes, such as large imports, slow down while other clients send requests. Those
+     * clients count as active until this time. */
+    int64_t busy_ms;
 };
 
 struct config {

@@ -159,8 +159,8 @@ static void respond_with_large_list(struct call_request *request)
 }
 
 /* Starts to answer a query whose response is large enough to be encoded on the worker thread. The
- * request's `run` callback is replaced, so that a blocking query that waits for the thread does not
- * go back to waiting for a catalog change. */
+ * request may be suspended meanwhile, and resumes in its `run` callback. That callback is replaced,
+ * because the usual one could make a blocking query wait for another catalog change. */
 static void begin_large_list(struct consul_query *q, uint64_t index)
 {
     static const struct call_ops ops = { .run = respond_with_large_list };

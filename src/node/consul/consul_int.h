@@ -174,7 +174,9 @@ struct consul_session_checks {
 };
 
 struct consul_api {
-    struct prng prng; /* jitter for wait times, and the choice of event slots */
+    /* Random numbers, for the jitter of blocking queries and for choosing the key that stores a new
+     * user event. */
+    struct prng prng;
     struct consul_blocking_queries waits;
     struct response_cache shares;
     /* Cache of the large catalog responses that a worker thread has encoded. An outdated response
@@ -191,7 +193,8 @@ struct consul_api {
     struct consul_session_checks session_checks;
 };
 
-/* Returns the catalog as the caller may see it, without the cluster's members. */
+/* Returns a view of the catalog that is filtered by the caller's permissions. The view's list of
+ * cluster members is left unset. */
 struct consul_view consul_catalog_view_for_caller(struct consul_query *q, const struct catalog *c);
 /* Encodes the part of the catalog that the caller may read. `body` must be open. */
 void consul_encode_catalog_response(struct consul_query *q, const struct catalog *c,

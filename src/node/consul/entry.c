@@ -80,7 +80,8 @@ static bool may_remove_node(struct call *call)
 
 static void next_stage(struct call *call, enum err e);
 
-/* Writes an instance with n checks. A NULL record keeps the stored record. */
+/* Writes the service instance `id` to the catalog, with the first `n` health checks collected for
+ * this request. If `record` is NULL, the instance keeps its stored definition. */
 static void put(struct call *call, struct span id, const struct catalog_record *record, size_t n,
                 registry_revise *revise)
 {
@@ -279,9 +280,9 @@ static bool put_check(struct call *call)
 /* True if this request may change the address of instance `i` to `address`, the new address of its
  * Consul node. The caller needs write permission on the instance.
  *
- * A concurrent request may have set the node's address instead of this one. Its user then needs the
- * permission too. We check that here, because the instance may not have existed when that request
- * was authorized. */
+ * If `address` was set by a concurrent request, the user who sent that request needs the permission
+ * too. We check that here, because the instance may not have existed when that request was
+ * authorized. */
 static bool may_follow(struct call *call, const struct catalog_instance *i, struct span address)
 {
     const struct consul_query *q = consul_of(call);
@@ -318,14 +319,16 @@ static enum err follow_node(struct call *call, const struct catalog_instance *st
     return ERR_OK;
 }
 
-/* An instance that was deregistered meanwhile needs no new address. */
+/* Called after updating an instance to its Consul node's new address. "Not found" counts as
+ * success, because an instance that was deregistered meanwhile needs no address. */
 static void on_followed(struct call *call, enum err e)
 {
     next_stage(call, e == ERR_INSTANCE_NOT_FOUND ? ERR_OK : e);
 }
 
-/* Updates the next instance that still has its node's old address. The search resumes where it
- * stopped and wraps around, since the list may change. */
+/* After a Consul node's address has changed, starts a write for the next of its service instances
+ * that still has the old address. Returns false if none is left. The search resumes where it
+ * stopped and wraps around, because the list of instances may change between writes. */
 static bool put_follower(struct call *call)
 {
     const struct catalog_agent *a = agent_of(call);

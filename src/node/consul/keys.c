@@ -81,8 +81,8 @@ static bool any_key_is_newer(const struct consul_query *q)
 bool consul_query_keys_may_have_changed(const struct consul_query *q)
 {
     if (q->call.op == CONSUL_EVENT_LIST)
-        /* This function does not examine user events. Return true, so that a query for events runs
-         * again and reads the list itself. */
+        /* A blocking query on /v1/event/list is always assumed to have changed. It then runs again
+         * and checks the list of events itself. */
         return true;
     struct node *n = q->owner->node;
     struct span place = store_key_of(q);

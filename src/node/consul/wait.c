@@ -12,7 +12,9 @@ struct consul_topic {
     size_t tree;      /* 1 + the length of the watched key prefix; 0 for other kinds of topics */
     int64_t revision; /* revision of the last change under the prefix; 0 if unknown */
     struct consul_query *first, *last;
-    struct consul_query *at; /* the next query to check while waking this topic */
+    /* While the blocking queries in this list are being woken, the next one to check for a changed
+     * result. */
+    struct consul_query *at;
     struct consul_topic *next_due;
     bool due;
 };
@@ -297,7 +299,8 @@ void consul_wake_queries_on_acl_change(struct node *n)
     }
 }
 
-/* Checks the topic's next query and resumes it if needed. Returns false if none is left. */
+/* `t` lists the blocking queries that wait on the same data. Checks the next one, and resumes it if
+ * its result has changed or it has timed out. Returns false if none is left. */
 static bool wake_one(struct consul_topic *t)
 {
     struct consul_query *q = t->at;

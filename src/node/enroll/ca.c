@@ -274,7 +274,8 @@ enum err enroll_get_status(struct enroll_call *c)
 struct new_ca {
     struct enroll_ca record;
     struct span key;
-    struct span sample; /* a member certificate signed by the new CA */
+    /* a trial member certificate, used to test that the new CA's chain verifies */
+    struct span sample;
 };
 
 /* Lists the hosts that need certificates, as far as this member knows them. It does not know the

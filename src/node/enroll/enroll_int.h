@@ -145,8 +145,8 @@ enum err enroll_check_region_token(struct enroll_call *c) MUST_CHECK;
  * be empty. */
 enum err enroll_check_new_region(struct enroll_call *c, struct span name,
                                  struct span peer) MUST_CHECK;
-/* Decodes the record that allows a new region to join, even if it has expired. Returns false for
- * any other kind of record. */
+/* Decodes a stored pending join, even an expired one. Returns false if it is malformed, or is for a
+ * new member of this cluster rather than for a new region. */
 bool enroll_decode_pending_region_join(const struct kv_version *v, struct enroll_pending_join *out);
 /* True while this region has a pending proposal to add a region with this address to the region
  * table. */

@@ -164,8 +164,9 @@ static bool report(struct renewal *r, int64_t until_s)
 }
 
 /* Clears the store key in which this member reports its certificate, so that a CA rotation cannot
- * finish until the member reports again. The key is emptied and not deleted, because a region
- * without any such key counts as not yet added. */
+ * finish until the member reports again. The key is set to an empty value instead of being deleted.
+ * If no member of this region had such a key, the region would be treated as not having joined
+ * yet. */
 static void withdraw_report(struct node *n)
 {
     struct txn t = { .arena = &n->turn };

@@ -83,8 +83,8 @@ static void run(struct call_request *request)
         respond(c, e);
 }
 
-/* The write has the server's own permissions, because a joining machine has none. The audit log
- * still names the caller. */
+/* Commits `t` and then responds to the call. The write runs with the server's own permissions,
+ * because a joining machine has none. The audit log still names the caller. */
 enum err enroll_commit_and_respond(struct enroll_call *c, const struct txn *t)
 {
     struct request r = txn_to_request(t, true);

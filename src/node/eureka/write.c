@@ -64,10 +64,10 @@ static int64_t claim_revision(const struct catalog_service *s, struct span vip, 
     return oldest;
 }
 
-/* True if this registration has lost a race for one of its VIP addresses (Eureka's virtual host
- * names), and sets q->why in that case. It has lost if another service registered the address
- * first, and the caller has no permission to register that service. The transaction cannot detect
- * this race with a compare, because a VIP address has no key in the store. */
+/* True if another service concurrently registered one of this instance's VIP addresses (Eureka's
+ * virtual host names) first, and the caller has no permission to register that service. Sets q->why
+ * in that case. A transaction compare cannot detect this race, because a VIP address has no key in
+ * the store. */
 static bool lost_claim(struct eureka_query *q)
 {
     struct node *n = q->owner->node;

@@ -26,8 +26,8 @@ struct heartbeats {
     /* A new leader asks each member how long ago it received each TTL check's last heartbeat. These
      * fields identify the request that this member is answering. */
     uint64_t requester, question; /* the leader's ID (0 if none asked), and the request ID */
-    /* This member sends its heartbeat ages to the leader in pages. This is the position in the
-     * catalog at which the next page starts. */
+    /* This member tells a new leader how long ago it received each TTL check's last heartbeat. The
+     * reply is sent in pages, and this is the catalog position at which the next page starts. */
     struct buf told;
     /* State while this member leads. */
     enum heartbeat_phase phase;

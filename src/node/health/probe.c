@@ -218,9 +218,9 @@ static void dial_redirect(void *context)
 {
     struct probe *p = context;
     const char *why = probe_resolve_target(p);
-    /* The redirect's destination is part of a response, so hide it if the check's output may not
-     * quote responses (`status_only`). At this point `status_only` applies to the destination if
-     * its address was resolved, and otherwise to the host that sent the redirect. */
+    /* If `status_only` is set, the check's output must not quote responses, so hide the redirect's
+     * destination too. That flag is decided per address. Here it is the destination's flag if its
+     * address was resolved, and otherwise that of the host that sent the redirect. */
     struct span to = p->words.status_only ? SPAN("another address") : p->target.authority;
     if (p->resolving)
         loop_timer_set(p->node->loop, &p->lookup,

@@ -22,8 +22,8 @@ enum {
     PROBERS_HIDDEN_MS = 60000,
     /* Retry delay when too many probes are running or a DNS lookup is pending. */
     PROBERS_RETRY_MS = 1000,
-    /* When a member's address changes, its instances are moved to the new address this many at a
-     * time. */
+    /* When a member's IP address changes, the service instances registered on its host are moved to
+     * the new address, at most this many at a time. */
     PROBERS_MOVES_MAX = 100,
 };
 

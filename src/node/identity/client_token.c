@@ -184,8 +184,8 @@ client_token_get_original_login_credential(struct node *n, const struct bearer_t
 {
     struct bearer_token first = *vault_token;
     find_first_ancestor(n, &first);
-    /* Infer the credential of a token from before cluster version 10, in case the leader's periodic
-     * scan has not recorded it yet. */
+    /* Tokens from before cluster version 10 do not record which credential was used to log in. The
+     * leader fills that in periodically, but may not have reached this token, so infer it here. */
     infer_origin(n, &first);
     if (first.origin.kind == BEARER_ORIGIN_KEY && !first.origin.id.len)
         first.origin.id = credential_get_account_key_id(n, &first);

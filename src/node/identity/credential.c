@@ -56,8 +56,8 @@ static struct bearer_origin session_origin(struct call *call, struct span token)
     o.kind = simple ? BEARER_ORIGIN_SESSION : BEARER_ORIGIN_JWT;
     o.id = span_of(hash, TOKEN_HASH);
     o.ends_ms = login_token_expiry_ms(n, token);
-    /* Our own JWTs can look like OIDC tokens, for which login_token_expiry_ms adds OIDC_SKEW_S to
-     * allow for the issuer's clock. Our own tokens get no such allowance. */
+    /* login_token_expiry_ms adds OIDC_SKEW_S to any token that looks like an OIDC JWT, to allow for
+     * the issuer's clock. Subtract it again if confman issued the JWT itself. */
     if (ours && !simple && oidc_token_looks_like_jwt(n, token))
         o.ends_ms -= OIDC_SKEW_S * 1000;
     o.ends_ms = bearer_sooner(o.ends_ms, token_revocation_time_ms(n, hash));
@@ -198,9 +198,9 @@ static int64_t vault_token_end_ms(struct node *n, struct span key)
     return end_ms;
 }
 
-/* Encodes a struct bearer_origin that identifies the caller's credential, so that it can later be
- * checked for revocation. Its ends_ms is the time after which that check no longer works, because
- * the cluster forgets or refuses an expired credential. */
+/* Encodes a reference to the caller's credential (a struct bearer_origin), with which the server
+ * can later check whether the credential was revoked. That check works only until the reference's
+ * ends_ms, because the cluster forgets or refuses an expired credential. */
 struct span credential_encode_non_secret_reference(struct call *call)
 {
     struct node *n = call->node;
@@ -212,7 +212,9 @@ struct span credential_encode_non_secret_reference(struct call *call)
     struct bearer_token t = { .user = principal_name(c->who),
                               .origin = credential_make_token_origin_from_caller(call, c->said) };
     if (!c->who)
-        t.origin.password = SPAN_NONE; /* A new password does not revoke a certificate. */
+        /* The caller used a client certificate. Do not tie the credential to the user's password,
+         * because changing the password must not revoke it. */
+        t.origin.password = SPAN_NONE;
     else if (t.origin.kind == BEARER_ORIGIN_TOKEN)
         t.origin.ends_ms = vault_token_end_ms(n, t.origin.id);
     else

@@ -223,8 +223,8 @@ void login_hash_secret(struct span secret, uint8_t hash[BEARER_HASH]);
 
 /* Returns the user that the connection itself authenticates, as by a certificate; may be empty. */
 struct span login_connection_user(const struct call *call);
-/* Sets the identity of a caller that the API has authenticated itself. If already_authorized is
- * set, the API has also authorized the request, so the user's roles are not checked. */
+/* Sets the caller's user name, for an API that does its own authentication. If `granted` is set,
+ * that API has also authorized the request, so the user's roles are not checked. */
 void login_set_identity(struct call *call, struct span name, bool granted);
 /* Starts checking `password` against the bcrypt `hash`, which may be empty. This is for APIs that
  * store their own users. The result goes to call->caller.err. To have a successful check cached,
@@ -235,8 +235,8 @@ enum err login_check_password_hash(struct call *call, struct span user, struct s
 /* Starts checking a user's password, and calls the callback caller_ops.known when done. Fails with
  * ERR_LOGINS_FULL. */
 enum err login_check_password(struct call *call, struct span user, struct span password) MUST_CHECK;
-/* Returns the time at which the token expires by itself, in Unix milliseconds, or 0 if this kind of
- * token cannot be logged out. */
+/* Returns the time at which the token `said` expires, in Unix milliseconds. Returns 0 for a kind of
+ * token that does not support logout. */
 int64_t login_token_expiry_ms(struct node *n, struct span said);
 /* True if an OIDC issuer is configured and the token looks like a JWT. */
 bool login_is_oidc_token(const struct node *n, struct span token);
@@ -275,8 +275,9 @@ enum err client_token_load_if_valid(struct node *n, struct span key,
                                     struct bearer_token *out) MUST_CHECK;
 /* Returns the number of ancestors (parent, grandparent and so on) of the Vault token t. */
 int client_token_count_vault_token_ancestors(struct node *n, const struct bearer_token *t);
-/* Returns the login credential that a child of the Vault token t depends on: the credential with
- * which t's oldest ancestor was obtained. The result is valid for this event loop iteration. */
+/* Returns the login credential with which the oldest ancestor of `vault_token` was obtained. A new
+ * child of `vault_token` depends on that credential too. The result is valid for this event loop
+ * iteration. */
 struct bearer_origin
 client_token_get_original_login_credential(struct node *n, const struct bearer_token *vault_token);
 enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };

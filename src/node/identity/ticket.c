@@ -31,10 +31,10 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 {
     struct bearer_origin o = credential_make_token_origin_from_caller(call, call->caller.said);
     struct buf bytes;
-    /* The ticket need not carry the credential's expiry time if the ticket expires first. For a
-     * login session it must not: the session's expiry keeps advancing, so the ticket would keep
-     * changing, and with it the ETag of the response. The session is instead looked up when the
-     * ticket is used. */
+    /* Leave the credential's expiry time out of the ticket in two cases. If the ticket expires
+     * first, the time is not needed. If the credential is a login session, its expiry keeps
+     * advancing, which would keep changing the ticket and the ETag of the response that carries it.
+     * The session is instead looked up when the ticket is used. */
     if (o.kind == BEARER_ORIGIN_SESSION || o.ends_ms / 1000 > end_s)
         o.ends_ms = 0;
     buf_open(&bytes, call->arena.alloc);

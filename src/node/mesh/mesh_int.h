@@ -28,7 +28,8 @@ enum {
 
 struct mesh {
     struct xds *xds;
-    /* cursor is the next stream to update in the current pass over all streams. */
+    /* `streams` lists the open xDS streams. `cursor` is the next one to send updates to in the
+     * current pass over that list. */
     struct mesh_stream *streams, *cursor;
     size_t n_streams;
     struct loop_timer push;
@@ -127,9 +128,10 @@ void mesh_write_ca_status(struct mesh_call *c);
 /* Decrypts the stored private key that belongs to a certificate. */
 enum err mesh_decrypt_private_key(struct node *n, struct span certificate,
                                   struct span encrypted_key, struct arena *arena, struct span *key);
-/* Generates a new issuing certificate and key in *signer. region is empty for the issuer that all
- * regions share. If root_key is empty, the stored root key is used. Returns ERR_BAD_REQUEST if
- * root_key does not match the root. */
+/* Generates an intermediate CA certificate and its private key in *signer. `region` names the
+ * region that will use it, or is empty if all regions share it. It is signed with `root_key`, or
+ * with the stored root key if that is empty. Returns ERR_BAD_REQUEST if `root_key` does not match
+ * the root certificate. */
 enum err mesh_create_intermediate_ca(struct node *n, struct span domain, struct span region,
                                      struct span root_key, struct arena *arena,
                                      struct ca_signer *signer);

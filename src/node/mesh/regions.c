@@ -95,9 +95,9 @@ static struct ca_region_record *update_begin(struct region_update *u, struct nod
     return u->all.items;
 }
 
-/* Creates the intermediate CA certificates (issuers) that this region lacks. The region needs one
- * of its own for each issuer in the CA record that all regions share. The new certificates are
- * signed with `root_key`, or with the stored root keys if `root_key` is empty. */
+/* Creates the intermediate CA certificates that this region lacks. For each intermediate CA that
+ * all regions share, a region needs one of its own under the same root. They are signed with
+ * `root_key`, or with the stored root keys if `root_key` is empty. */
 static enum err make_issuers(struct region_update *u, struct span root_key, size_t *made)
 {
     const struct ca_state *a = &u->node->state.mesh->authority;
@@ -142,7 +142,8 @@ static enum err sign_lists(struct region_update *u)
     return ERR_OK;
 }
 
-/* Signs the revocation lists and adds the record to u->txn, unless it equals the stored record. */
+/* Finishes an update of this region's mesh CA record. Signs the certificate revocation lists, and
+ * adds a put of the record to u->txn if it has changed. */
 static enum err update_end(struct region_update *u)
 {
     struct node *n = u->node;

@@ -1,4 +1,5 @@
-/* Deferred responses, which a network thread encodes. They point into the core's memory until
+/* Lets the core thread leave the encoding of a response to a network thread. Such a deferred
+ * response points into the core thread's memory, which must stay valid until
  * net_threads_have_finished_encoding returns true. */
 #include "node/net/net_thread.h"
 

@@ -7,7 +7,7 @@
 
 enum {
     QUIET_MS = 5000,  /* idle timeout */
-    TOTAL_MS = 30000, /* limit on the total time */
+    TOTAL_MS = 30000, /* longest wait for the peer to close, even if it keeps sending */
     TOTAL_BYTES = 32 << 20,
     LAST_READS = 16,
 };

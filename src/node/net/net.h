@@ -180,7 +180,7 @@ void net_begin_chunked_response(struct net_conn *c, const struct http_header *he
 void net_begin_websocket(struct net_conn *c, struct span accept, const struct ws_limits *limits);
 /* Frees the HTTP request that was upgraded to a WebSocket. */
 void net_free_websocket_upgrade_request(struct net_conn *c);
-/* Sends the concatenation of head and tail, as HTTP chunks or as one WebSocket message. */
+/* Sends `first_part` followed by `second_part`, as HTTP chunks or as one WebSocket message. */
 void net_send_chunk_or_ws_message(struct net_conn *c, struct span first_part,
                                   struct span second_part);
 /* Ends a chunked response, or sends a WebSocket close frame ("going away" if shutting_down is

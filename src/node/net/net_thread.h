@@ -70,8 +70,9 @@ enum order_kind {
     ORDER_RESPOND,
     ORDER_WRITE, /* the record's `number` is the data's offset in the batch's buffer */
     ORDER_WRITE_DEFERRED,
-    /* Encodes and sends a gRPC message. If the record's `second_flag` is set, the response headers
-     * are sent first. If its `flag` is set, the gRPC status OK is sent afterwards. */
+    /* Makes the network thread encode and send a gRPC message. Two fields of struct record modify
+     * this command: `second_flag` sends the response headers first, and `flag` sends the gRPC
+     * status OK afterwards. */
     ORDER_MESSAGE_DEFERRED,
     ORDER_RESET,
     ORDER_GRPC_RESPOND,

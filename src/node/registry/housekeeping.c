@@ -1,5 +1,6 @@
-/* The leader's registry maintenance, run each second: hides and then removes instances that have
- * been critical for too long, deletes old tombstones, and writes the hashes of service lists. */
+/* The leader's cleanup of the service registry, run each second. It hides and later removes
+ * instances that have been critical for too long, and deletes old tombstones. It also stores a hash
+ * of each namespace's list of services, whose change wakes blocking queries on that list. */
 #include "node/identity/identity.h"
 #include "node/registry/partition.h"
 

@@ -33,7 +33,9 @@ static size_t padded(size_t size)
 
 /* ---- reading ---- */
 
-/* Loads the first batch of `in`. Returns its padded size, or 0 if it is damaged. */
+/* Loads one checksummed batch of uncommitted registry writes from the start of `in`, the unread
+ * part of the journal file. Returns the batch's size including padding, or 0 if it cannot be
+ * loaded. */
 static size_t load_batch(struct node *n, struct span in)
 {
     const uint8_t *batch = in.data;

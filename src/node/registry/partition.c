@@ -3,8 +3,9 @@
 #include "node/registry/partition.h"
 
 enum {
-    COPY_BYTES = 128 << 10, /* entry bytes in one frame */
-    QUEUE_BYTES = 1 << 20,  /* send nothing more to a member that has this many bytes queued */
+    /* Bytes of uncommitted registry writes that are sent to another member in one frame. */
+    COPY_BYTES = 128 << 10,
+    QUEUE_BYTES = 1 << 20, /* send nothing more to a member that has this many bytes queued */
     /* The counts of good and bad health results (`good` and `bad` in struct partition) are halved
      * at this interval, so that old results fade. */
     HALF_LIFE_S = 10,
@@ -154,8 +155,9 @@ static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
-/* True if the frame is a report of a write's age ("I accepted this write 1 s ago") that must be
- * dropped. If a network partition has delayed the report, the write would look newer than it is.
+/* True if the frame must be dropped because it may have been delayed by a network partition. This
+ * applies to frames in which a member reports a registry write's age ("I accepted this write 1 s
+ * ago"). After a delay, the write would look newer than it is.
  *
  * A reply to our own query is never dropped. Other reports are dropped only if merge.c will learn
  * the age anyway: it has already asked about this write, or has yet to send its query. */
@@ -217,12 +219,14 @@ static bool lacks_a_member(struct node *n)
     return false;
 }
 
-/* Records when a client reported a check's status. Before other members merge their provisional
- * writes, they ask for this time to decide which report is newer.
+/* Records when a client reported a TTL check's status. Another member may have accepted a different
+ * status without a quorum. Before committing that status, it asks for this time to decide which is
+ * newer.
  *
  * If the status is not passing and some member is unreachable, the time is also broadcast at once,
- * because this member may stop before it is asked. A passing status is never broadcast: if the
- * frame were delayed, the status would look newer than it is and could override a later failure. */
+ * because this member may stop before it is asked. That is never done for a passing status. If the
+ * message were delayed, the status would look newer than it is and could override a later
+ * failure. */
 void registry_record_ttl_update_time_for_merge(struct node *n, const struct catalog_write *w,
                                                const struct catalog_key_parts *key_parts,
                                                int64_t accepted_ms)
@@ -281,9 +285,9 @@ bool registry_try_handle_probe_result_locally(struct node *n, const struct catal
 
 /* ---- time ---- */
 
-/* The periodic work for provisional writes. With a leader it merges them, and without one it
- * requests the other members' entries. The timer runs only while there are provisional entries or
- * there is no leader. */
+/* Periodic work for the registry writes that were accepted without a quorum. If there is a leader,
+ * it commits them. Otherwise it fetches those that other members have accepted. The timer runs only
+ * while such writes are pending or there is no leader. */
 static void tick(void *context)
 {
     struct node *n = context;

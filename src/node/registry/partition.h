@@ -26,9 +26,11 @@ struct registry_journal {
     struct node *node;
     struct worker *worker; /* NULL after shutdown */
     struct journal_wait *waits;
-    /* These fields describe what the journal file holds once the running disk write has finished.
-     * `newest` is the sequence number of the last entry, and `merges` the number of merges so far.
-     * If either differs from its value in provisional_stats, the file must be written again. */
+    /* The journal file stores the registry writes that were accepted without a quorum. These are
+     * the values of two counters in provisional_stats that the file reflects once the running disk
+     * write ends. `newest` is the sequence number of the last write, and `merges` counts the merges
+     * of such writes into the store. If either counter has changed since, the file must be written
+     * again. */
     uint64_t newest, merges;
     uint64_t size; /* file size; 0 makes the next job replace the file */
     struct buf batch;
@@ -51,10 +53,12 @@ struct merging {
     struct node *node;
     enum { MERGE_IDLE, MERGE_AWAITS_INDEX, MERGE_AWAITS_AGES } phase;
     struct buf question;
-    /* When this member sent its query to the other members. The query asks for the age of each
-     * write that conflicts with one of this member's provisional writes. */
+    /* Before it commits the writes that it accepted without a quorum, this member asks the other
+     * members how long ago each conflicting write was accepted. This is when it asked. */
     int64_t since_ms;
-    uint64_t applied; /* this member's applied index when it sent the query */
+    /* this member's applied Raft index when it asked the other members for the ages of conflicting
+     * writes */
+    uint64_t applied;
     size_t proposals; /* proposals in flight */
 };
 
@@ -84,8 +88,9 @@ struct partition {
      * accepted a registry write, so that they can order the write against their provisional
      * writes. */
     struct buf ages;
-    /* Random ID of this run of the server. Peers store it with their position in our journal,
-     * because entry numbers from different runs cannot be compared. */
+    /* A random ID, new for each start of the server. Other members copy the writes that we accept
+     * without a quorum, and remember the number of the last one that they copied. They store this
+     * ID with it, because numbers from before and after a restart cannot be compared. */
     uint64_t process;
     int64_t no_leader_ms; /* when this member last had no leader */
     int64_t no_quorum_ms; /* when a write last became provisional for lack of a quorum */

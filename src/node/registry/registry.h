@@ -88,15 +88,15 @@ void registry_read_modify_write(struct call *call, const struct catalog_write *w
  * that is this member's address. For a trusted proxy (--trusted-proxies), it is the client address
  * that the proxy reports. */
 struct span registry_get_caller_host_ip(struct call *call, const struct http_request *r);
-/* Records in each active health check who registered it: an administrator, or else the caller's
- * host. The author determines whether the check's output may include the target's response. The
- * caller must have been authenticated. */
+/* Records who registered each health check that members will probe: an administrator, or else the
+ * caller's IP address. That later decides whether the check's output may show the probed target's
+ * response. The caller must have been authenticated. */
 void registry_record_who_registered_checks(struct call *call, struct catalog_check *checks,
                                            size_t n);
 
 /* ---- for node/health ---- */
 
-/* How the last heartbeat of a check arrived (catalog_ttl.via). */
+/* How the last heartbeat of a TTL check reached this member (catalog_check_timer.via). */
 enum {
     /* No heartbeat has arrived yet. The last write of the instance's record counts as a
      * heartbeat. */
@@ -119,8 +119,8 @@ void registry_record_heartbeat_for_merge(struct node *n, const struct catalog_in
  * only provisionally registered. In that case the caller must not use the pointer `i` again. */
 bool registry_try_handle_probe_result_locally(struct node *n, const struct catalog_instance *i,
                                               const struct catalog_probe_report *report);
-/* Proposes writes that make the blocking indexes (X-Consul-Index) equal on all members again.
- * Provisional writes can raise this member's indexes above those of the others. Call it every
+/* Proposes writes that make X-Consul-Index equal on all members again. Registry writes that this
+ * member accepted without a quorum can raise its indexes above those of the others. Call it every
  * second on each member. */
 void registry_sync_consul_indexes_across_members(struct node *n);
 /* Call these two functions only on the leader, once the catalog is ready. */

@@ -30,8 +30,9 @@ struct registry_work {
     /* True if a heartbeat is writing only the check's new output. The heartbeat succeeds even if
      * that write fails. */
     bool output_only;
-    /* True if the write can take effect even if the request fails from now on, because it is in the
-     * journal, or was proposed and not rejected. */
+    /* True if the write may still take effect even if the client gets an error. Either it was
+     * proposed to Raft and not rejected, or it is in this member's journal of writes to commit
+     * later. */
     bool may_take_effect;
 };
 
@@ -169,8 +170,8 @@ static void add_to_journal(struct registry_work *w)
                                              credential_encode_non_secret_reference(w->call) };
     /* Record the time at which a write found no quorum. This may be the only sign of a short
      * partition, which can heal before this member notices that it has lost its leader. Skip this
-     * if the quorum works, and the write only has to queue behind earlier provisional writes of the
-     * same instance. */
+     * if there is a quorum, and the write is journaled only so that it does not overtake the
+     * instance's earlier uncommitted writes. */
     if (!provisional_has_writes_for_instance(registry_get_provisional_writes(n), &w->ask) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
@@ -206,7 +207,8 @@ static bool moves_check(const struct registry_work *w, const struct txn *t)
     return false;
 }
 
-/* Checks a provisional write in the same way as a write that is committed through Raft. */
+/* Checks a write that this member is about to accept without a quorum. It gets the same validation,
+ * authorization and rate limits as a write through Raft. */
 static enum err check_provisional(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
@@ -287,8 +289,8 @@ static void submit(struct registry_work *w, struct call_request *request,
     call_submit(w->call, request);
 }
 
-/* Falls back to a provisional write. The original proposal may still be committed; merging the
- * provisional write then changes nothing. */
+/* Accepts the write on this member without a quorum, to be committed later. The original Raft
+ * proposal may still commit too. In that case, committing the local copy changes nothing. */
 static void accept_provisionally(void *context)
 {
     static const struct call_ops ops = { .describe = describe,
@@ -348,9 +350,9 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
-    /* Do not pass on an instance record that the `revise` callback built from the stored instance.
-     * It may contain checks that the client did not send. It may also point into the stored version
-     * that this write has just replaced. */
+    /* registry_record_write_time_for_merge must see only a registration that the client sent. One
+     * that the `revise` callback built from the stored instance may contain other checks. It may
+     * also point into the stored version that this write has just replaced. */
     if (w->revise)
         w->ask.record = NULL;
     if (w->ask.op != CATALOG_CHECK_UPDATE && registry_allows_provisional_writes(n) &&
@@ -444,10 +446,10 @@ static bool plan_output(struct registry_work *w, struct txn *out)
            out->n_ops;
 }
 
-/* True if the write must go into the local journal of provisional writes instead of directly
- * through Raft. `repeats_status` is set if it only repeats a health check's current status. With a
- * quorum, such a write is not journaled, because it would only make the journal take longer to
- * commit. */
+/* True if the write must be saved in this member's journal and committed later, instead of being
+ * proposed to Raft now. `repeats_status` is set if it only repeats a health check's current status.
+ * While there is a quorum, such a write is not journaled, because it would only add to the
+ * backlog. */
 static bool needs_journal(const struct registry_work *w, bool repeats_status)
 {
     bool no_quorum =
@@ -478,8 +480,8 @@ static void run(struct call_request *request)
         commit(w, &t);
         return;
     }
-    /* There is nothing to write, but that conclusion may rest on stale state. No transaction will
-     * check it with compares, so pass a read barrier before responding. */
+    /* This member found nothing to write, but its state may be stale. A write's compares would
+     * normally detect that. Without a write, wait for a read index before responding. */
     if (!heartbeat && !call_pass_or_await_read_barrier(
                           request, may_be_provisional(w) ? CALL_AVAILABLE : CALL_STRICT))
         return;

@@ -23,8 +23,8 @@ struct region_conn_callbacks {
      * first frame. */
     void (*up)(struct node *n, struct region_conn *l);
     void (*frame)(struct node *n, struct region_conn *l, struct span frame);
-    /* Called when the connection fails or cannot be established. For an incoming connection, l is
-     * freed after the call. */
+    /* Called when the connection `l` fails or cannot be established. If the other region opened it,
+     * `l` is freed after the call. */
     void (*down)(struct node *n, struct region_conn *l, const char *why);
 };
 

@@ -75,7 +75,8 @@ struct staleness_tracker {
     /* A known commit index that this member has not applied yet; due.at_ms is 0 if there is
      * none. */
     struct raft_known due;
-    int64_t at_ms; /* 0 if unknown */
+    /* This member has applied every entry that was committed by this time; 0 if unknown. */
+    int64_t at_ms;
 };
 
 /* Tracks how stale this member's state may be (age.c). */
@@ -187,7 +188,7 @@ struct replica {
     /* Result of the entry that is being applied in steps; NULL until it is complete. */
     const struct machine_done *long_done;
     size_t long_step;   /* keys deleted per step of a large delete; smaller in tests */
-    bool taking;        /* true inside proposer_handle_update */
+    bool taking;        /* true while proposer_handle_update is processing Raft's output */
     bool has_new_work;  /* a proposal or read was queued after proposer_process_pending ran */
     bool level_news;    /* a member connected or changed, so the cluster version may rise */
     bool level_settled; /* startup no longer waits for the cluster version to rise */
@@ -283,8 +284,9 @@ void proposer_process_pending(struct node *n);
 void proposer_fail_all(struct node *n); /* at shutdown, fails all pending requests */
 void proposer_on_checkpoint_installed(
     struct node *n); /* called after a received checkpoint replaced the state */
-/* Reports ERR_TIMEOUT to the proposal's observer and waiter, and removes both from it. The observer
- * does not wait for the real outcome, because this process may be killed before that is known. */
+/* Reports ERR_TIMEOUT both to the request that waits for proposal `p` and to its outcome callback
+ * (struct proposal_observer). Neither is notified again. The callback is not kept for the real
+ * outcome, because this process may be killed before that is known. */
 void proposal_time_out(struct node *n, struct proposal *p);
 void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);

@@ -49,7 +49,8 @@ struct proposal_observer {
                 const struct reply *reply, const struct machine_done *done);
 };
 
-/* True if the waiter requires a leader and the cluster has had none for a while. t may be NULL. */
+/* True if the waiting request requires a leader, and the cluster has had none for a while. `waiter`
+ * may be NULL. */
 bool waiter_must_fail_for_lack_of_leader(const struct node *n, const struct waiter *waiter);
 void waiter_deliver_reply(struct waiter *waiter, const struct reply *reply);
 void waiter_deliver_error(struct node *n, struct waiter *waiter, enum err e);

@@ -69,9 +69,10 @@ static void release_write(struct node *n, struct held_write *w)
         proposal_report_failure(n, &w->proposal, e);
 }
 
-/* Proposes the delayed writes that no longer have to wait. Also proposes the repeatedly conflicting
- * writes of `member`, whose turn it is to retry them (0 for no member). A write that is marked as
- * refused fails instead. */
+/* Proposes writes that the leader has held back to let a repeatedly conflicting write commit
+ * (write_turn.h). It releases those that need not wait any longer. It also releases the repeatedly
+ * conflicting writes of `member`, which now has priority (0 for no member). A write that is marked
+ * as refused fails instead. */
 static void release_writes(struct node *n, uint64_t member)
 {
     struct write_turns *t = &n->state.replica->turns;
@@ -199,9 +200,9 @@ void write_scheduler_announce_turn_start_or_end(struct node *n)
         t->index = raft_last_index(r->raft);
         struct peer_frame f = { .type = PEER_TURN, .turn = { t->index } };
         if (t->member == n->header.member_id)
-            /* It is the leader's own turn to retry its writes, so there is no frame to send. Run
-             * the loop again, because write_scheduler_start_next_turn_if_due may already be able
-             * to end the turn. */
+            /* The member that gets priority to retry its conflicting writes is the leader itself,
+             * so no peer has to be notified. Request another loop iteration, in which
+             * write_scheduler_start_next_turn_if_due may already be able to end that priority. */
             node_request_loop_iteration(n);
         else if (peers_protocol_version(n, t->member) >= peer_since(PEER_TURN))
             peers_send(n, t->member, &f);

@@ -23,9 +23,10 @@ enum {
     WRITE_TURN_CONFLICTS = 3,
     /* Maximum length of a turn, during which the leader delays competing writes for one member. */
     WRITE_TURN_MS = 500,
-    /* How long a follower must wait for another turn if its last turn timed out. After a normal
-     * turn, it waits as long as that turn took, so that a slow follower leaves time for the other
-     * members. It need not wait if the turn delayed no other member. */
+    /* A turn is a period in which the leader holds back other writes, so that one member can retry
+     * its conflicting writes. If a follower's turn times out, it must wait this long for another.
+     * Otherwise it waits as long as its turn took, so that a slow follower leaves time for the
+     * other members. It need not wait if its turn delayed no other member. */
     WRITE_TURN_BACKOFF_MS = 2000,
 };
 
@@ -43,15 +44,18 @@ struct write_turns {
     /* The fields from here to `timer` are used on the leader. */
     /* The member that may now retry its writes while competing writes are delayed, or 0. */
     uint64_t member;
-    uint64_t index;  /* the log index that `member` must apply; 0 until it is known */
+    /* The Raft log index that `member` must apply before it retries its conflicting writes; 0 until
+     * it is known. */
+    uint64_t index;
     int64_t since_ms;
     VEC(struct held_write) held; /* The writes that the leader is delaying, in order of arrival. */
     size_t held_bytes;
     struct turn_backoff backoffs[RAFT_MEMBERS_MAX];
     struct loop_timer timer;
 
-    /* Used on a follower: the leader that sent the last TURN frame, and the log index in that
-     * frame. `granted_by` is 0 once we have replied with TURN_END. */
+    /* On a follower: the leader that is delaying competing writes so that we can retry ours (a TURN
+     * frame), and the log index that we must apply first. `granted_by` is reset to 0 when we report
+     * that we are done (TURN_END). */
     uint64_t granted_by, granted_index;
 };
 
@@ -71,7 +75,9 @@ void write_scheduler_start_next_turn_if_due(struct node *n);
 void write_scheduler_announce_turn_start_or_end(struct node *n);
 void write_scheduler_receive_turn_start_or_end(struct node *n, uint64_t from,
                                                const struct peer_frame *f);
-/* Drops the delayed writes of a disconnected peer, and ends its turn to retry them if it has one.
- * The writes cannot be answered later, because a restarted peer reuses its request ids. */
+/* The leader can delay competing writes while one member retries a write that keeps conflicting.
+ * This function drops a disconnected peer's delayed writes, and stops delaying others for that
+ * peer. The dropped writes could not be answered later, because a restarted peer reuses its request
+ * ids. */
 void write_scheduler_drop_writes_of_lost_peer(struct node *n, uint64_t peer);
 void write_scheduler_fail_all_queued_writes(struct node *n); /* at shutdown */

@@ -30,8 +30,9 @@ int64_t clock_skew_to_peer_ms(const struct replication *r, const struct region_c
     return c->clock_ms ? c->clock_base_ms - own_base_ms(r) : 0;
 }
 
-/* True if this peer takes part in the vote on whether our wall clock is correct. Each member of
- * this cluster and each other region has one vote. */
+/* True if this peer's clock counts when we compare our wall clock with the majority. The peer must
+ * be connected and trusted, and have reported its time recently. Each member of this cluster counts
+ * once, and so does each other region. */
 static bool has_vote(const struct replication *r, const struct region_channel *c)
 {
     return (c->remote || c->member) && c->up && c->clock_ms &&

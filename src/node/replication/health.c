@@ -129,8 +129,8 @@ static void update_and_log(struct replication *r, struct smoothed_health *v, str
              SPAN_ARG(name), names[v->standing.health], slog_quote(v->standing.reason));
 }
 
-/* True if a healthy region reports that it is catching up, but only to copy a newly shared prefix.
- * Clients continue to be sent to such a region. */
+/* True if a region that is already serving clients reports that it is catching up, but only to copy
+ * a prefix that is newly replicated to it. Such a region keeps getting client traffic. */
 static bool joins_a_prefix(const struct smoothed_health *v, uint8_t state,
                            struct region_health_status s)
 {

@@ -391,8 +391,8 @@ static void evaluate_gossip(struct replication *r, struct region_channel *c)
     if (!replica_leader_id(r->n))
         return;
     struct region_command word = { .kind = REGION_DO_GOSSIP, .bytes = buf_all(&c->word) };
-    /* The result of the proposal is ignored, because the gossip message is evaluated again every
-     * second. */
+    /* Propose the gossip message to Raft without waiting for the result. A failed proposal is
+     * retried anyway, because the message is evaluated again every second. */
     if (replica_is_leader(r->n) || !x || !x->channel.current || (!c->remote && c->recovering))
         region_propose_command_with_seal_fingerprint(r, word, c->federation, NULL);
 }

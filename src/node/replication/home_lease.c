@@ -115,8 +115,8 @@ static bool awaits_rollback_check(struct replication *r)
                  (x->ever_heard ? !x->saw_no_rollback && remote_region_is_alive(r, x) : starting);
     }
     /* Writes wait until the other regions have confirmed that our disk was not rolled back. Skip
-     * the wait if the cluster is on standby or needs a new writer id, because writes are then
-     * refused anyway, with a more specific error. */
+     * the wait if the cluster is on standby, or is replacing the id under which it replicates its
+     * writes. Writes are then refused anyway, with a more specific error. */
     return (awaits || !r->first_tick_ms) && !standby_mode_is_on(r) &&
            !regions_get_reason_for_new_writer_id(r->n->machine.regions) &&
            hash_homes(r, region_own_name(r), region_own_name(r));

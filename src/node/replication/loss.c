@@ -46,7 +46,8 @@ static const char *describe(const struct unsaved_loss *u, struct arena *arena)
                "or reverted during the copy, the prefix has gone back to that state";
     case LOSS_UNVERIFIED:
     case LOSS_OVERRIDE:
-        /* Not reached: this alarm is written directly to the store, and never queued. */
+        /* LOSS_OVERRIDE never gets here, because its alarm is written directly to the store instead
+         * of being queued. */
     case LOSSES:
     default:
         return "This region caught up without verifying another region's history. "

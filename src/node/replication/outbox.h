@@ -8,8 +8,9 @@
 #include "core/region/region.h"
 #include "node/replication/spool.h"
 
-/* The outbox keeps a record's chain hash this many times longer than the record itself, and at
- * least until all regions have the record. */
+/* With each replication record, the outbox stores a cumulative hash, which lets regions detect
+ * diverged histories. The hash is kept this many times longer than the record, and at least until
+ * all regions have the record. */
 enum { OUTBOX_CHAINS_LONGER = 10 };
 
 struct outbox_stream {

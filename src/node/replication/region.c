@@ -36,9 +36,9 @@ enum err region_propose_command_with_seal_fingerprint(struct replication *r,
                                                       struct region_command c,
                                                       uint64_t federation_id, struct waiter *waiter)
 {
-    /* A cluster on standby must not propose the command. Also refuse to adopt a gossiped region
-     * table once gossip has shown that another cluster has replaced this one. Adopting the table
-     * would take the region back from that cluster. */
+    /* A cluster on standby must not propose the command. Also refuse to apply a region table from
+     * gossip if we know that another cluster now serves our region. Applying it would make us the
+     * region's active cluster again, displacing that one. */
     if (standby_mode_is_on(r) ||
         (c.kind == REGION_DO_GOSSIP && standby_gossip_shows_cluster_replaced(r)))
         return ERR_REGION_STANDBY;
@@ -232,15 +232,13 @@ static bool is_low_on_space(const struct node *n)
            replica_store_is_nearly_full(n);
 }
 
-/* Refuses to compact history that a running anti-entropy comparison with another region still
- * needs. A member that is low on space compacts anyway, so that it can keep accepting writes. From
- * MACHINE_LEVEL_RECOVERY on, the values that the comparison needs are also saved outside the
- * history.
+/* Refuses to compact history that a running anti-entropy run with another region still needs. A
+ * member that is low on space compacts anyway, so that it can keep accepting writes. From cluster
+ * version MACHINE_LEVEL_RECOVERY on, the needed values are also saved outside the history.
  *
- * It is enough to check the applied state, once the leader has applied all entries of earlier
- * terms. A leader proposes the steps of a comparison only after it has applied the comparison's
- * start. No pending log entry can therefore belong to a comparison that the applied state does not
- * show. */
+ * Unapplied log entries need no check once the leader has applied all entries of earlier terms. The
+ * leader proposes a run's writes only after it has applied the entry that starts the run. So the
+ * applied state shows every run that has writes in the log. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&
@@ -276,8 +274,9 @@ static enum err admit_request(struct node *n, const struct request *q, bool *sta
         n->metrics.region_writes_fenced++;
         return ERR_REGION_FENCED;
     }
-    /* Give the write an HLC timestamp even if the check above failed. The state machine repeats the
-     * check when it applies the write. If it passes then, the write needs the timestamp. */
+    /* Request a replication timestamp (HLC) even if `e` says that this region may not make the
+     * write. The state machine decides that again when it applies the write. If it allows the write
+     * then, the timestamp is needed. */
     *stamped = true;
     return ERR_OK;
 }

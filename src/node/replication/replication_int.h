@@ -79,7 +79,9 @@ struct region_channel {
     bool source_due;
 };
 
-/* With these values, the oldest sample in progress.written is at least 10 s old. */
+/* How many samples of this region's newest replication record number are kept in
+ * region_group_progress.written, and the interval between them. The oldest sample is thus at least
+ * 10 s old. */
 enum { WRITTEN_SAMPLES = 3, WRITTEN_SAMPLE_MS = 5000 };
 
 /* Another region's replication progress in one group. */
@@ -120,15 +122,15 @@ struct remote_region {
      * but we cannot connect to it. */
     int64_t reached_ms;
     int64_t listed_ms;  /* When the region table last listed this region. */
-    int64_t relayed_ms; /* when the region's table was last relayed by a third region, or 0 */
+    int64_t relayed_ms; /* when this region's gossip last reached us through a third region, or 0 */
     int64_t compared_ms;
     /* `lost` counts this remote region's records that reached no other region. `left_behind` counts
      * those that were not replicated before the region was removed.
      * data_loss_detect_and_queue_alarms raises an alarm when either count grows. */
     uint64_t lost, left_behind;
     bool ever_heard, takes_homes;
-    /* True once this remote region is known to have none of our own records that this member lacks.
-     * Such records would mean that our disk was rolled back. */
+    /* True once we know that this member has every replication record that the remote region has
+     * received from our region. A missing record would mean that our disk was rolled back. */
     bool saw_no_rollback;
     /* When the region's confirmation of our home lease expires (home_lease.c). */
     int64_t confirmed_until_ms;
@@ -178,9 +180,9 @@ struct fence {
 };
 
 struct standby {
-    /* Set to our writer id when a peer's newer region table lists a different id for our region;
-     * otherwise 0. The mismatch means that another cluster has replaced this one, or just that this
-     * member lags behind its leader. */
+    /* The id under which this cluster writes, if a peer's newer region table lists a different id
+     * for our region; otherwise 0. Either another cluster has replaced this one, or this member
+     * merely lags behind its leader. */
     uint64_t superseded;
     int64_t superseded_ms; /* When `superseded` was set, from loop_lasting_ms. */
     /* True once this member is sure that another cluster has replaced this one, and that it is not
@@ -212,11 +214,11 @@ struct trust {
     bool known;          /* true if current_ms is valid */
     bool refuses;        /* the result of region_must_distrust_replicated_users at the last tick */
     int64_t current_ms;  /* when the users and roles were last current, from loop_lasting_ms */
-    /* The replication progress from which `current_ms` was last updated: the time up to which this
-     * member had the other regions' writes. The update is skipped until that time changes. */
+    /* The time up to which this member had all writes of the other regions, when `current_ms` was
+     * last computed. Replication does not update `current_ms` again until that time changes. */
     int64_t complete_ms;
-    /* The leader stores in a key when the users and roles were last up to date. This is the key's
-     * revision when `current_ms` was last updated from it, so that each stored time is used only
+    /* The revision, when last read, of the key in which the leader stores the time at which users
+     * and roles were up to date. It ensures that each stored time updates `current_ms` only
      * once. */
     int64_t revision;
 };
@@ -246,8 +248,9 @@ struct unsaved_loss {
     enum data_loss_kind loss;
     char region[REGION_NAME_MAX + 1];
     uint64_t count;     /* number of lost replication records, or 0 if unknown */
-    /* True if `count` may overstate the loss. The region was replicating a prefix's existing keys,
-     * and those records hold no new writes. */
+    /* True if `count` may overstate the loss, because the region was sending the existing keys of a
+     * newly replicated prefix. Some lost records may then be copies of old data instead of client
+     * writes. */
     bool counts_copies;
     int64_t revision;   /* the store's revision when the loss was detected */
     int64_t retry_ms;
@@ -355,13 +358,13 @@ void region_channel_send_frame(struct replication *r, struct region_channel *c,
 /* Disconnects if the protocol version has to be negotiated again after an upgrade. */
 void region_channel_drop_if_protocol_outdated(const struct replication *r,
                                               struct region_channel *c);
-/* True if the peer is a member of this cluster, or its region is in the region table and its writer
- * id is not retired. */
+/* True if the peer is a member of this cluster, or of a region in the region table. False if the
+ * peer uses an id that its region has given up, for example after a restore. */
 bool region_channel_is_trusted(const struct replication *r, const struct region_channel *c);
 
 /* ---- probe.c: connections to clusters that are not regions yet ---- */
 
-/* Returns the probe that uses this connection, or NULL. */
+/* Returns the reachability test (ping) of another cluster that uses this connection, or NULL. */
 struct region_ping *region_ping_find_by_conn(const struct replication *r,
                                              const struct region_conn *conn);
 struct region_frame_hello region_ping_build_hello_frame(void);
@@ -498,12 +501,13 @@ void standby_detect_replacement_from_gossip(struct replication *r, const struct 
 /* True if a peer's region table suggests that another cluster has replaced this one: it lists a
  * writer id for our region that differs from ours (standby_detect_replacement_from_gossip). */
 bool standby_gossip_shows_cluster_replaced(const struct replication *r);
-/* Like standby_gossip_shows_cluster_replaced, but also checks the region tables that are not
- * evaluated yet. */
+/* True if gossip from other regions suggests that another cluster has taken over this cluster's
+ * region. Unlike standby_gossip_shows_cluster_replaced, it also checks messages that were received
+ * but not processed yet. */
 bool standby_cluster_may_have_been_replaced(struct replication *r);
-/* True if this cluster has taken its region back from a cluster that had replaced it, and has not
- * got its new writer id yet. Always false if this cluster had lost some of its own replication
- * records. */
+/* True if this cluster is about to become its region's active cluster again, after another cluster
+ * had replaced it. It is still waiting for a new writer id, the id under which a region writes its
+ * replication records. Always false if this cluster has lost replication records that it wrote. */
 bool standby_awaits_writer_id_after_takeover(struct replication *r);
 void standby_detect_rival_cluster_from_heartbeat(struct replication *r, struct region_channel *c,
                                                  const struct region_frame_heartbeat *h);

@@ -25,7 +25,9 @@ struct region_forwarded_request {
     char from[REGION_NAME_MAX + 1];
     struct region_caller caller; /* where the response to a relayed request goes */
     struct buf frame;
-    struct buf declined; /* the first ANSWER frame that declined the request */
+    /* The first response in which a member said that it could not serve the request, but that
+     * another member might. */
+    struct buf declined;
     /* Bit i is set if the request was already sent to the target region's i-th address. */
     uint32_t tried;
     int64_t begun_ms;    /* when the current attempt began */

@@ -55,7 +55,7 @@ enum spool_read spool_read(struct spool *s, uint64_t number, struct span *entrie
 void spool_load_block_synchronously(struct spool *s, uint64_t number);
 
 uint64_t spool_last_entry_number(const struct spool *s); /* 0 if the spool is empty */
-/* Returns the first stored number after `after`, or 0. */
+/* Returns the lowest sequence number above `after` that the spool has an entry for, or 0. */
 uint64_t spool_first_entry_number_after(const struct spool *s, uint64_t after);
 uint64_t spool_bytes(const struct spool *s);
 /* Gets the oldest block's last number and append time. Returns false if the spool is empty. */

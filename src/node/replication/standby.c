@@ -38,8 +38,8 @@ struct replacement {
     /* The writer id that this cluster had when it was replaced. The cluster stays on standby while
      * it has this id. Taking the region back changes the id. */
     uint64_t writer_id;
-    /* True if this cluster has lost none of its own records that other regions accepted
-     * (has_intact_history). */
+    /* True if this cluster still has every replication record that it wrote and that other regions
+     * accepted (has_intact_history). */
     uint8_t intact;
     struct span gossip; /* the newest region table that this cluster has received */
 };
@@ -155,13 +155,13 @@ static bool has_intact_history(struct replication *r, const struct region_table 
            !region_sync_find_possibly_diverged_groups(r->sync, gossip);
 }
 
-/* Proposes to record in REPLACEMENT_KEY that another cluster has replaced this one. Does nothing if
- * the record is up to date.
+/* Proposes to record in REPLACEMENT_KEY that another cluster has replaced this one as our region.
+ * Does nothing if the record is up to date.
  *
- * A lagging member can be mistaken: its own cluster may have changed the writer id in a log entry
- * that the member has not applied. That is harmless, because the record is applied after that
- * entry, and names an id that is no longer in use. Only a caught-up leader cannot be mistaken, so
- * no other member sets `intact`. */
+ * The sign of a replacement is that other regions list a different writer id for our region. A
+ * lagging member also sees that if its own cluster has changed the id. Its record is then harmless:
+ * it is applied after the change, and names an id that is no longer in use. Only a caught-up leader
+ * cannot make this mistake, so no other member sets `intact`. */
 static void store_replacement(struct replication *r)
 {
     struct replacement stored = stored_replacement(r);
@@ -211,10 +211,13 @@ static struct span rival_key(const struct replication *r)
     return ARENA_JOIN(&r->n->turn, keys_prefix(KEYS_FAILOVER), SPAN("/duplicate"));
 }
 
-/* Returns a string that identifies the current standby period. It consists of the cluster id and
- * the replaced writer id. A stored report that another cluster acts as our region (rival_key) is
- * valid only if it starts with this string. Old reports are therefore ignored after a takeover or a
- * restore from backup. */
+/* Returns a string that identifies this cluster's current period on standby. It consists of the
+ * cluster id, and the id under which the cluster last wrote replication records (0 after a
+ * restore).
+ *
+ * When a peer reports that another cluster is acting as our region, the report is stored with this
+ * string. The string changes after a takeover or a restore from backup, so older reports are then
+ * ignored. */
 static struct span standby_id(const struct replication *r)
 {
     uint64_t replaced = is_restored(r) ? 0 : regions_local_writer_id(r->n->machine.regions);
@@ -256,9 +259,10 @@ void standby_detect_replacement_from_gossip(struct replication *r, const struct 
     r->standby = (struct standby){ .superseded = regions_local_writer_id(r->n->machine.regions),
                                    .superseded_ms = loop_lasting_ms() };
     r->tick_ms = 0;
-    /* The table says that our region now writes under another writer id. If we learn this right
-     * after connecting, our disk may just have been rolled back. If we learn it later, another
-     * running cluster has taken over our region. */
+    /* The peer's region table says that our region writes its replication records under an id that
+     * is not this cluster's. If we learn this right after connecting, our disk may just have been
+     * rolled back to before the id changed. If we learn it later, another running cluster has taken
+     * over our region. */
     if (region_now_ms(r) - c->up_ms > RIVAL_MS)
         found_rival(r, c);
 }
@@ -273,10 +277,10 @@ static int64_t reported_silence_s(struct replication *r, const struct region_cha
     uint64_t seconds = 0;
     if (!read_tables(r, c, &t, &next))
         t = *region_active_table(r);
-    /* `silences` is indexed by position in the sender's region table, so we cannot read it without
-     * that version of the table. A sender on standby never sends its table. Assume that such a
-     * sender has no contact with our region; otherwise, if all regions were restored from backups,
-     * they would wait for each other forever. */
+    /* `silences` says how long the sender has had no contact with each region, in the order of its
+     * region table. So we cannot read it without the same version of that table. A sender on
+     * standby never sends its table; assume that it has no contact with our region. Otherwise, if
+     * all regions were restored from backups, they would wait for each other forever. */
     if (t.epoch != h->epoch)
         return h->fault == REGION_FAULT_STANDBY ? INT64_MAX : -1;
     if (h->age_ms > REGION_AWAY_MS && h->fault != REGION_FAULT_STANDBY)
@@ -382,10 +386,10 @@ void standby_persist_state_and_try_takeover(struct replication *r)
         s->store_ms = region_now_ms(r) + NODE_TICK_MS;
         store_replacement(r);
     }
-    /* A follower normally goes on standby when it applies the write of REPLACEMENT_KEY, but a full
-     * store can block that write. So also go on standby if our state is known to have been current
-     * RIVAL_MS after gossip showed that this cluster was replaced. Lag can then no longer explain
-     * the gossip. */
+    /* Gossip has said that another cluster has replaced ours, but this member may merely lag behind
+     * its leader. Lag is ruled out once the member is known to have been up to date more than
+     * RIVAL_MS after that gossip, so go on standby then. Normally the write of REPLACEMENT_KEY puts
+     * a follower on standby, but a full store can block that write. */
     if (standby_gossip_shows_cluster_replaced(r) &&
         (int64_t)region_get_local_member_staleness_ms(r->n) + RIVAL_MS <
             loop_lasting_ms() - s->superseded_ms)

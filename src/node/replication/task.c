@@ -120,8 +120,8 @@ static void rejoin_propose(struct replication *r, struct region_admin_task_run *
         region_admin_task_set_step(r, t, region_admin_task_await_change_in_all_regions);
 }
 
-/* Handles a rejoin that names a region with which we have no known split brain. If the rejoin would
- * have no effect, ends the task and returns true. */
+/* Handles `confman region rejoin` when no split brain with the named region is known. If rejoining
+ * would change nothing, finishes the task and returns true. */
 static bool end_needless_rejoin(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *table = region_active_table(r);
@@ -184,9 +184,10 @@ static void takeover_wait(struct replication *r, struct region_admin_task_run *t
 
 static task_step begin_task;
 
-/* Starts an operator task on a cluster that is on standby (standby.c). Most tasks must wait until
- * the standby has ended. Two tasks end it at once: a forced rejoin, and the forced removal of an
- * unreachable region that keeps this cluster from taking over. */
+/* Starts an operator task on a cluster that is on standby, meaning that it may not act as its
+ * region yet (standby.c). Most tasks must wait until the cluster is active. Two tasks make it
+ * active at once: a forced rejoin, and the forced removal of an unreachable region whose consent
+ * the cluster is waiting for. */
 static void begin_on_standby(struct replication *r, struct region_admin_task_run *t)
 {
     bool rejoins = t->task.kind == REGION_TASK_REJOIN && t->task.force;

@@ -21,7 +21,8 @@ struct region_admin_task_run {
     int64_t step_ms, not_before_ms, begun_ms;
     /* The table epoch, writer id and repair counters as they were when the task began. */
     uint64_t epoch, origin, repairs, repaired;
-    uint64_t refused, conflicts, exposed;      /* counters for a drill's report */
+    /* counts refused requests, conflicts and unreplicated writes in an outage drill */
+    uint64_t refused, conflicts, exposed;
     struct span homes;
     struct region_result result;
     char detail[DETAIL_BYTES];

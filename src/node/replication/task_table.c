@@ -71,8 +71,9 @@ void region_propose_table_upgrade_if_all_ready(struct replication *r)
     bool ready = others_can_upgrade(r, region_active_table(r));
     if (ready && !next)
         propose_change(r, &(struct region_change){ .kind = REGION_CHANGE_UPGRADE }, NULL);
-    /* Withdraw a pending upgrade if some region is no longer ready for it. While it is pending, it
-     * blocks all other changes of the region table. */
+    /* A pending change would mark all regions as upgraded in the region table, but some region is
+     * no longer ready for that. Withdraw the change, because it blocks all other changes of the
+     * table. */
     else if (!ready && next && next->upgraded)
         propose_change(r, &(struct region_change){ .kind = REGION_CHANGE_WITHDRAW }, NULL);
 }

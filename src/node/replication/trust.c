@@ -93,8 +93,9 @@ static void follow_replication(struct replication *r, struct region_key_placemen
     int64_t at_ms = complete_ms(r, place.home, place.group);
     if (home_lease_is_required(r) && majority_ms < at_ms)
         at_ms = majority_ms;
-    /* Convert each value of at_ms to an age only once. region_now_ms does not advance while the
-     * machine is suspended, so a second conversion after a suspend would give too small an age. */
+    /* at_ms is the time up to which our copy of the users and roles is complete. Compute the copy's
+     * age only when that time changes. region_now_ms stands still while the machine is suspended,
+     * so computing the age again after a suspend would make the copy look too fresh. */
     if (at_ms == NEVER_MS || at_ms == t->complete_ms)
         return;
     t->complete_ms = at_ms;
@@ -127,8 +128,9 @@ static void trust_update(struct replication *r)
         return;
     struct region_key_placement place = region_get_key_placement(m->regions, REGION_OWN_RULE);
     follow_stored(r);
-    /* Replication progress shows that the users and roles are current only if this member is not
-     * lagging and this region has not lost any of its own writes. */
+    /* Use replication progress to update the time at which our copy of the users and roles was last
+     * known to be current. That progress proves nothing if this member lags behind its cluster, or
+     * if this region may have lost some of its own writes. */
     if (place.home.len && region_get_local_member_staleness_ms(r->n) <= REGION_AWAY_MS &&
         !may_lack_own_writes(r) && !regions_local_region_is_joining_group(m->regions, place.group))
         follow_replication(r, place);

@@ -23,9 +23,10 @@ enum err region_propose_home_move(struct replication *r, const struct region_hom
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
     struct region_key_placement place = region_get_key_placement(r->n->machine.regions, m->prefix);
-    /* Refuse to make this region the home by force if authentication is off here, but on in another
-     * region that shares the prefix. If the old home region was removed, it may have had
-     * authentication on. In that case check replication group 1, which contains all regions. */
+    /* Refuse a forced failover to this region if authentication is off here but on in another
+     * region that shares the prefix. If the prefix's old home region has been removed, it may have
+     * been the one with authentication on. Then compare with all regions (replication group 1), not
+     * only with those that share the prefix. */
     bool removed =
         place.home.len && region_find_index_by_name(region_active_table(r), place.home) < 0;
     uint32_t group = removed ? 1 : place.group;
@@ -148,9 +149,9 @@ static bool may_write_resolved(struct node *n)
            place.may == REGION_WRITABLE;
 }
 
-/* True if every region that has `marker`, which marks a conflict on `key` as resolved, also has the
- * write that resolved the conflict. That holds if both keys have been in the same replication group
- * since the marker was written. */
+/* `marker` is the store key that records that a conflict on `key` was resolved. Returns true if any
+ * region that has received `marker` must also have the resolving write to `key`. That holds if both
+ * keys have been in the same replication group since `marker` was written. */
 static bool replicates_with_marker(struct node *n, struct span key, struct span marker)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
@@ -167,10 +168,10 @@ static bool replicates_with_marker(struct node *n, struct span key, struct span 
 /* True if this region has the value with which conflict `c` was resolved, so that the conflict
  * record can be deleted.
  *
- * The "resolved" marker alone does not prove this. The marker reaches all regions, but the value
- * may have been stored only in regions that are now lost. A conflict record restored from a backup
- * is then its only copy. `result` is the marker's optional second field, the HLC time of the
- * resolving write. */
+ * `marker` is the store key that marks the conflict as resolved, but it does not prove this by
+ * itself. It is replicated to all regions, while the value may have been only in regions that are
+ * now lost. A conflict record restored from a backup is then the value's only copy. `result` holds
+ * the timestamp of the resolving write, if the marker recorded one. */
 static bool has_resolution(struct node *n, const struct region_conflict *c, struct span marker,
                            struct span result)
 {
@@ -278,7 +279,9 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
     return replica_propose_txn(n, &t) == ERR_OK;
 }
 
-/* Examines the next page of conflicts, and starts again after the last. */
+/* Cleans up the next page of stored conflicts between regions, and wraps around after the last
+ * page. It resolves conflicts about revoked credentials, deletes those already resolved, and erases
+ * destroyed versions of secrets from the rest. */
 static void scrub_conflicts(struct replication *r)
 {
     struct node *n = r->n;

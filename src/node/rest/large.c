@@ -174,7 +174,8 @@ static bool is_outdated(struct call *call, struct large_plan *plan)
     return false;
 }
 
-/* Frees x, and returns the request that it worked for. */
+/* Frees `x`, the state of a large import or rollback, and returns the API request that started
+ * it. */
 static struct call_request *detach(struct large *x)
 {
     struct call *call = x->call;
@@ -210,7 +211,8 @@ bool batch_replan_if_outdated(struct call_request *request)
     return true;
 }
 
-/* Frees x, and plans the request again. */
+/* Frees `x`, the state of a large import or rollback, and computes the request's changes again from
+ * the start. */
 static void start_over(struct large *x)
 {
     replan(detach(x));

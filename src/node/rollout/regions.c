@@ -37,8 +37,9 @@ struct rollout_regions rollout_list_region_names(struct node *n, struct arena *a
     return (struct rollout_regions){ names, names[0].len ? count + 1 : 0 };
 }
 
-/* Proposes a write to this region's rollout reports; a failed write is retried in the next step. If
- * the report stops a rollout, `stops` is that rollout and the write is audited. */
+/* Proposes `t`, which updates the rollout status reports that this region sends to the home region.
+ * A failed write is retried in the next step. If the report stops a rollout, `stops` is that
+ * rollout, and the write is audited. */
 static void write_own(struct node *n, const struct txn *t, const struct rollout *stops,
                       const struct rollout_census *census)
 {

@@ -57,12 +57,13 @@ static bool barrier_needed(const struct routing_call_state *probe)
         return true;
     routing_note_if_caught_up_with_leader(n);
     bool starting = !n->state.federation->caught_up;
-    /* Our region table already shows the key as shared, so an outdated table rarely matters. Wait
-     * in only two cases.
+    /* We already know that the key is replicated between regions, so an outdated region table
+     * rarely matters. Wait for a read index, which brings the table up to date, in only two cases.
      *
-     * A GLOBAL_QUORUM request waits while this member is starting. Later it need not, because its
-     * votes are checked against the table again when they arrive. Any request waits if the prefix's
-     * replication rule is changing and the client has seen a newer table. */
+     * The first is a GLOBAL_QUORUM request while this member is starting. After startup it need not
+     * wait, because the table is checked again when the other regions' votes arrive. The second is
+     * a request whose session token shows a newer table while the prefix's replication settings are
+     * changing. */
     if (probe->key.len)
         return (starting && level == CONSISTENCY_GLOBAL) ||
                (probe->arriving && session_token_has_newer_region_table(call));

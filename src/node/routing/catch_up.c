@@ -66,8 +66,8 @@ static void read_from_home(struct routing_call_state *x, struct span home)
         return;
     }
     session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
-    /* Clear the key that was just recorded, or the client's call itself could be forwarded to
-     * another region. */
+    /* The call above has set x->key as a side effect. Clear it, or the client's own request could
+     * be forwarded to that key's home region. */
     x->key = SPAN_NONE;
     x->target = arena_copy(&x->call->arena, home);
     x->answered = on_home_response;

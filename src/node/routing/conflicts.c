@@ -58,9 +58,10 @@ static void respond(struct call *call, struct json_response *a)
     conflicts_fan_out_request_to_regions(call, arena_take(&call->arena, &a->body));
 }
 
-/* True if the key holds a copy of the write that won conflict `c`. When a prefix rule changes, the
- * prefix's keys are replicated again as copies. This region may not have the original write in its
- * history, so the copy is recognized by its time and author. */
+/* True if the key still holds the write that won conflict `c`, in the form of a copy. When a
+ * prefix's sharing rule changes, one region sends copies of all its keys to the others. This region
+ * may have only the copy in its history, so it is matched to the winning write by time and
+ * author. */
 static bool holds_copy_of_winner(const struct machine *m, const struct region_conflict *c)
 {
     const struct region_table *t = regions_current_table(m->regions);
@@ -256,9 +257,9 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     struct json_response a;
     call_detach_request_without_response(request);
     struct call *call = request->call;
-    /* `has_result` is true if this region is known to have the key's final value. That is not known
-     * for a discard that another region forwarded, because that region may have restored the
-     * conflict and only be asking us to delete our record of it. */
+    /* `has_result` is true if our copy of the key is known to hold the value that the operator
+     * chose. A discard that another region forwarded does not prove that. That region may have
+     * restored the losing write, and only be asking us to delete our record of the conflict. */
     bool has_result = call->rest->regions->verb == REGIONS_DISCARD
                           ? !call->from->relayed
                           : !remote_writer(call->node, c->of.key).len;
@@ -472,9 +473,9 @@ static void add_mount_bookkeeping(struct call *call, const struct region_conflic
                                      .value = span_text(m->store) } };
 }
 
-/* True if the conflict's key needs no restore of its own, because restoring a Vault mount's record
- * also writes it. This applies to the mount table's internal keys, and to an accessor key that
- * currently exists. */
+/* True if the losing write of conflict `c` need not be restored separately, because restoring its
+ * Vault mount writes the same key. This applies to the mount table's internal keys, and to a mount
+ * accessor's index key if that currently exists. */
 static bool is_restored_with_mount(const struct kv *kv, const struct region_conflict *c)
 {
     return mount_key_is_internal(c->key) ||

@@ -18,8 +18,9 @@ struct span routing_encode_delegated_write(struct call *call, const struct reque
 
 /* ---- in the region that runs the call ---- */
 
-/* Converts a revision comparison into a comparison with the value read here, because revisions
- * differ between regions. */
+/* Rewrites a transaction's compare so that another region can evaluate it. Revisions differ between
+ * regions, so "the key still has mod_revision N" becomes "the key still has the value that it has
+ * here". */
 static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
 {
     const struct kv_version *v = kv_get(kv, c.key, 0);

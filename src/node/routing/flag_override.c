@@ -245,8 +245,9 @@ static void end_override(struct node *n, const struct kv_version *override, stru
     txn_require_mod_revision(&t, pending, override->mod_revision);
     txn_delete(&t, pending, SPAN_NONE);
     txn_delete(&t, reason_key(key, &n->turn), SPAN_NONE);
-    /* Put an empty value at the key KEYS_PENDING itself. After a restart, rollout_index_reset reads
-     * this key's revision to learn when the last flag override ended. */
+    /* Write an empty value to "confman/pending/", the bare prefix of all flag overrides. After a
+     * restart, rollout_index_reset reads that key's revision to learn when the last override
+     * ended. */
     txn_put(&t, keys_prefix(KEYS_PENDING), &empty);
     const struct kv_version *now = stored_flag(n, key);
     if (!now || !is_off_for_everybody(n, now, override))
@@ -355,9 +356,9 @@ static bool home_is_back(struct node *n, struct region_key_placement place)
            region_staleness_ms(n, place.home, place.group) < REGION_AWAY_MS;
 }
 
-/* True if this region has received all flag changes that the home region made before the override
- * was written. An older copy may show the flag as off although the home region had already switched
- * it on. */
+/* `override` keeps a flag switched off in this region only. Returns true if our replicated copy of
+ * the flag has all changes that the home region made before the override was written. An older copy
+ * may show the flag as off although the home region had already switched it on. */
 static bool copy_is_newer(struct node *n, struct region_key_placement place,
                           const struct kv_version *override)
 {

@@ -39,8 +39,8 @@ static bool is_removed(const struct call *call)
     return region_get_key_placement(call->node->machine.regions, HOME_KEY).may == REGION_ABSENT;
 }
 
-/* Records in `x` which replication groups a key range belongs to. x->key is left empty, because a
- * call with a key there could be forwarded to another region. */
+/* Records in `x` which replication groups a key range belongs to. x->key is left empty, because
+ * setting it could get the call forwarded to another region. */
 static void classify(struct routing_call_state *x, struct span key, struct span range_end)
 {
     /* Set `x->key` to a placeholder. If it were empty, session_record_accessed_key_range would copy

@@ -31,9 +31,9 @@ bool global_quorum_supports_request_type(const struct request *r)
            r->type == REQUEST_TXN || concerns_users_or_roles(r);
 }
 
-/* Returns what this member must catch up on before it runs the GLOBAL_QUORUM request `r`. `r` is
- * NULL for a request on confman's own data, such as configs and flags, which all has one home
- * region. */
+/* Returns which writes of other regions this member must have applied before it runs `r` at the
+ * consistency level GLOBAL_QUORUM. `r` is NULL for a request on confman's own data, such as configs
+ * and flags. All of that data has the same home region. */
 static struct global_quorum_requirement need_of(const struct routing_call_state *x,
                                                 const struct request *r)
 {
@@ -107,8 +107,9 @@ static bool prefix_left_group(const struct routing_call_state *x, uint32_t group
                            span_equal(regions_current_table(r)->target.prefix, place.rule)));
 }
 
-/* True if a change of the region table has invalidated the votes collected so far. If the request
- * is a read that may span several prefixes, every change of a prefix rule invalidates them. */
+/* True if the confirmations that a GLOBAL_QUORUM request has collected from other regions no longer
+ * count, because its keys have moved to another replication group. For a read that may span several
+ * prefixes, a change to the sharing of any prefix has that effect. */
 static bool votes_are_void(const struct routing_call_state *x)
 {
     const struct region_table *t = regions_current_table(x->call->node->machine.regions);

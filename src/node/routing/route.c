@@ -502,8 +502,9 @@ static bool on_home_moved(struct call *call, enum err e)
     if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
         return false;
     struct routing_call_state *x = routing_get_call_state(call);
-    /* Classify the REST call now if it has skipped routing. That happens when an outdated region
-     * table showed its key as region-local. */
+    /* If the REST call has skipped cross-region routing, find out now which keys it accesses, so
+     * that it can be forwarded. It skips routing when an outdated region table shows its key as
+     * local to this region. */
     if (call->rest && !call_vault(call) && !x->go_on) {
         classify_rest(x);
         assign_request_id(x, &call->http);
@@ -596,7 +597,8 @@ static bool on_propose_shared(struct call *call, struct request *r)
     struct routing_call_state *x = routing_get_call_state(call);
     if (await_lease(x, r, &v, e))
         return true;
-    /* Read the headers, which are a Vault client's only way to confirm a large deletion. */
+    /* Parse confman's own HTTP headers for a Vault request too. Deleting many replicated keys needs
+     * the client's confirmation, and a Vault client can give that only in a header. */
     if (call_vault(call))
         on_head(call, &call->http);
     session_record_accessed_key_range(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);

@@ -157,7 +157,8 @@ bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *
 bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct call *call));
 bool routing_defer_watch_if_stale(struct call *call, const struct request *r, struct span message);
 bool routing_admit_subscription_unless_stale(struct call *call); /* false if it rejected the call */
-/* False if it rejected the call. */
+/* Checks that this region is as up to date as the call demands before it opens an xDS stream. If
+ * not, rejects the call and returns false. */
 bool routing_admit_xds_stream_unless_stale(struct call *call);
 
 /* ---- barrier.c ---- */

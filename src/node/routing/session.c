@@ -232,8 +232,9 @@ static uint64_t drop_lost(struct routing_call_state *x)
 
 /* ---- staleness ---- */
 
-/* Returns how stale this cluster may be with respect to its own region's writes. After a restore or
- * a disk rollback, it may lack writes that the region has acknowledged. */
+/* Returns the staleness of this cluster's copy of its own region's writes, which is normally 0.
+ * Returns REGION_NEVER_MS if the cluster may lack writes that the region has acknowledged, as after
+ * a restore or a disk rollback. */
 static int64_t own_staleness_ms(const struct node *n, uint32_t group)
 {
     bool incomplete = region_is_on_standby(n) ||
@@ -264,9 +265,9 @@ static int64_t staleness_ms(const struct routing_call_state *x, struct span only
     return most;
 }
 
-/* True if the read asks for bounded staleness or home consistency, but this region was removed from
- * the federation and its copy of the keys is no longer updated. A region that is still in the
- * federation and does not store the keys has no such copy. */
+/* True if the read demands fresh data (bounded staleness or home consistency) from keys that are no
+ * longer updated here, because this region was removed from the federation. False if the region is
+ * still in the federation and merely does not store those keys. */
 static bool has_abandoned_copy(const struct routing_call_state *x, bool bounded)
 {
     return x->absent &&

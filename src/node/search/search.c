@@ -283,9 +283,12 @@ static struct span address_of(struct search *s, const struct catalog_instance *i
     return arena_format_span(s->turn, "%.*s:%u", SPAN_ARG(host), i->port);
 }
 
-/* Scans the service's instances, starting at s->next_instance. Returns false if some remain for the
- * next step. The catalog may change between steps, so each service gets a full step's budget, and
- * only a very large one is split. */
+/* Scans the service's instances, starting at s->next_instance. Returns false if the search must
+ * pause before all are scanned.
+ *
+ * The instance list may change during a pause, so resuming by index could skip or repeat instances.
+ * To make that rare, a service may use a whole STEP_COST, however little of s->budget is left. Only
+ * a very large service is then interrupted. */
 static bool scan_instances(struct search *s, const struct catalog_service *service)
 {
     const struct catalog_tags *tags = NULL;

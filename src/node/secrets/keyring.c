@@ -10,9 +10,9 @@
 #include "wire/json/json.h"
 
 enum { PUBLISH_MS = 100, PUBLISH_MAX = 8 };
-/* Restoring a deleted transit key removes its deletion markers, one for each home region that
- * deleted it. This limit leaves one operation of the transaction free for writing the key
- * itself. */
+/* Each home region that deletes a transit key leaves a marker key, and restoring the transit key
+ * deletes those markers. This limit keeps one operation of that transaction free for writing the
+ * transit key itself. */
 enum { UNDO_OPS_MAX = TXN_MAX - 1 };
 
 bool secrets_cluster_is_federated(const struct node *n)
@@ -67,8 +67,8 @@ uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key)
     return id;
 }
 
-/* True if the deletion marker belongs to the transit key `key`, and not to another transit key that
- * had the same name. */
+/* Deleting a Vault transit key leaves a marker with the key's fingerprints. Returns true if
+ * `marker` records the deletion of `key`, and not of another transit key that had the same name. */
 static bool marker_is_of(const struct kv_version *marker, const struct secret_keys *key)
 {
     return key->n && (keyring_deletion_marker_lists_fingerprint(
@@ -81,9 +81,10 @@ static struct kv_range_result deletion_markers(struct node *n, struct span ring_
     return entries_below(n, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &n->turn), 0);
 }
 
-/* Returns the markers that record deletions of transit keys stored under `ring_key`. Markers for
- * the key that is stored there now are left out, because that key has been restored. Such a marker
- * can still arrive after the restore, from a region that was removed by force. */
+/* Returns the deletion markers that apply to `ring_key`, the store path of a transit key. Each
+ * marker lists the versions of a transit key that was deleted at that path. Markers for the transit
+ * key that is stored there now are left out, because it has been restored. Such a marker can still
+ * arrive after the restore, from a region that was removed by force. */
 static struct kv_range_result markers_in_force(struct node *n, struct span ring_key)
 {
     struct kv_range_result markers = deletion_markers(n, ring_key);
@@ -375,9 +376,10 @@ void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct s
         return;
     if (seal_read_ring(n, ring_key, &current) != ERR_OK)
         current.n = 0;
-    /* Remove the deletion markers of the restored transit key, and also those of the key that it
-     * replaces. The latter are ignored only while that key is stored, so the restore would make
-     * them take effect. */
+    /* A deletion marker makes the archived versions of a deleted transit key unusable. Remove the
+     * markers of the transit key that is being restored. Also remove those of the transit key that
+     * it overwrites: they are ignored only while that key is stored, so they would take effect
+     * after the restore. */
     for (size_t i = 0; i < markers.n && t->n_ops < UNDO_OPS_MAX; i++)
         if (marker_is_of(markers.items[i], &key) || marker_is_of(markers.items[i], &current))
             txn_delete(t, arena_copy(t->arena, kv_key(markers.items[i])), SPAN_NONE);

@@ -1,9 +1,10 @@
 /* Makes all regions use the seal of the home region.
  *
- * The root keys are replicated, and record the id of the seal key that encrypts them. The seal's
- * configuration is replicated under that id. If two regions write the root keys concurrently, the
- * winner's configuration can therefore always be found. A region's own configuration for the same
- * seal key takes precedence, because the region may use a different KMS. */
+ * The root keys are replicated, together with the id of the seal key that encrypts them. Each seal
+ * configuration is replicated in a separate store key, named after that id. So if two regions write
+ * the root keys concurrently, the configuration needed to decrypt them survives, whichever write
+ * wins. A region's own configuration for the same seal key takes precedence, because the region may
+ * use a different KMS. */
 #include "base/text.h"
 #include "core/region/region.h"
 #include "core/region/table.h"
@@ -42,9 +43,10 @@ const struct kv_version *seal_find_config(struct node *n)
      * writes. */
     if (!id || describes(own, id) || (!n->machine.regions && !key_archive_count(n)))
         return own;
-    /* The local seal configuration `own` does not match the current seal key, because the seal was
-     * replaced or lost a conflict. Use the replicated configuration instead. If that is empty or
-     * missing, the seal is a key file, which has no configuration. */
+    /* This region's seal configuration `own` is not for the current seal key: the seal was
+     * replaced, or another region's seal won a write conflict. Use the replicated configuration for
+     * the current key instead. If that is empty or missing, the seal key comes from a file and
+     * needs no configuration. */
     const struct kv_version *shared = secrets_store_get(n, shared_config_key(n, id));
     return shared && kv_value(shared).len ? shared : NULL;
 }

@@ -128,8 +128,9 @@ void key_archive_add_keys(struct node *n, struct txn *t, struct span ring_key,
 /* Adds to t a deletion marker for the versions of this transit key, so that saved copies which
  * arrive later from another region are ignored. */
 void key_archive_add_deletion_marker(struct node *n, struct txn *t, struct span ring_key);
-/* Adds to t the removal of the deletion markers of the transit key whose versions are in
- * `restored`, a key ring or an archive entry. Other deleted keys of that name stay deleted. */
+/* Deleting a Vault transit key leaves markers that make its archived versions unusable. To restore
+ * the key, this adds the removal of those markers to `t`. `restored` is the stored or archived
+ * value that holds the key's versions. Other deleted keys of the same name stay deleted. */
 void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct span ring_key,
                                          struct span restored);
 /* Returns the id that identifies a transit key in deletion markers. It is the fingerprint of the

@@ -200,8 +200,9 @@ static bool can_decrypt_ring(struct node *n, enum secret_purpose purpose, struct
                              struct span value)
 {
     struct secret_keys keys;
-    /* Require the root key ring itself, even if the key archive has a copy of the root key. A
-     * missing root key ring cannot be created again once another key ring exists. */
+    /* The store key SECRET_SEAL, which holds the root keys, must exist; an archived copy of the
+     * root key is not enough. If SECRET_SEAL is missing, it cannot be created again once any other
+     * key ring has been stored. */
     bool good = secrets_store_get(n, SPAN(SECRET_SEAL)) &&
                 secret_keys_read(value, &n->turn, &keys) == ERR_OK;
     for (size_t i = 0; good && i < keys.n; i++)

@@ -63,8 +63,9 @@ static bool read_ranges(struct node *n, struct watcher_catch_up *c)
         c->lost(n, news.compacted[i]);
     c->told(n);
     arena_reset(&n->apply);
-    /* Make resume_waiting examine all waiting watchers again. Range watchers share a limited number
-     * of history scans. A watcher that found no scan to join may find one after this step. */
+    /* Lagging range watchers share a limited number of scans of the store's history, and wait if
+     * they can join none. This step may have made a scan available. Reset `idle`, so that
+     * resume_waiting tries all waiting watchers again. */
     c->idle = 0;
     return true;
 }

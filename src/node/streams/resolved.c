@@ -32,7 +32,7 @@ struct ring {
 /* The names and hashes, but not the values, of the configs from one read. Subscribers that have the
  * same configs share a snapshot. It lives as long as a subscriber or a cached read refers to it. */
 struct snapshot {
-    struct ring link; /* link in resolved_views.current, until the snapshot is outdated */
+    struct ring link; /* node in the list of up-to-date snapshots (resolved_views.current) */
     struct ring subscribers;
     size_t holders;
     uint64_t digest;
@@ -379,8 +379,9 @@ static uint64_t hash_waves(const struct rollout_view *rollouts)
 }
 
 /* True if the client must be sent a new revision to acknowledge, even though its configs are
- * unchanged. That is the case if its rollouts have changed, or if /v1/deliveries expects a newer
- * revision than it was last sent. */
+ * unchanged. One reason is that it now takes part in different rollouts, of which `waves` is a
+ * hash. The other is that /v1/deliveries expects it to acknowledge a newer revision than it was
+ * last sent. */
 static bool needs_newer_revision(const struct resolved_subscriber *v, uint64_t waves)
 {
     const struct subscription *u = v->subscription;
@@ -602,7 +603,9 @@ void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_cha
     const struct rollout_set *after = rollout_active_set(config_get_rollout_index(n));
     if (before == after)
         return;
-    /* Empty the cache first, so that every remaining snapshot is kept alive by a subscriber. */
+    /* The set of active rollouts has changed. Drop all cached reads first. That frees the snapshots
+     * that only the cache was using, so each snapshot in the loop below is kept alive by a
+     * subscriber. */
     evict_all(x);
     for (struct ring *r = x->current.next, *next; r != &x->current; r = next) {
         next = r->next;

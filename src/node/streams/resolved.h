@@ -31,11 +31,13 @@ void resolved_views_on_permissions_changed(struct node *n);
 void resolved_views_force_subscriber_update(struct subscription *subscription);
 /* Does the periodic work for resolved views. Called every second. */
 void resolved_views_tick(struct node *n);
-/* Serves due subscribers within a time budget. Returns true if more work is ready. */
+/* Sends changed configs, with references resolved, to the subscribers that are queued for an
+ * update. Stops when its time budget is used up, and returns true if some are still queued. */
 bool resolved_views_send_updates_step(struct node *n);
 
-/* Call after sending flags on a stream. Each of its subscriptions with `resolve` then gets its
- * changed configs, or a progress message if there are none. */
+/* Call after sending feature flags on a stream. Schedules a message for each of the stream's
+ * subscriptions that receive configs with references expanded (the option `resolve`). The message
+ * has the changed configs, or only reports progress if none changed. */
 void resolved_views_schedule_stream_update(struct push_stream *s);
 
 /* True if the subscription uses the `resolve` option and its client may not have the current

@@ -17,7 +17,8 @@ struct read_config {
     struct span json, value; /* only one of the two is set, depending on wants_values */
     uint8_t type;
     uint64_t hash, template_hash;
-    /* The index in the read's `secrets` just past the last secret that this config uses. */
+    /* Marks the end of this config's secrets in resolved_view_reader.secrets: the index after the
+     * last one that it uses. */
     size_t secrets_end;
 };
 

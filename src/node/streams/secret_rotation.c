@@ -314,9 +314,10 @@ void secret_rotation_notify_new_subscription(struct subscription *subscription,
     int64_t due = running_revision && subscription->known
                       ? search_subscription(&r, subscription, running_revision)->revision
                       : 0;
-    /* `due` is the revision that the client must acknowledge. If it exceeds `read_revision`
-     * although no secret has a newer version, only a secret's metadata has changed. The client is
-     * not notified of that, so expect only `read_revision`. */
+    /* `due` is the revision that the client must acknowledge to count as up to date. If no secret
+     * has a new version since the client read them at `read_revision`, a higher `due` comes from a
+     * change of metadata only. Clients are not notified of those changes, so require only
+     * `read_revision`. */
     if (unseen && !unseen->revision && due > read_revision)
         due = read_revision;
     if (due)

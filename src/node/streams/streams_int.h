@@ -85,7 +85,7 @@ bool stream_member_has_caught_up(struct node *n, uint64_t barrier);
 void watch_stream_stop_all(struct node *n); /* ends every stream */
 /* True if the key is replicated between regions, but not to this region. */
 bool key_is_replicated_only_to_other_regions(const struct node *n, struct span key);
-/* Ends the watches on keys for which key_is_replicated_only_to_other_regions is true. */
+/* Ends the watches on keys that are replicated among other regions but not to this one. */
 void watch_stream_end_absent(struct node *n);
 
 /* ---- subscription.c ---- */

@@ -56,9 +56,8 @@ static void resend_rollout_values(struct subscription *u)
     u->relabeled = 0;
 }
 
-/* Marks a resuming client as out of date if it has received rollout changes that it is not using
- * yet. `runs` is the revision that the client is using, and `u->seen` the newest one that it has
- * received. */
+/* A resuming client has received the changes up to revision u->seen, but is still using revision
+ * `runs`. If a rollout changed its values in between, this marks the client as out of date. */
 static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;

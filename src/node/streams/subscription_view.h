@@ -13,8 +13,9 @@ struct view {
     struct watcher *watchers[PUSH_RANGES_MAX + 1];
     size_t n_watchers;
     struct subscription *first;
-    /* The most recently encoded batch of history, cached for the view's other lagging subscribers.
-     * It is valid only during the catch-up step whose number is `past_step`. */
+    /* The past changes that were last encoded for a lagging subscriber, cached so that others who
+     * subscribe to the same keys can reuse them. The cache is valid only during the catch-up step
+     * numbered `past_step`. */
     struct view_history *past;
     uint64_t past_step;
     int64_t told; /* the last revision delivered to the view */
@@ -53,7 +54,7 @@ struct subscription {
     struct span reads, named_secrets;
     /* NULL unless the subscription uses the `resolve` option. */
     struct resolved_subscriber *resolved;
-    bool waves; /* while it lags, the subscription also reads the history of rollouts */
+    bool waves; /* true if catching up must also replay past changes to rollouts */
 };
 
 /* Values of a watcher's id. They say whether the watcher belongs to a view or to a lagging

@@ -3,7 +3,8 @@
 #include "api/rest/change/rollout.h"
 #include "node/streams/subscription_int.h"
 
-/* The delta between two revisions, for the subscribers of one scope. */
+/* What changed between the revisions `from` and `revision`, including the active rollouts. It is
+ * used for all clients that subscribe to the same keys. */
 struct rollout_delta {
     const struct rollout_set *before, *after;
     int64_t from, revision;
@@ -16,10 +17,8 @@ struct rollout_delta {
 /* Returns the delta between two revisions, with the rollouts that were active at each. */
 struct rollout_delta rollout_delta_between_revisions(const struct node *n, int64_t from_revision,
                                                      int64_t revision, struct arena *arena);
-/*
- * Moves the delta on to the revision of `changes`, which is the next revision that changed
- * configs, flags or rollouts.
- */
+/* Updates `delta` to describe the next revision that changed configs, flags or rollouts. It then
+ * holds that revision's `changes`, and the rollouts that were active before and after them. */
 void rollout_delta_advance_to_next_revision(const struct node *n, struct rollout_delta *delta,
                                             const struct kv_change **changes, size_t count,
                                             struct arena *arena);

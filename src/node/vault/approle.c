@@ -186,9 +186,9 @@ static struct role find_by_id(struct vault_work *w, const char *id)
     struct span text = vault_encode_json(w, vault_autorelease(w, vault_json_string(span_text(id))));
     s.member = ARENA_JOIN(w->arena, SPAN("\"role_id\":"), text);
     s.prefix = span_text(vault_mount_prefix(w, &w->mount));
-    /* Scan the roles for the role ID. A login skips the scan if filter_has shows that the ID does
-     * not exist. A role update always scans, because its own write would invalidate the filter
-     * right after building it. */
+    /* Scan all roles for the role ID. A login first checks a cached set of ID hashes (filter_has),
+     * and skips the scan if the ID is not in it. A role update always scans, because its own write
+     * would invalidate that cache right after building it. */
     if (w->route->op != VAULT_APPROLE_LOGIN ||
         filter_has(vault_state(w->node), w->node->machine.kv, s.prefix, text))
         kv_scan(w->node->machine.kv, s.prefix, 0, visit_role, &s);
@@ -326,8 +326,9 @@ static bool update_role_id(struct vault_work *w, const struct role *r, const cha
     return true;
 }
 
-/* Creates or updates an AppRole. If root creates one on the built-in mount and gives it no
- * policies, its logins act as the confman user of the same name. */
+/* Creates or updates an AppRole. There is one special case: an AppRole that root creates on the
+ * built-in mount without any policies. A client that logs in with it acts as the confman user who
+ * has the AppRole's name. */
 static bool update_role(struct vault_work *w, struct role r, json_t *fields)
 {
     const char *before = jsonr_get_string(r.record, "role_id");

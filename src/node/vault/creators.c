@@ -30,8 +30,9 @@ static bool is_same_identity(const struct bearer_token *a, const struct bearer_t
            span_equal(a->alias_meta, b->alias_meta);
 }
 
-/* Adds `creator` to the list of creators whose "deny" rules apply to token `t`. Skips a creator
- * that adds no restriction: root, or one with the same identity as `t` or as a listed creator. */
+/* A token inherits the "deny" rules of its ancestor tokens and its user. This adds one of those,
+ * `creator`, to the list for token `t`. It is skipped if it adds no rule: it is root, or has the
+ * same policies and alias as `t` or as a token already listed. */
 static void add_creator(struct vault_work *w, const struct bearer_token *t,
                         const struct bearer_token *creator, struct vault_creator **list)
 {
@@ -190,9 +191,9 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     buf_open(&one, w->arena->alloc);
     buf_span(&all, vault_encode_login_as_token_creator(w, t));
     for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
-        /* Do not store a creator token that has no policies of its own. Its restrictions come from
-         * its user's roles, and those apply to the orphan token anyway, because both tokens have
-         * the same user. */
+        /* An orphan token stores its former ancestors, so that their "deny" rules still apply. Skip
+         * an ancestor that has no policies of its own. Its rules come from its user's roles, which
+         * apply anyway because the orphan has the same user. */
         if (!c->token.chosen)
             continue;
         buf_reset(&one);

@@ -89,9 +89,10 @@ bool vault_handle_cubbyhole_request(struct vault_work *w)
 
 /* ---- response wrapping ---- */
 
-/* Makes the wrapping token `t` depend on the user of the token `creator`, and on the credential
- * that the user logged in with. Revoking either invalidates `t`; revoking only `creator` does not.
- * If the user is an administrator, `t` depends only on the user. */
+/* Ties the response-wrapping token `t` to the login behind `creator`, the token that requested it.
+ * `t` becomes invalid if that user, or the credential that the user logged in with, is revoked.
+ * Revoking only the token `creator` has no effect on it. For an administrator, `t` is tied only to
+ * the user. */
 static void bind_to_creator(struct vault_work *w, const struct bearer_token *creator,
                             struct bearer_token *t)
 {

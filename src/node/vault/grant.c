@@ -6,11 +6,12 @@
  * check whether the credential that created it was revoked. */
 enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
 
-/* Limits the lifetime of token `t` instead of recording its origin, the credential whose revocation
- * also revokes the token. This is used during an upgrade, while older members cannot read origins.
+/* Used during an upgrade, while older members cannot read t->origin, the credential with which the
+ * Vault token was obtained. Without that field, revoking the credential cannot revoke the token. So
+ * this clears the field and limits the token's lifetime instead.
  *
- * A token that depends only on a password or a parent token is exempt from
- * UNRECORDED_ORIGIN_TTL_MS, because the periodic scan fills in its origin after the upgrade. */
+ * The limit UNRECORDED_ORIGIN_TTL_MS does not apply to a token that depends only on a password or a
+ * parent token, because a periodic scan fills in its origin after the upgrade. */
 static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token *t)
 {
     enum bearer_origin_kind kind = t->origin.kind;

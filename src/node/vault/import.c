@@ -72,8 +72,8 @@ static const char *read_secret(struct vault_work *w, json_t *given, struct impor
                                                      : "only the last 100 versions can be kept";
 }
 
-/* Hashes a secret's record, leaving out the fields that a key rotation changes. The ciphertexts are
- * included only if `boxes` is true. */
+/* Hashes a stored secret, leaving out the fields that change when an encryption key is rotated. The
+ * encrypted data of its versions is included only if `boxes` is true. */
 static const char *fingerprint(struct vault_work *w, const struct secret *s, bool boxes)
 {
     struct secret copy = *s;

@@ -271,8 +271,8 @@ static void generate_pair(void *arguments, struct buf *out)
     buf_close(&key);
 }
 
-/* Returns the key's next version number, from a range that no other home region uses
- * (core/region/era.h). */
+/* Returns the transit key's next version number. After a forced failover, two regions may both act
+ * as its home, so each takes numbers from a range of its own (core/region/era.h). */
 static int64_t next_version(struct vault_work *w, const struct vault_key *k)
 {
     if (w->node->machine.level < MACHINE_LEVEL_ERAS)

@@ -73,12 +73,11 @@ const char *vault_key_encode_public(struct vault_work *w, const struct vault_key
 bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t version,
                            int64_t created_ms, const struct vault_key_material *m);
 bool vault_key_save(struct vault_work *w, struct vault_key *k);
-/* Stores the transit key's id in the settings of `k`. Call this before a trim or a restore removes
- * the key's first version, and pass the versions from before that change as `old_versions`.
+/* Keeps a transit key's id from changing, by saving it in the settings of `k`. The id is normally
+ * computed from the key's first version, and other regions learn of the key's deletion by this id.
  *
- * The id is computed from the first version (key_archive_compute_transit_key_id), so it would
- * otherwise change. Deletion markers name the key by this id. Nothing is stored if the cluster has
- * no region table. */
+ * Call this before a trim or a restore removes the first version. `old_versions` are the versions
+ * before that change. Does nothing if the cluster has no region table. */
 void vault_key_preserve_id_when_trimming(struct vault_work *w, struct vault_key *k,
                                          const struct secret_keys *old_versions);
 /* Validates the settings of a new key and assigns them to k. */

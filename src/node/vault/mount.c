@@ -220,9 +220,10 @@ static json_t *record_of(struct vault_work *w, const struct vault_mount *m)
     return record;
 }
 
-/* Fills in `m` from `d`, a mount that became inactive by losing a conflict between regions
- * (core/mount). If `d` has no stored record, `m` gets default settings and a UUID from which the
- * mount's original accessor is derived. */
+/* Fills in `m` from `d`, a mount that is inactive because a conflicting mount from another region
+ * won (core/mount). If `d` has no stored record, `m` gets default settings. It also gets a made-up
+ * UUID that starts with the known digits of the original, so that the mount's accessor stays the
+ * same. */
 static void from_displaced(struct vault_work *w, const struct mount *d, struct vault_mount *m)
 {
     const char *name = mount_name(d, w->arena);
@@ -585,9 +586,9 @@ static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
     }
 }
 
-/* Returns another auth method that stores its roles or users under the same keys as `m`, or NULL.
- * Two methods can share keys after a conflict between regions. If `placed` is set, only methods
- * that are active or have a mount record count. */
+/* Returns another Vault auth method whose roles or users are stored under the same key prefix as
+ * those of `m`, or NULL. That can result from conflicting writes in two regions. If `placed` is
+ * set, ignores methods that are inactive and have no stored mount record. */
 static const struct mount *sharing_roles(struct vault_work *w, const struct vault_mount *m,
                                          bool placed)
 {
@@ -612,9 +613,9 @@ static void remove_store(struct vault_work *w, const struct vault_mount *m)
     vault_remove(w, VAULT_TEXT(w, MOUNT_STORES "%s", m->store));
 }
 
-/* Disables a mount and deletes its data. After a conflict between regions, two mounts of different
- * types can have the same storage name (`m->store`). The keys that they share are kept until the
- * last of them is disabled. */
+/* Disables a Vault mount and deletes its data. A mount's store keys are derived from the name
+ * `m->store`. After a conflict between regions, two mounts of different types can have the same
+ * such name. Store keys that both use are kept until both mounts are disabled. */
 static bool disable(struct vault_work *w, const struct vault_mount *m)
 {
     bool shared = mount_find_storage_conflict(all_mounts(w), m->type, m->store);

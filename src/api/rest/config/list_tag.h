@@ -11,7 +11,9 @@ struct config_list_tag {
 
 struct config_list_body {
     uint64_t key;
-    struct buf text; /* an encoded page, cut off before the value of its last field, `revision` */
+    /* The cached JSON of one page of a config list. It stops just before the value of the last
+     * field, "revision". */
+    struct buf text;
 };
 
 struct config_list_tags {

@@ -312,9 +312,9 @@ struct part {
         /* The properties of one document in a multi-document Spring file, where an on-profile
          * condition limits that document to certain profiles. */
         PART_CONDITIONAL,
-        /* A second copy of each PART_MAIN property that a PART_CONDITIONAL document also sets. The
-         * copy's position among the property sources decides which of the two values wins; see
-         * "conditional documents" below. */
+        /* Repeats the unconditional properties (PART_MAIN) that a profile-specific document also
+         * sets. The response lists this copy at the rank of the properties' own document, so that
+         * Spring picks the right one of the two values. See "conditional documents" below. */
         PART_COPY,
     } kind;
     size_t source;
@@ -473,10 +473,9 @@ static struct spring_config *copy_config(struct source_reader *x, const struct k
     c->value = value.data == kv_value(v).data ? arena_copy(x->arena, value) : value;
     c->type = v->type;
     x->response->encoder.input_bytes += c->key.len + value.len;
-    /* Add the config to the estimated response size, but do not count it twice. A JSON object at
-     * the key "APPLICATION/" (c->key is empty) is counted here only for PART_MAIN. For other kinds
-     * of property source, is_in_part has added its size to x->work, which counts against the same
-     * limit. */
+    /* Add the config's size to the estimated response size, unless is_in_part has already counted
+     * it in x->work; both count against the same limit. is_in_part does so for the JSON object at
+     * the key "APPLICATION/" (c->key is empty), in every property source except PART_MAIN. */
     if (c->key.len || x->part->kind == PART_MAIN || !is_object(v))
         x->output += c->key.len + value.len;
     if (x->response->format != SPRING_SOURCES)
@@ -603,7 +602,8 @@ static bool insert_document(struct source_reader *x, struct part p)
     return true;
 }
 
-/* Parses a source's "@on-profile" config, and adds a property source for each document in it.
+/* Parses the helper config "@on-profile", which maps each imported Spring property to the number of
+ * the document that set it in a multi-document file. Adds one Spring property source per document.
  * Returns false if the config is malformed. */
 static bool read_numbers(struct source_reader *x, size_t source, struct span json)
 {

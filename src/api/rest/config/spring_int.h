@@ -30,11 +30,12 @@ enum { SPRING_BYTES_MAX = 64 << 20 };
 struct spring_filter {
     /* Maps each property name to the number of the document that set it; may be NULL. */
     json_t *numbers;
-    /* The names of the properties that are set by any Spring document with an on-profile condition.
+    /* A Spring file can hold several numbered documents, separated by "---". This is the set of
+     * property names that appear in a document with an on-profile condition.
      *
-     * If not NULL, the filter accepts only properties in this set whose document number (in
-     * `numbers`) equals `document`. If NULL, the filter accepts the properties whose document
-     * number is missing, zero or negative. */
+     * If it is not NULL, the filter accepts a property only if it is in this set and `numbers` maps
+     * it to `document`. If it is NULL, the filter accepts the properties that have no positive
+     * entry in `numbers`. */
     json_t *contested;
     json_int_t document;
 };

@@ -44,7 +44,9 @@ struct property_writer {
     struct arena *arena;
     struct spring_filter filter;
     struct jsonw w;
-    json_t *source;  /* collects the properties for a merged file; NULL if they go to w */
+    /* Collects the properties if the response merges all property sources into one file. If NULL,
+     * they are written directly to the JSON writer `w`. */
+    json_t *source;
     struct buf name; /* name of the current property */
     /* `work` counts the bytes processed. Together with the output size, it must not exceed
      * `budget`. */

@@ -31,8 +31,8 @@ struct push_message {
     bool has_id, has_revision, has_runs, own;
     uint8_t topic; /* enum push_topic */
     uint8_t kind;  /* enum delivery_kind */
-    /* For a subscription to the topic "deliveries", which reports the revision that each client
-     * runs: true if it is limited to the key or prefix in `kind` and `text`. */
+    /* Used when subscribing to "deliveries", which reports the revision that each client runs. True
+     * if the report is limited to the key or prefix given by `kind` and `text`. */
     bool has_text;
     int64_t id, revision, runs;
     struct span environment; /* the environment that a subscribe message names */
@@ -208,10 +208,9 @@ void push_encode_message(enum push_server_type tell, const int64_t *id, const in
 /* Appends an "error" or "denied" message. A NULL id is omitted. */
 void push_encode_error(enum push_server_type tell, const int64_t *id, enum err e,
                        const char *detail, struct buf *out);
-/*
- * Appends the "welcome" message. `stream` identifies a server-sent event stream, and is NULL for a
- * WebSocket. `labels` are the client labels that the service registry adds.
- */
+/* Appends the "welcome" message for a new subscription stream. `stream` is the ID of a server-sent
+ * event stream, or NULL for a WebSocket. `labels` are the extra labels that the server found for
+ * this client in the service registry. */
 void push_encode_welcome(int64_t revision, uint64_t member, const char *stream, int64_t ping_ms,
                          struct span labels, const struct push_reconnect *p, struct buf *out);
 void push_encode_goodbye(const struct push_reconnect *p, struct buf *out);
