@@ -516,7 +516,7 @@ void follow_reload(struct confman_copy *copy);
 bool resolved_view_can_subscribe(const struct confman_copy *copy); /* for its next subscription */
 /* True if the copy has received configs or flags of a revision that the other subscription has not
  * reached. Publishing them could show half of a transaction. */
-bool resolved_view_has_partial_txn(const struct confman_copy *copy);
+bool resolved_view_has_partially_received_txn(const struct confman_copy *copy);
 void resolved_view_encode_subscribe(const struct confman_copy *copy, struct buf *out);
 /* Returns false if the message is malformed. */
 bool resolved_view_receive_config_changes(struct confman_copy *copy, const struct told *t,

@@ -23,7 +23,7 @@ void resolved_view_encode_subscribe(const struct confman_copy *copy, struct buf 
         buf_text(out, ",\"secrets\":true");
 }
 
-bool resolved_view_has_partial_txn(const struct confman_copy *copy)
+bool resolved_view_has_partially_received_txn(const struct confman_copy *copy)
 {
     return copy->by_views && copy->wants[OF_FLAGS] &&
            (copy->seen[OF_CONFIGS] < copy->received_at || copy->seen[OF_FLAGS] < copy->received_at);

@@ -2,6 +2,7 @@
 every mutant still matches its source; `make check` runs it."""
 import collections
 import pathlib
+import re
 import sys
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -43,9 +44,12 @@ def mutate(mutant):
         text = '\n' + texts.setdefault(path, path.read_text())
         old, new = ('\n' + ''.join(line + '\n' for line in lines)
                     for lines in (old_lines, new_lines))
-        if text.count(old) != 1:
-            raise Mismatch(f'{path} has {text.count(old)} places instead of one with:{old}')
-        texts[path] = text.replace(old, new)[1:]
+        # Reformatting a statement, as after a rename, does not outdate its mutant.
+        reformatted = r'\n *' + r'\s*'.join(map(re.escape, re.findall(r'\w+|\S', old))) + r'\n'
+        places = re.findall(re.escape(old), text) or re.findall(reformatted, text)
+        if len(places) != 1:
+            raise Mismatch(f'{path} has {len(places)} places instead of one with:{old}')
+        texts[path] = text.replace(places[0], new)[1:]
     return texts
 
 

@@ -282,7 +282,7 @@ struct agent_registration *maintenance_mode_find_for_service_or_node(const struc
  * maintenance. */
 bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a);
 /* Compares the agent's copy of the maintenance mode of its node and services with the cluster's, as
- * reported by GET /v1/health/node. Call maintenance_mode_end_or_resend_if_not_in_catalog
+ * reported by GET /v1/health/node. Call maintenance_mode_resolve_catalog_mismatches
  * afterwards. */
 void maintenance_mode_reconcile_with_catalog(struct agent *a,
                                              const struct http1_response *node_health_response,
@@ -298,8 +298,8 @@ bool agent_detect_cluster_restored_from_backup(const struct agent *a,
  * `catalog_services` is the catalog's list of this node's services; pass NULL if the catalog has
  * lost none. A service is skipped if the agent has yet to read it from the catalog with the
  * service's own ACL token. */
-void maintenance_mode_end_or_resend_if_not_in_catalog(struct agent *a,
-                                                      const struct jdoc *catalog_services);
+void maintenance_mode_resolve_catalog_mismatches(struct agent *a,
+                                                 const struct jdoc *catalog_services);
 /* Reconciles the agent's copy of one service's maintenance mode with the cluster's. `checks` is a
  * member's response to /v1/agent/checks, requested with that service's own ACL token. */
 void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,

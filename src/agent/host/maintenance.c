@@ -345,8 +345,8 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
     save_history(a);
 }
 
-void maintenance_mode_end_or_resend_if_not_in_catalog(struct agent *a,
-                                                      const struct jdoc *catalog_services)
+void maintenance_mode_resolve_catalog_mismatches(struct agent *a,
+                                                 const struct jdoc *catalog_services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];

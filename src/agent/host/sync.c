@@ -391,7 +391,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        maintenance_mode_end_or_resend_if_not_in_catalog(a, list);
+        maintenance_mode_resolve_catalog_mismatches(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -794,7 +794,7 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
     maintenance_mode_reconcile_with_catalog(a, r, checks);
-    maintenance_mode_end_or_resend_if_not_in_catalog(a, NULL);
+    maintenance_mode_resolve_catalog_mismatches(a, NULL);
     agent_sync_wake_up(a);
 }
 

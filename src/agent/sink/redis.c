@@ -120,7 +120,7 @@ static void add_version_key(struct listing *l, struct span key, struct span valu
     if (span_starts(rest, infix) &&
         sink_redis_parse_key(ARENA_JOIN(arena, kind, span_from(rest, infix.len)), arena, &c) &&
         number_read(value, &c.version))
-        (void)sink_entries_upsert_from_change(&l->versions, &c);
+        (void)sink_entries_record_latest_version(&l->versions, &c);
 }
 
 static void on_key(void *context, struct span key, struct span value)
@@ -133,7 +133,7 @@ static void on_key(void *context, struct span key, struct span value)
         return;
     key = span_from(key, prefix.len);
     if (sink_redis_parse_key(key, &t->scratch, &c))
-        (void)sink_record_message_found_in_target(t, &c, value);
+        (void)sink_index_message_read_back_from_target(t, &c, value);
     else if (span_starts(key, SPAN("flag:")) || span_starts(key, SPAN("config:")))
         add_version_key(l, key, value);
 }

@@ -80,8 +80,8 @@ bool sink_entry_is_up_to_date(struct sink_target *t, const struct sink_entry *e,
     return e->digest == digest;
 }
 
-bool sink_entry_was_written_from_change(struct sink_target *t, const struct sink_entry *e,
-                                        const struct feed_change *c)
+bool sink_target_entry_came_from_feed_change(struct sink_target *t, const struct sink_entry *e,
+                                             const struct feed_change *c)
 {
     return (e && e->present && e->version == c->version && e->updated_ms == c->updated_ms) ||
            sink_entry_is_up_to_date(t, e, c);
@@ -108,11 +108,12 @@ const struct sink_entry *sink_first_unverified_entry(const struct sink_target *t
     return e;
 }
 
-struct sink_entry *sink_record_message_found_in_target(struct sink_target *t, struct feed_change *c,
-                                                       struct span message)
+struct sink_entry *sink_index_message_read_back_from_target(struct sink_target *t,
+                                                            struct feed_change *c,
+                                                            struct span message)
 {
     sink_parse_message_version(message, c);
-    struct sink_entry *e = sink_entries_upsert_from_change(&t->content, c);
+    struct sink_entry *e = sink_entries_record_latest_version(&t->content, c);
     e->digest = message.len ? sink_message_digest(message) : 0;
     return e;
 }

@@ -378,7 +378,7 @@ static void write_catalog_service(struct consul_response_writer *t,
     if (fields & FIELDS_NODE)
         consul_write_node_fields(t, s->agent, "NodeMeta");
     else
-        consul_count_node_in_filter_budget(t, s->agent);
+        consul_filter_account_for_node_cpu_cost(t, s->agent);
     if (fields & FIELDS_IDENTITY) {
         jsonw_put_text(&t->w, "ServiceKind", r->kind);
         jsonw_put_text(&t->w, "ServiceID", s->id);

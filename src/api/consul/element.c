@@ -54,7 +54,7 @@ static const struct catalog_record *node_record(struct consul_response_writer *t
      * each of its services, so the same record would be counted many times. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
-    (void)consul_filter_charge_budget(&t->run, stored);
+    (void)consul_filter_consume_cpu_budget(&t->run, stored);
     arena_reset(&t->node_arena);
     catalog_read_agent_record(a, &t->node_arena, &t->node_record);
     t->node = a;
@@ -141,8 +141,8 @@ void consul_write_node_fields(struct consul_response_writer *t, const struct cat
     consul_write_meta(t, meta_field, &r);
 }
 
-void consul_count_node_in_filter_budget(struct consul_response_writer *t,
-                                        const struct catalog_agent *a)
+void consul_filter_account_for_node_cpu_cost(struct consul_response_writer *t,
+                                             const struct catalog_agent *a)
 {
     (void)node_record(t, a);
 }
@@ -185,7 +185,7 @@ static bool passes_filter(struct consul_response_writer *t, struct span element,
     struct jdoc *doc;
     struct buf b;
     grant_steps(t, 0);
-    if (!consul_filter_charge_budget(&t->run, element.len))
+    if (!consul_filter_consume_cpu_budget(&t->run, element.len))
         return false;
     buf_open(&b, t->parse.alloc);
     buf_text(&b, named ? "{" : "");

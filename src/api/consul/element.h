@@ -64,8 +64,8 @@ void consul_write_node_fields(struct consul_response_writer *t, const struct cat
                               const char *meta_field);
 /* Updates the CPU budget for ?filter= as if consul_write_node_fields had written this node. Writes
  * nothing. */
-void consul_count_node_in_filter_budget(struct consul_response_writer *t,
-                                        const struct catalog_agent *a);
+void consul_filter_account_for_node_cpu_cost(struct consul_response_writer *t,
+                                             const struct catalog_agent *a);
 void consul_write_node(struct consul_response_writer *t, const struct catalog_agent *a);
 /* Marks the start of one array element or object field in the output, so that
  * consul_end_list_item_and_apply_filter can remove it again. */

@@ -222,7 +222,7 @@ static bool read_registration(struct consul_request_parser *r, struct given_entr
     return (!out->has_service || consul_decode_service(r, g->service)) && read_checks(r, g, out);
 }
 
-bool consul_parse_entry_register(struct consul_request_parser *r)
+bool consul_parse_catalog_register(struct consul_request_parser *r)
 {
     struct given_entry g = { .skips_node = false };
     struct consul_entry *out;
@@ -239,7 +239,7 @@ static bool describes_part(const struct given_entry *g)
            (g->check && !consul_json_is_empty_or_default(g->check)) || (g->checks && g->checks->n);
 }
 
-bool consul_parse_entry_deregister(struct consul_request_parser *r)
+bool consul_parse_catalog_deregister(struct consul_request_parser *r)
 {
     struct given_entry g = { .skips_node = false };
     struct consul_entry *out;

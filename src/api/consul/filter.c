@@ -756,7 +756,7 @@ struct filter_matcher {
     size_t item_steps, class_weight, position;
 };
 
-bool consul_filter_charge_budget(struct consul_filter_state *run, size_t steps)
+bool consul_filter_consume_cpu_budget(struct consul_filter_state *run, size_t steps)
 {
     run->steps_left -= (int64_t)steps;
     run->exhausted = run->exhausted || run->steps_left < 0;
@@ -769,8 +769,8 @@ static int count_item(pcre2_callout_block *block, void *context)
     struct filter_matcher *m = run->matcher;
     size_t at = block->current_position, read = at > m->position ? at - m->position : 0;
     m->position = at;
-    return consul_filter_charge_budget(run, (m->item_steps + read / SCAN_BYTES_PER_STEP) *
-                                                m->class_weight)
+    return consul_filter_consume_cpu_budget(run, (m->item_steps + read / SCAN_BYTES_PER_STEP) *
+                                                     m->class_weight)
                ? 0
                : PCRE2_ERROR_CALLOUT;
 }
@@ -824,7 +824,7 @@ static bool matches_pattern(const struct filter *f, struct span text,
     m->item_steps = f->item_steps + reach / SCAN_BYTES_PER_STEP;
     m->class_weight = f->class_weight;
     m->position = 0;
-    if (!consul_filter_charge_budget(run, MATCH_STEPS))
+    if (!consul_filter_consume_cpu_budget(run, MATCH_STEPS))
         return false;
     int found = pcre2_match(f->pattern, text.len ? text.data : (const uint8_t *)"", text.len, 0, 0,
                             m->data, m->context);
@@ -866,7 +866,7 @@ static bool matches_value(const struct filter *f, const struct jdoc *v,
     bool found = false;
     bool scans = f->match == MATCH_IN || f->match == MATCH_PATTERN;
     size_t size = v->type == JDOC_STRING ? v->text.len : v->n;
-    if (!consul_filter_charge_budget(run, 1 + (scans ? size / SCAN_BYTES_PER_STEP : 0)))
+    if (!consul_filter_consume_cpu_budget(run, 1 + (scans ? size / SCAN_BYTES_PER_STEP : 0)))
         return false;
     switch (f->match) {
     case MATCH_EQUAL:

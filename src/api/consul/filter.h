@@ -62,6 +62,6 @@ void consul_filter_state_init(struct consul_filter_state *run, struct alloc *all
 void consul_filter_state_free(struct consul_filter_state *run);
 /* Subtracts steps from the CPU budget for filtering this response. Returns false if the budget is
  * exhausted. */
-bool consul_filter_charge_budget(struct consul_filter_state *run, size_t steps);
+bool consul_filter_consume_cpu_budget(struct consul_filter_state *run, size_t steps);
 bool consul_filter_matches(const struct filter *f, const struct jdoc *element,
                            struct consul_filter_state *run);

@@ -178,7 +178,8 @@ struct eureka_view {
     bool (*charge)(void *context, size_t bytes);
     void *context;
     /* If not NULL, only the start of a large list of applications is encoded at once. The remaining
-     * instances are copied into the arena and linked here, for eureka_finish_list to encode. */
+     * instances are copied into the arena and linked here, for
+     * eureka_encode_rest_of_application_list to encode. */
     struct eureka_remainder *remainder;
 };
 
@@ -201,7 +202,8 @@ bool eureka_build_read_response(const struct eureka_call *c, const struct eureka
 /* Completes a large list of applications by appending the instances in `remainder` to `body`. Reads
  * neither the store nor the catalog. Returns false, and leaves the list incomplete, if the body
  * exceeds bytes_max. */
-bool eureka_finish_list(const struct eureka_call *c, const struct eureka_remainder *remainder,
-                        size_t bytes_max, struct buf *body) MUST_CHECK;
+bool eureka_encode_rest_of_application_list(const struct eureka_call *c,
+                                            const struct eureka_remainder *remainder,
+                                            size_t bytes_max, struct buf *body) MUST_CHECK;
 /* Appends a cache key. Requests with equal keys get the same response from the same state. */
 void eureka_append_cache_key(const struct eureka_call *c, struct buf *out);

@@ -136,7 +136,7 @@ static void fill_catalog(struct fixture *w, struct kv *kv, struct catalog *c)
         if (k % 5 == 2)
             CHECK(catalog_build_set_maintenance_txn(&x, id, true, SPAN("DOWN"), &plan) == ERR_OK);
         else if (k % 5 == 3)
-            CHECK(catalog_build_hide_instance_txn(&x, i, &plan) == ERR_OK);
+            CHECK(catalog_build_hide_critical_instance_txn(&x, i, &plan) == ERR_OK);
         else if (k % 5 == 4)
             CHECK(catalog_build_deregister_txn(&x, id, &plan) == ERR_OK);
         else
@@ -170,7 +170,7 @@ static struct span write_in_two_parts(struct fixture *w, const struct eureka_cal
     catalog_close(c);
     kv_close(kv);
     *written = body.len;
-    CHECK(!rest.first || eureka_finish_list(call, &rest, SIZE_MAX, &body));
+    CHECK(!rest.first || eureka_encode_rest_of_application_list(call, &rest, SIZE_MAX, &body));
     return arena_take(&w->arena, &body);
 }
 

@@ -46,11 +46,11 @@ bool watch_parse_resume_token(struct span text, struct span *region, int64_t *re
 /* ---- session tokens ---- */
 
 /* Merges two version vectors, keeping the higher sequence number for each writing region. */
-static struct region_vector merged(const struct region_vector *a, const struct region_vector *b,
-                                   struct arena *arena)
+static struct version_vector merged(const struct version_vector *a, const struct version_vector *b,
+                                    struct arena *arena)
 {
-    struct region_vector out = { .items =
-                                     ARENA_ARRAY(arena, struct region_record_id, a->n + b->n) };
+    struct version_vector out = { .items =
+                                      ARENA_ARRAY(arena, struct region_record_id, a->n + b->n) };
     for (size_t i = 0, k = 0; i < a->n || k < b->n;) {
         bool first = k == b->n || (i < a->n && a->items[i].origin <= b->items[k].origin);
         struct region_record_id dot = first ? a->items[i++] : b->items[k++];
@@ -97,7 +97,7 @@ static bool token_read(struct span text, struct arena *arena, struct session_tok
     out->group = (uint32_t)group;
     out->epoch = decoder_read_varint(&f);
     return good && !f.bad && group <= UINT32_MAX && region_name_is_valid(out->region) &&
-           region_vector_decode(&f.rest, arena, &out->seen) && span_u32(&f.rest, &crc) &&
+           version_vector_decode(&f.rest, arena, &out->seen) && span_u32(&f.rest, &crc) &&
            !f.rest.len && crc == crc32c(0, bytes.data, bytes.len - sizeof(crc));
 }
 
@@ -130,7 +130,7 @@ struct span session_encode_tokens(const struct session_tokens *s, struct arena *
         buf_varint(&bytes, t->revision);
         buf_varint(&bytes, t->group);
         buf_varint(&bytes, t->epoch);
-        region_vector_encode(&t->seen, &bytes);
+        version_vector_encode(&t->seen, &bytes);
         buf_u32(&bytes, crc32c(0, bytes.data, bytes.len));
         buf_text(&text, i ? "," : "");
         base64_encode(buf_all(&bytes), true, &text);

@@ -170,7 +170,7 @@ static enum outcome_of_write write_transaction(struct directory_command *r, stru
         warn_of_local_overrides(r, items);
     }
     /* Print no error if the caller will split this step in two and retry each half. */
-    if (undo ? step.n > 1 : directory_should_split_rejected_step(r, step))
+    if (undo ? step.n > 1 : directory_should_retry_as_smaller_txns(r, step))
         return outcome;
     if (undo && status == EXIT_REFUSED && repeats_refusal(r))
         return outcome;
@@ -269,7 +269,7 @@ static bool undo_step(struct directory_command *r, struct plan_step step)
      * the refused change in a few requests. It also helps if the undo was refused as too large.
      * That is possible although the step itself fitted, because the server reads more keys to
      * delete a config than to create it. */
-    size_t cut = directory_find_plan_step_split_index(step), half = cut ? cut : step.n / 2;
+    size_t cut = directory_find_where_to_split_large_txn(step), half = cut ? cut : step.n / 2;
     return undo_step(r, (struct plan_step){ step.changes + half, step.n - half }) &&
            undo_step(r, (struct plan_step){ step.changes, half });
 }
@@ -389,8 +389,8 @@ static int write_all(struct directory_command *r)
         enum outcome_of_write outcome = write_step(r, r->steps.items[i], false);
         if (outcome == WRITE_DONE)
             i++;
-        else if (directory_should_split_rejected_step(r, r->steps.items[i]))
-            directory_split_plan_step_in_two(r, i);
+        else if (directory_should_retry_as_smaller_txns(r, r->steps.items[i]))
+            directory_split_large_txn_in_two(r, i);
         else
             return undo(r, i, outcome);
     }

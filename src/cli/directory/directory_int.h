@@ -386,13 +386,14 @@ void directory_validate_feature_flags(struct directory_command *r);
 void directory_split_plan_into_steps(struct directory_command *r);
 /* Returns an index near the middle at which the step can be split without separating changes that
  * must share a transaction. Returns 0 if there is none. */
-size_t directory_find_plan_step_split_index(struct plan_step step);
+size_t directory_find_where_to_split_large_txn(struct plan_step step);
 /* True if the last request may have been refused because the step is too large, and the step can be
  * split. */
-bool directory_should_split_rejected_step(const struct directory_command *r, struct plan_step step);
+bool directory_should_retry_as_smaller_txns(const struct directory_command *r,
+                                            struct plan_step step);
 /* Splits the plan's transaction at `step_index` in two, unless all its changes must be applied
  * together. May send requests to the server. */
-void directory_split_plan_step_in_two(struct directory_command *r, size_t step_index);
+void directory_split_large_txn_in_two(struct directory_command *r, size_t step_index);
 
 /* ---- parents.c ---- */
 

@@ -333,7 +333,7 @@ void directory_split_plan_into_steps(struct directory_command *r)
 
 /* ---- steps that are too large for the server ---- */
 
-size_t directory_find_plan_step_split_index(struct plan_step step)
+size_t directory_find_where_to_split_large_txn(struct plan_step step)
 {
     size_t cut = 0;
     for (size_t i = 1; i < step.n && (!cut || i <= step.n / 2); i++)
@@ -344,15 +344,16 @@ size_t directory_find_plan_step_split_index(struct plan_step step)
 /* True if the server may have refused the step as too large, and the step can be split. That can
  * happen although count_fitting has sized the step, because the server's limits depend on its
  * settings, and on environments and configs outside the directory. */
-bool directory_should_split_rejected_step(const struct directory_command *r, struct plan_step step)
+bool directory_should_retry_as_smaller_txns(const struct directory_command *r,
+                                            struct plan_step step)
 {
     bool too_large = r->http_status == 413 ? !span_is(r->error_code, "guard_size")
                                            : span_is(r->error_code, "reference_limit") ||
                                                  span_is(r->error_code, "schema_steps");
-    return too_large && !r->keeps_steps && directory_find_plan_step_split_index(step);
+    return too_large && !r->keeps_steps && directory_find_where_to_split_large_txn(step);
 }
 
-void directory_split_plan_step_in_two(struct directory_command *r, size_t step_index)
+void directory_split_large_txn_in_two(struct directory_command *r, size_t step_index)
 {
     struct plan_step step = r->steps.items[step_index];
     if (r->steps.n == 1 && !step.changes[0]->ordered) {
@@ -363,7 +364,7 @@ void directory_split_plan_step_in_two(struct directory_command *r, size_t step_i
      * as they fitted into one transaction. */
     if (!step.changes[0]->ordered)
         find_order(r, step, false);
-    size_t cut = directory_find_plan_step_split_index(step);
+    size_t cut = directory_find_where_to_split_large_txn(step);
     if (!cut)
         return;
     VEC_PUSH(&r->steps, &cli_heap, step);

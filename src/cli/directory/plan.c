@@ -389,7 +389,7 @@ static int check_transaction(struct checker *k, struct plan_step step, bool is_f
     const struct jdoc *answer;
     bool deletes = false;
     int status = dry_run(k, step, "", &answer);
-    if (directory_should_split_rejected_step(r, step))
+    if (directory_should_retry_as_smaller_txns(r, step))
         return status;
     read_reaches(r, answer, &r->reaches);
     directory_collect_dependent_configs(r, step, answer, &k->dependents);
@@ -423,9 +423,9 @@ static int check_and_split(struct checker *k, size_t i)
     const size_t unchecked = r->unchecked, deleting_steps = k->deleting_steps;
     for (;;) {
         int status = check_transaction(k, r->steps.items[i], i == 0);
-        if (status != EXIT_REFUSED || !directory_should_split_rejected_step(r, r->steps.items[i]))
+        if (status != EXIT_REFUSED || !directory_should_retry_as_smaller_txns(r, r->steps.items[i]))
             return status;
-        directory_split_plan_step_in_two(r, i);
+        directory_split_large_txn_in_two(r, i);
         r->unchecked = unchecked;
         k->deleting_steps = deleting_steps;
     }

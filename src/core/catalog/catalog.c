@@ -299,7 +299,7 @@ static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
 {
     const struct kv_version *keys[] = { node->record, node->health, node->maintenance };
     for (size_t k = 0; k < CATALOG_KEY_KINDS; k++)
-        if (keys[k] && !kv_is_standalone_version(keys[k]))
+        if (keys[k] && !kv_version_is_outside_store(keys[k]))
             touch_service(c, s, keys[k]->mod_revision);
 }
 

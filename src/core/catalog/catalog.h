@@ -313,7 +313,7 @@ int64_t catalog_instance_mod_revision(const struct catalog_instance *i);
 /* Returns the worse of the instance's own status and its agent's status. */
 enum catalog_status catalog_instance_status(const struct catalog_instance *i);
 /* True if any key of the instance has an uncommitted value. */
-bool catalog_instance_is_provisional(const struct catalog_instance *i);
+bool catalog_instance_has_uncommitted_writes(const struct catalog_instance *i);
 bool catalog_instance_has_tag(const struct catalog_instance *i, struct span tag);
 uint16_t
 catalog_instance_weight(const struct catalog_instance *i); /* the weight for its current status */
@@ -545,7 +545,7 @@ void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64
 /* True if the instance is allowed to become critical after one member's probe timed out, without
  * confirmation by a second member. Only a limited number of a service's instances are allowed to
  * fail that way (guard.c). If the result is true, this instance counts against that limit. */
-bool catalog_mass_failure_guard_try_admit_failure(struct catalog_mass_failure_guard *g,
+bool catalog_rate_limit_allow_unconfirmed_failure(struct catalog_mass_failure_guard *g,
                                                   const struct catalog_instance *i, int64_t now_ms,
                                                   int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
@@ -590,8 +590,8 @@ int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
  *
  * A committed revision R has the index R << 8. Provisional writes use the numbers between the
  * indexes of two revisions. */
-uint64_t catalog_blocking_query_index_if_provisional(const struct catalog *c, struct span ns,
-                                                     struct span service);
+uint64_t catalog_consul_index_of_uncommitted_writes(const struct catalog *c, struct span ns,
+                                                    struct span service);
 /* Returns the blocking-query index of a response with this revision. The index rises whenever the
  * response changes, even if the cause is a dropped provisional write. */
 uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, struct span service,
@@ -716,9 +716,9 @@ enum err catalog_build_move_instance_txn(const struct catalog_write_context *con
                                          struct txn *out) MUST_CHECK;
 /* Builds the transaction that hides an instance from service lookups, because it has been critical
  * for too long. */
-enum err catalog_build_hide_instance_txn(const struct catalog_write_context *context,
-                                         const struct catalog_instance *i,
-                                         struct txn *out) MUST_CHECK;
+enum err catalog_build_hide_critical_instance_txn(const struct catalog_write_context *context,
+                                                  const struct catalog_instance *i,
+                                                  struct txn *out) MUST_CHECK;
 
 /* ---- a client's write, independent of the API ---- */
 

@@ -32,7 +32,7 @@ enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_p
  * brace. */
 int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest);
 /* Compares two values, ignoring "late_ms" and "check_late_ms" in the stored one. */
-bool catalog_values_equal_ignoring_delay_fields(struct span stored, struct span value);
+bool catalog_values_equal_ignoring_commit_delay(struct span stored, struct span value);
 
 /* The instance-wide fields of a health record. */
 struct catalog_health {
@@ -208,16 +208,15 @@ const struct kv_version *catalog_get_key_from_overlay_or_store(const struct cata
 /* Makes the catalog use an uncommitted value for the key instead of the committed one. Returns the
  * overlay entry that holds the value, and adds it to *list if it is new. The index does not change
  * until catalog_reindex_overlay_keys is called. */
-struct catalog_overlay_entry *catalog_overlay_put(struct catalog *c,
-                                                  const struct catalog_write_context *context,
-                                                  struct catalog_overlay_entry **list,
-                                                  struct span key, struct span value);
+struct catalog_overlay_entry *catalog_overlay_put_uncommitted_value(
+    struct catalog *c, const struct catalog_write_context *context,
+    struct catalog_overlay_entry **list, struct span key, struct span value);
 void catalog_reindex_overlay_keys(struct catalog *c, const struct kv *kv,
                                   const struct catalog_overlay_entry *list);
 /* Removes the uncommitted values in *list from the overlay. Pass a NULL kv if the index is empty or
  * about to be closed. */
-void catalog_overlay_remove(struct catalog *c, const struct kv *kv,
-                            struct catalog_overlay_entry **list);
+void catalog_overlay_remove_uncommitted_values(struct catalog *c, const struct kv *kv,
+                                               struct catalog_overlay_entry **list);
 
 /* Sets the address of a host that is identified by a node name. r is the host's own record, or NULL
  * if it has none. */

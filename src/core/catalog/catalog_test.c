@@ -210,14 +210,14 @@ TEST(catalog_index_with_a_shadow_is_above_that_of_older_results)
     struct catalog_overlay_entry *list = NULL;
     setup(&w);
     put(&w, ROOT "web/10.0.0.5/1", "{\"port\":1}");
-    catalog_overlay_put(w.c, &(struct catalog_write_context){ .kv = w.kv }, &list,
-                        SPAN(ROOT "web/10.0.0.6/1"), SPAN("{}"));
+    catalog_overlay_put_uncommitted_value(w.c, &(struct catalog_write_context){ .kv = w.kv }, &list,
+                                          SPAN(ROOT "web/10.0.0.6/1"), SPAN("{}"));
     put(&w, ROOT "web/10.0.0.5/1", "{\"port\":2}");
     uint64_t older = (uint64_t)kv_revision(w.kv) << 8;
     put(&w, ROOT "web/10.0.0.5/1", "{\"port\":3}");
     EXPECT(catalog_blocking_query_index(w.c, SPAN("default"), SPAN("web"), kv_revision(w.kv)) >
            older);
-    catalog_overlay_remove(w.c, w.kv, &list);
+    catalog_overlay_remove_uncommitted_values(w.c, w.kv, &list);
     EXPECT(teardown(&w));
 }
 

@@ -80,7 +80,7 @@ enum err catalog_build_expire_instance_txn(const struct catalog_write_context *c
         return ERR_OK;
     if (i->hidden && context->now_ms - kv_updated_ms(i->health) >= CATALOG_FORGET_MS)
         return deregister(context, i, out);
-    if (context->now_ms < i->earliest_expiry_ms || catalog_instance_is_provisional(i))
+    if (context->now_ms < i->earliest_expiry_ms || catalog_instance_has_uncommitted_writes(i))
         return ERR_OK;
     catalog_read_instance_record(i, context->arena, &r);
     for (size_t k = 0; k < r.n_checks; k++) {
@@ -89,7 +89,7 @@ enum err catalog_build_expire_instance_txn(const struct catalog_write_context *c
             return deregister(context, i, out);
         hides = hides || (!c->hide_after_ms && is_critical_too_long(i, c, context->now_ms));
     }
-    return hides && !i->hidden ? catalog_build_hide_instance_txn(context, i, out) : ERR_OK;
+    return hides && !i->hidden ? catalog_build_hide_critical_instance_txn(context, i, out) : ERR_OK;
 }
 
 /* ---- tombstones ---- */

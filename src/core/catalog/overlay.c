@@ -77,10 +77,10 @@ const struct kv_version *catalog_get_key_from_overlay_or_store(const struct cata
     return s->version->value_size ? s->version : NULL;
 }
 
-bool catalog_instance_is_provisional(const struct catalog_instance *i)
+bool catalog_instance_has_uncommitted_writes(const struct catalog_instance *i)
 {
-    return kv_is_standalone_version(i->record) || kv_is_standalone_version(i->health) ||
-           kv_is_standalone_version(i->maintenance);
+    return kv_version_is_outside_store(i->record) || kv_version_is_outside_store(i->health) ||
+           kv_version_is_outside_store(i->maintenance);
 }
 
 /* ---- tracking which responses include uncommitted values ---- */
@@ -182,8 +182,8 @@ static uint64_t query_key(const struct catalog_ns *in, struct span service)
                                           : ALL_SERVICES);
 }
 
-uint64_t catalog_blocking_query_index_if_provisional(const struct catalog *c, struct span ns,
-                                                     struct span service)
+uint64_t catalog_consul_index_of_uncommitted_writes(const struct catalog *c, struct span ns,
+                                                    struct span service)
 {
     const struct catalog_ns *in = c->overlay.marks.n ? catalog_find_namespace(c, ns) : NULL;
     if (!in || service.len > CATALOG_NAME_MAX)
@@ -212,7 +212,7 @@ static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, struct span service,
                                       int64_t revision)
 {
-    uint64_t index = catalog_blocking_query_index_if_provisional(c, ns, service);
+    uint64_t index = catalog_consul_index_of_uncommitted_writes(c, ns, service);
     if (index)
         return index;
     index = (uint64_t)revision << INDEX_SHIFT;
@@ -286,16 +286,15 @@ void catalog_build_txn_to_sync_consul_indexes(struct catalog *c, struct txn *out
 
 /* ---- changing the overlay ---- */
 
-struct catalog_overlay_entry *catalog_overlay_put(struct catalog *c,
-                                                  const struct catalog_write_context *context,
-                                                  struct catalog_overlay_entry **list,
-                                                  struct span key, struct span value)
+struct catalog_overlay_entry *catalog_overlay_put_uncommitted_value(
+    struct catalog *c, const struct catalog_write_context *context,
+    struct catalog_overlay_entry **list, struct span key, struct span value)
 {
     struct catalog_overlay_entry *s =
         (struct catalog_overlay_entry *)tree_find(&c->overlay.shadows, &key);
     const struct kv_version *stored = kv_get(context->kv, key, 0);
     int64_t next = kv_revision(context->kv) + 1;
-    struct kv_version *v = kv_alloc_standalone_version(
+    struct kv_version *v = kv_alloc_version_outside_store(
         c->alloc, key, value, next, stored ? kv_create_revision(stored) : next, context->now_ms);
     mark(c, key, !s);
     if (s) {
@@ -327,11 +326,11 @@ void catalog_reindex_overlay_keys(struct catalog *c, const struct kv *kv,
     for (size_t i = 0; i < c->overlay.retired.n; i++)
         refresh(c, kv, c->overlay.retired.items[i]);
     while (c->overlay.retired.n)
-        kv_free_standalone_version(c->alloc, c->overlay.retired.items[--c->overlay.retired.n]);
+        kv_free_version_outside_store(c->alloc, c->overlay.retired.items[--c->overlay.retired.n]);
 }
 
-void catalog_overlay_remove(struct catalog *c, const struct kv *kv,
-                            struct catalog_overlay_entry **list)
+void catalog_overlay_remove_uncommitted_values(struct catalog *c, const struct kv *kv,
+                                               struct catalog_overlay_entry **list)
 {
     while (*list) {
         struct catalog_overlay_entry *s = *list;

@@ -9,9 +9,9 @@
 static void guard_key(struct txn *t, struct span key, const struct kv_version *now)
 {
     txn_require_mod_revision(t, key,
-                             kv_is_standalone_version(now) ? INT64_MAX
-                             : now                         ? now->mod_revision
-                                                           : 0);
+                             kv_version_is_outside_store(now) ? INT64_MAX
+                             : now                            ? now->mod_revision
+                                                              : 0);
 }
 
 static void put(struct txn *t, struct span key, struct span value)
@@ -99,7 +99,7 @@ static struct span encode_draft(const struct catalog_write_context *x, const str
 
 static bool stored_equals(const struct kv_version *was, struct span now)
 {
-    return was && catalog_values_equal_ignoring_delay_fields(kv_value(was), now);
+    return was && catalog_values_equal_ignoring_commit_delay(kv_value(was), now);
 }
 
 /* Adds puts of the instance's record and health key to the transaction, if they have changed. Both
@@ -636,8 +636,8 @@ enum err catalog_build_probe_result_txn(const struct catalog_write_context *cont
     return e;
 }
 
-enum err catalog_build_hide_instance_txn(const struct catalog_write_context *context,
-                                         const struct catalog_instance *i, struct txn *out)
+enum err catalog_build_hide_critical_instance_txn(const struct catalog_write_context *context,
+                                                  const struct catalog_instance *i, struct txn *out)
 {
     struct draft d;
     *out = (struct txn){ .arena = context->arena };

@@ -216,10 +216,10 @@ TEST(catalog_hides_until_a_sign_of_life)
     struct fixture w;
     setup(&w);
     EXPECT(add(&w, "web", "1", "a"));
-    EXPECT(commit(&w, catalog_build_hide_instance_txn(&w.x, get(&w, "1"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_hide_critical_instance_txn(&w.x, get(&w, "1"), &w.plan)));
     EXPECT(!catalog_find_service(w.c, SPAN("default"), SPAN("web")) && get(&w, "1"));
     EXPECT(update_check(&w, "a", CATALOG_CRITICAL) && !get(&w, "1")->hidden);
-    EXPECT(commit(&w, catalog_build_hide_instance_txn(&w.x, get(&w, "1"), &w.plan)));
+    EXPECT(commit(&w, catalog_build_hide_critical_instance_txn(&w.x, get(&w, "1"), &w.plan)));
     EXPECT(add(&w, "web", "1", "a") && !get(&w, "1")->hidden);
     EXPECT(teardown(&w));
 }
@@ -234,7 +234,7 @@ TEST(catalog_hidden_instance_goes_when_its_address_has_a_new_owner)
         EXPECT(add(&w, "web", "1", "a") && add(&w, "same-process", "2", ""));
         EXPECT(commit(&w, catalog_build_probe_result_txn(&w.x, &good, &w.plan)));
         EXPECT(commit(&w, catalog_build_probe_result_txn(&w.x, &bad, &w.plan)));
-        EXPECT(commit(&w, catalog_build_hide_instance_txn(&w.x, get(&w, "1"), &w.plan)));
+        EXPECT(commit(&w, catalog_build_hide_critical_instance_txn(&w.x, get(&w, "1"), &w.plan)));
         EXPECT(!taken_over || add(&w, "shop", "3", ""));
         EXPECT(commit(&w, catalog_build_probe_result_txn(&w.x, &good, &w.plan)));
         EXPECT(taken_over ? !get(&w, "1") : !get(&w, "1")->hidden);

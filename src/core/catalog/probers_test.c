@@ -196,16 +196,16 @@ TEST(catalog_guard_lets_a_fifth_go)
     int out = 0;
     for (uint32_t i = 0; i < 20; i++)
         out +=
-            catalog_mass_failure_guard_try_admit_failure(g, s->instances.items[i], 1000, 9000000);
+            catalog_rate_limit_allow_unconfirmed_failure(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
     /* This instance was already allowed to fail. */
-    EXPECT(catalog_mass_failure_guard_try_admit_failure(g, s->instances.items[0], 50000, 9000000));
+    EXPECT(catalog_rate_limit_allow_unconfirmed_failure(g, s->instances.items[0], 50000, 9000000));
     catalog_mass_failure_guard_tick(g, 110000);
     EXPECT(
-        !catalog_mass_failure_guard_try_admit_failure(g, s->instances.items[10], 110000, 9000000));
+        !catalog_rate_limit_allow_unconfirmed_failure(g, s->instances.items[10], 110000, 9000000));
     catalog_mass_failure_guard_tick(g, 170001); /* a minute without timeouts */
     EXPECT(
-        catalog_mass_failure_guard_try_admit_failure(g, s->instances.items[10], 170001, 9000000));
+        catalog_rate_limit_allow_unconfirmed_failure(g, s->instances.items[10], 170001, 9000000));
     catalog_mass_failure_guard_close(g);
     EXPECT(teardown(&w));
     for (int n = 1; n < 4; n++) { /* one instance may fail, but never the last */
@@ -214,7 +214,7 @@ TEST(catalog_guard_lets_a_fifth_go)
         g = catalog_mass_failure_guard_open(&w.heap);
         out = 0;
         for (int i = 0; i < n; i++)
-            out += catalog_mass_failure_guard_try_admit_failure(g, s->instances.items[i], 1000,
+            out += catalog_rate_limit_allow_unconfirmed_failure(g, s->instances.items[i], 1000,
                                                                 9000000);
         EXPECT(out == (n > 1));
         catalog_mass_failure_guard_close(g);

@@ -26,7 +26,7 @@ static void write_record(const struct catalog_write *w, struct buf *out)
     buf_close(&json);
 }
 
-void provisional_encode_write(const struct provisional_write *b, struct buf *out)
+void no_quorum_write_encode(const struct provisional_write *b, struct buf *out)
 {
     const struct catalog_write *w = &b->write;
     bool of_check = w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_CHECK_UPDATE;
@@ -69,7 +69,7 @@ static bool is_valid_key(const struct catalog_key_parts *at, struct arena *arena
            span_equal(back.id, at->id);
 }
 
-bool provisional_decode_write(struct span in, struct arena *arena, struct provisional_write *out)
+bool no_quorum_write_decode(struct span in, struct arena *arena, struct provisional_write *out)
 {
     struct decoder t = { .rest = in, .arena = arena };
     struct catalog_write *w = &out->write;
@@ -93,16 +93,16 @@ bool provisional_decode_write(struct span in, struct arena *arena, struct provis
            is_valid_key(&out->place, arena);
 }
 
-struct provisional_write provisional_decode_write_from_entry(struct provisional *p,
-                                                             const struct provisional_entry *e)
+struct provisional_write no_quorum_write_decode_pending_entry(struct provisional *p,
+                                                              const struct provisional_entry *e)
 {
     struct provisional_write b;
-    CHECK(provisional_decode_write(span_of(e->body, e->size), &p->scratch, &b));
+    CHECK(no_quorum_write_decode(span_of(e->body, e->size), &p->scratch, &b));
     return b;
 }
 
-uint64_t provisional_encode_pending_writes(const struct provisional *p, uint64_t after_sequence,
-                                           size_t max_bytes, struct buf *out)
+uint64_t no_quorum_writes_encode_pending(const struct provisional *p, uint64_t after_sequence,
+                                         size_t max_bytes, struct buf *out)
 {
     const struct provisional_entry *e = NULL;
     for (const struct provisional_entry *x = p->last; x && x->number > after_sequence;
@@ -119,8 +119,8 @@ uint64_t provisional_encode_pending_writes(const struct provisional *p, uint64_t
     return e ? e->number - 1 : p->stats.newest;
 }
 
-enum err provisional_load_entries(struct provisional *p, struct span in, int64_t since_ms,
-                                  bool estimated)
+enum err no_quorum_writes_load_entries(struct provisional *p, struct span in, int64_t since_ms,
+                                       bool estimated)
 {
     struct decoder t = { .rest = in };
     enum err e = ERR_OK;
@@ -134,7 +134,7 @@ enum err provisional_load_entries(struct provisional *p, struct span in, int64_t
         if (t.bad || age > CATALOG_AGE_MS_MAX)
             return ERR_CORRUPT;
         head.accepted_ms = p->now.clock_ms - since_ms - (int64_t)age;
-        e = provisional_insert_entry(p, head, body);
+        e = no_quorum_writes_add_encoded_write(p, head, body);
         arena_reset(&p->scratch);
     }
     return e;

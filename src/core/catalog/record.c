@@ -199,7 +199,7 @@ int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest)
     return ms;
 }
 
-bool catalog_values_equal_ignoring_delay_fields(struct span stored, struct span value)
+bool catalog_values_equal_ignoring_commit_delay(struct span stored, struct span value)
 {
     struct span rest;
     return catalog_parse_commit_delay_ms(stored, &rest) ? span_equal(rest, span_from(value, 1))
@@ -208,7 +208,7 @@ bool catalog_values_equal_ignoring_delay_fields(struct span stored, struct span 
 
 bool catalog_is_tombstone(struct span value)
 {
-    return catalog_values_equal_ignoring_delay_fields(value, SPAN(CATALOG_GONE));
+    return catalog_values_equal_ignoring_commit_delay(value, SPAN(CATALOG_GONE));
 }
 
 bool catalog_decode_record(struct span value, struct arena *arena, struct catalog_record *out)

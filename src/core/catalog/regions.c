@@ -166,12 +166,12 @@ size_t catalog_build_ops_to_export_to_regions(const struct catalog *c, const str
 
 /* ---- mirrors ---- */
 
-void catalog_mirror_open(struct catalog_mirror *m, struct alloc *alloc)
+void catalog_remote_region_mirror_open(struct catalog_mirror *m, struct alloc *alloc)
 {
     *m = (struct catalog_mirror){ kv_open(alloc), catalog_open(alloc) };
 }
 
-void catalog_mirror_close(struct catalog_mirror *m)
+void catalog_remote_region_mirror_close(struct catalog_mirror *m)
 {
     catalog_close(m->catalog);
     kv_close(m->kv);

@@ -53,8 +53,8 @@ struct catalog_mirror {
     struct kv *kv;
     struct catalog *catalog;
 };
-void catalog_mirror_open(struct catalog_mirror *m, struct alloc *alloc);
-void catalog_mirror_close(struct catalog_mirror *m);
+void catalog_remote_region_mirror_open(struct catalog_mirror *m, struct alloc *alloc);
+void catalog_remote_region_mirror_close(struct catalog_mirror *m);
 /* Updates the local copy of a remote region's catalog after one of that region's published keys
  * changed from `old_value` to `new_value` at the given revision. Either value may be empty.
  * Malformed instances are skipped. Afterwards catalog_get_blocking_queries_to_wake reports what

@@ -255,7 +255,7 @@ void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, 2);
     batch_build_txn_to_store_metadata(b, arena, out);
     compares[0] = out->compares[0];
-    compares[1] = fence_build_compare_for_unchanged_range(kv, heads.key, heads.range_end);
+    compares[1] = config_build_compare_for_no_puts_in_range(kv, heads.key, heads.range_end);
     out->compares = compares;
     out->n_compares = 2;
 }
@@ -285,9 +285,9 @@ static size_t step_size(const struct change *items, size_t n)
     return i;
 }
 
-size_t batch_build_txn_to_save_next_step(const struct batch *b, int64_t revision, int64_t step,
-                                         const struct change *items, size_t n, struct arena *arena,
-                                         struct kv_txn *out)
+size_t batch_build_txn_to_stage_next_changes(const struct batch *b, int64_t revision, int64_t step,
+                                             const struct change *items, size_t n,
+                                             struct arena *arena, struct kv_txn *out)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     struct buf data;
@@ -369,8 +369,9 @@ static bool read_change(struct span *data, struct change *x)
     return x->deletes || (x->type < KV_TYPE_COUNT && span_sized(data, data->len, &x->value));
 }
 
-bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_version *next,
-                                   const struct kv *kv, struct arena *arena, struct kv_txn *out)
+bool batch_build_txn_to_apply_staged_changes(const struct batch *b, const struct kv_version *next,
+                                             const struct kv *kv, struct arena *arena,
+                                             struct kv_txn *out)
 {
     struct span data = kv_value(next), key = kv_key(next), all = keys_prefix(KEYS_BATCH);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, KV_OPS_MAX);
@@ -498,7 +499,8 @@ bool batch_find_pending_write(struct pending_writes *index, struct span key, boo
     return false;
 }
 
-bool batch_author_wrote_key(const struct pending_writes *index, struct span key)
+bool batch_author_wrote_key_after_batch_creation(const struct pending_writes *index,
+                                                 struct span key)
 {
     const struct kv_version *head = index->batch->head, *v = kv_get(index->kv, key, 0);
     return v && v->mod_revision > kv_create_revision(head) &&
@@ -548,7 +550,7 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
      * batch's first transaction covers these two keys as well. */
     batch_build_txn_to_store_metadata(b, arena, &txn);
     if (m->level >= MACHINE_LEVEL_GUARDS)
-        config_txn_put_fence_key(&txn, arena);
+        config_txn_invalidate_concurrent_writes(&txn, arena);
     for (size_t i = 0; i < txn.n_success; i++)
         plan_op(q, m->kv, &txn.success[i]);
 }

@@ -161,7 +161,7 @@ static const struct schema *get_schema(struct validator *c, const struct kv_vers
     size_t by_text = IMPACT_COMPILE_COST * kv_value(stored).len;
     size_t by_memory = schema ? 4 * schema_bytes(schema) : SCHEMA_MEMORY_MAX;
     if (after.compiled != before.compiled)
-        impact_charge_work_budget(&c->impact, by_text > by_memory ? by_text : by_memory);
+        impact_analysis_consume_cpu_budget(&c->impact, by_text > by_memory ? by_text : by_memory);
     return schema;
 }
 
@@ -174,7 +174,8 @@ static bool check_config(struct validator *c, struct config *config)
     if (!check_references(c, config))
         return true; /* keep validating, so that errors in other configs are reported too */
     while (c->schemas && config_key_prefix_iterator_next(&walk)) {
-        const struct kv_version *v = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
+        const struct kv_version *v =
+            config_find_schema_or_guard(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         if (v && !check_schema_match(c, config, walk.name, get_schema(c, v)))
             return false;
         if (c->impact.over) {
@@ -254,7 +255,8 @@ static void require_rollout(struct validator *c, const struct guard_iterator *w)
 {
     const struct impact_value *v = w->value;
     if (c->consent->rollout || c->consent->as_draft ||
-        (c->consent->now && draft_may_approve_key(c->world, impact_value_key(v, c->scratch))))
+        (c->consent->now &&
+         draft_may_approve_key(c->world, impact_get_store_key_of_affected_value(v, c->scratch))))
         return;
     /* The guard requires a rollout, but a rollout can only change a flag that exists. So allow two
      * harmless ways to create a flag directly: switched off, or as an exact copy of the inherited
@@ -292,8 +294,8 @@ static void enforce_guard(struct validator *c, const struct guard_iterator *w)
 static bool is_invalid(struct validator *c, const struct schema *schema, struct typed_value value)
 {
     struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
-    struct jdoc *tree = impact_parse_value(&c->impact, value, c->scratch);
-    impact_charge_work_budget(&c->impact, sizeof(*report));
+    struct jdoc *tree = impact_analysis_parse_config_value(&c->impact, value, c->scratch);
+    impact_analysis_consume_cpu_budget(&c->impact, sizeof(*report));
     if (!tree)
         return true;
     report->arena = c->scratch;
@@ -340,8 +342,8 @@ static bool was_valid_before_batch(struct validator *c, const struct impact_valu
                                    const struct schema *schema)
 {
     struct typed_value old;
-    enum err e =
-        impact_resolve_at_revision(&c->impact, v, c->consent->batch_revision, c->scratch, &old);
+    enum err e = impact_resolve_config_at_past_revision(&c->impact, v, c->consent->batch_revision,
+                                                        c->scratch, &old);
     return e == ERR_OK ? !is_invalid(c, schema, old) : e != ERR_COMPACTED;
 }
 
@@ -388,11 +390,12 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
         (v->direct || !resolve_has_references(v->stored[IMPACT_AFTER].value)))
         return; /* check_config has already validated this value as part of the write */
     while (!c->impact.over && config_key_prefix_iterator_next(&walk)) {
-        const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
-        impact_charge_work_budget(&c->impact, IMPACT_LOOKUP_COST);
+        const struct kv_version *rule =
+            config_find_schema_or_guard(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
+        impact_analysis_consume_cpu_budget(&c->impact, IMPACT_LOOKUP_COST);
         if (!rule)
             continue;
-        if (schema_was_written_by_restricted_caller(&c->impact, rule) &&
+        if (schema_author_is_caller_with_limited_read_access(&c->impact, rule) &&
             schema_validation_would_leak_value(&c->impact, v, c->scratch))
             refuse_schema_author(c, v);
         else if (v->change)
@@ -413,7 +416,7 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
         bool refuses = false;
         while (!refuses && guard_walk_next(&w))
             refuses = w.guard.refuse_raw;
-        if (refuses && impact_adds_dependency_on_leased_key(&all, v, c->scratch))
+        if (refuses && impact_txn_makes_value_depend_on_leased_key(&all, v, c->scratch))
             add_guard_error(c, &w, ERR_GUARD_RAW,
                             "its guard has refuse_raw, and the value would depend on a key that "
                             "has a lease: write that key without a lease first");
@@ -499,11 +502,12 @@ static void on_staged_config(void *context, const struct staged_config *x)
         return;
     }
     while (c->schemas && c->err == ERR_OK && config_key_prefix_iterator_next(&walk)) {
-        const struct kv_version *rule = config_rule_find(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
+        const struct kv_version *rule =
+            config_find_schema_or_guard(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         const struct schema *schema = rule ? get_schema(c, rule) : NULL;
         if (!schema)
             continue;
-        if (x->hidden && schema_was_written_by_restricted_caller(&c->impact, rule))
+        if (x->hidden && schema_author_is_caller_with_limited_read_access(&c->impact, rule))
             refuse_schema_author(c, x->value);
         else if (is_invalid(c, schema, x->read[IMPACT_AFTER]) &&
                  (before != ERR_OK || !is_invalid(c, schema, x->read[IMPACT_BEFORE])))
@@ -532,7 +536,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         struct guard_iterator w = { .impact = &all, .value = v, .arena = c->scratch };
         bool guarded = find_review_guard(&w);
         const struct rollout *r =
-            guarded ? impact_find_rollout_changing_new_dependency(&all, v, c->scratch) : NULL;
+            guarded ? impact_find_rollout_of_newly_referenced_key(&all, v, c->scratch) : NULL;
         const struct rollout *hidden = NULL;
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
             hidden = impact_find_conflicting_rollout(&c->impact, &all, v, c->scratch);
@@ -620,7 +624,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
 {
     size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
     bool fenced = c->world->guards_11 && (c->guards || c->schemas);
-    bool links = prerequisite_write_must_put_fence_key(c->prerequisites);
+    bool links = flag_acl_must_invalidate_concurrent_writes(c->prerequisites);
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
     ranges[0] = config_build_compare_for_unchanged_prefix(c->kv, KEYS_SCHEMA);
     ranges[1] = config_build_compare_for_unchanged_prefix(c->kv, KEYS_GUARD);
@@ -630,8 +634,8 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     if (c->changes_environments && !fenced)
         ranges[fixed++] = config_build_compare_for_unchanged_prefix(c->kv, KEYS_ENV);
     if (links || !fenced)
-        fixed += prerequisite_checker_build_txn_conditions(c->prerequisites, &ranges[fixed],
-                                                           n + fixed, c->arena);
+        fixed += flag_prerequisite_acl_build_txn_conditions(c->prerequisites, &ranges[fixed],
+                                                            n + fixed, c->arena);
     c->impact.structural |= links;
     c->impact.seen = &c->seen;
     fenced |= links;
@@ -646,7 +650,8 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
         memcpy(all, txn->compares, n * sizeof(*all));
     memcpy(all + n, ranges, fixed * sizeof(*all));
     if (fenced) {
-        more = impact_build_preconditions_for_txn(&c->impact, txn, all + n + fixed, room, c->arena);
+        more =
+            impact_build_conflict_checks_for_txn(&c->impact, txn, all + n + fixed, room, c->arena);
     } else if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + fixed, room, &more)) {
         struct span text = SPAN("what it refers to is too much to be watched while "
                                 "it is written: write fewer configs at once");
@@ -722,8 +727,9 @@ static void check_prerequisites(struct validator *c, const struct kv_put *put)
         span_starts(put->key, keys_prefix(KEYS_CONFIG)))
         return;
     if (!c->prerequisites)
-        c->prerequisites = prerequisite_checker_open(c->world, c->kv, c->resolving.txn, &c->kept);
-    if (prerequisite_checker_rejects_put(c->prerequisites, put, c->arena, &f))
+        c->prerequisites =
+            flag_prerequisite_acl_checker_open(c->world, c->kv, c->resolving.txn, &c->kept);
+    if (flag_prerequisite_acl_denies_put(c->prerequisites, put, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
 }
 
@@ -735,8 +741,9 @@ static void check_variants(struct validator *c, const struct kv_put *put)
           span_starts(put->key, keys_prefix(KEYS_FLAGSET))))
         return;
     if (!c->variants)
-        c->variants = variant_checker_open(c->world, c->kv, c->resolving.txn, &c->kept);
-    if (variant_checker_rejects_put(c->variants, put, c->scratch, c->arena, &f))
+        c->variants =
+            feature_flag_variant_validator_open(c->world, c->kv, c->resolving.txn, &c->kept);
+    if (feature_flag_put_leaves_variant_undefined(c->variants, put, c->scratch, c->arena, &f))
         add_error(c, ERR_FLAG_INVALID, &f);
 }
 
@@ -760,9 +767,9 @@ static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))
         check_still_referenced(c, key, deletes ? SPAN_NONE : op->put.value);
     if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !deletes)
-        validator_check_new_schema(c, &op->put);
+        config_validate_schema_definition(c, &op->put);
     if (span_starts(key, keys_prefix(KEYS_GUARD)) && !deletes)
-        validator_check_new_guard(c, &op->put);
+        config_validate_guard_definition(c, &op->put);
     if (span_starts(key, keys_prefix(KEYS_ENV)))
         check_environment(c, key, deletes);
     *configs = *configs || impact_analysis_applies_to_key(key);
@@ -796,7 +803,7 @@ static void validator_open(struct validator *c, const struct kv *kv, const struc
 static void validator_close(struct validator *c)
 {
     if (c->variants)
-        variant_checker_close(c->variants);
+        feature_flag_variant_validator_close(c->variants);
     c->variants = NULL;
     arena_close(c->scratch);
     arena_close(&c->kept);

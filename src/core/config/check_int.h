@@ -30,5 +30,5 @@ static inline void add_error(struct validator *c, enum err e, const struct confi
     config_error_add(c->faults, fault, c->arena);
 }
 
-void validator_check_new_schema(struct validator *c, const struct kv_put *put);
-void validator_check_new_guard(struct validator *c, const struct kv_put *put);
+void config_validate_schema_definition(struct validator *c, const struct kv_put *put);
+void config_validate_guard_definition(struct validator *c, const struct kv_put *put);

@@ -6,11 +6,12 @@
 static void check_count(struct validator *c, enum keys_prefix_id rules, struct span key)
 {
     struct config_error f = { .message = span_text(err_native_text(ERR_RULES_TOO_MANY)) };
-    if (!kv_get(c->kv, key, 0) && config_rule_count(c->kv, rules, c->scratch) >= RULES_MAX)
+    if (!kv_get(c->kv, key, 0) &&
+        config_count_schemas_or_guards(c->kv, rules, c->scratch) >= RULES_MAX)
         add_error(c, ERR_RULES_TOO_MANY, &f);
 }
 
-void validator_check_new_schema(struct validator *c, const struct kv_put *put)
+void config_validate_schema_definition(struct validator *c, const struct kv_put *put)
 {
     struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
     report->arena = c->arena;
@@ -49,7 +50,7 @@ static void check_leases(struct validator *c, const struct guard *g, struct span
     add_error(c, ERR_GUARD_INVALID, &f);
 }
 
-void validator_check_new_guard(struct validator *c, const struct kv_put *put)
+void config_validate_guard_definition(struct validator *c, const struct kv_put *put)
 {
     struct guard any;
     struct span name = span_from(put->key, keys_prefix(KEYS_GUARD).len);

@@ -636,12 +636,12 @@ bool batch_change_set_overlaps_concurrent_writes(const struct change_set *c, con
 /* Adds a compare that fails if the key "confman/fence" is written before the transaction is
  * applied. Imports, rollbacks and writes that change dependencies between configs put that key, so
  * that concurrent writes can detect them (fence.c). */
-void config_txn_require_fence_key_unchanged(const struct kv *kv, struct kv_txn *txn,
-                                            struct arena *arena);
+void config_txn_require_no_import_or_reference_change(const struct kv *kv, struct kv_txn *txn,
+                                                      struct arena *arena);
 /* Adds a put of the key "confman/fence" to the transaction of an import, rollback or undo.
  * Concurrent writes compare that key, and so notice that this transaction committed first
  * (fence.c). */
-void config_txn_put_fence_key(struct kv_txn *txn, struct arena *arena);
+void config_txn_invalidate_concurrent_writes(struct kv_txn *txn, struct arena *arena);
 /* Returns the number of changes still to be written. */
 int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena);
 struct span batch_state_name(enum batch_state state);
@@ -658,17 +658,18 @@ void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct
 /* Builds the transaction that stores the leading items as the batch's next step, and returns how
  * many items it used. The transaction fails if the batch's metadata is no longer at
  * `revision`. */
-size_t batch_build_txn_to_save_next_step(const struct batch *b, int64_t revision, int64_t step,
-                                         const struct change *items, size_t n, struct arena *arena,
-                                         struct kv_txn *out);
+size_t batch_build_txn_to_stage_next_changes(const struct batch *b, int64_t revision, int64_t step,
+                                             const struct change *items, size_t n,
+                                             struct arena *arena, struct kv_txn *out);
 /* Lists up to max pending steps, starting at key `from` (empty for the first). Returns the
  * count. */
 size_t batch_list_pending_steps(const struct kv *kv, int64_t id, struct span from, size_t max,
                                 struct arena *arena, const struct kv_version **out);
 /* Builds the transaction that applies a step. Returns false if the step is malformed or was not
  * stored by the batch's author. */
-bool batch_build_txn_to_apply_step(const struct batch *b, const struct kv_version *next,
-                                   const struct kv *kv, struct arena *arena, struct kv_txn *out);
+bool batch_build_txn_to_apply_staged_changes(const struct batch *b, const struct kv_version *next,
+                                             const struct kv *kv, struct arena *arena,
+                                             struct kv_txn *out);
 /* Validates the changes in `step` against the state that the batch will leave: the current store
  * plus all pending steps. Returns the errors of config_validate_txn. */
 enum err batch_validate_step(const struct config_callbacks *author, const struct batch *b,

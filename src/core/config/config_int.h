@@ -55,9 +55,10 @@ struct key_prefix_iterator {
 };
 bool config_key_prefix_iterator_next(struct key_prefix_iterator *iterator);
 /* Returns the rule with this name, or NULL. kind is KEYS_SCHEMA or KEYS_GUARD. */
-const struct kv_version *config_rule_find(const struct kv *kv, enum keys_prefix_id kind,
-                                          struct span name, struct arena *arena);
-int64_t config_rule_count(const struct kv *kv, enum keys_prefix_id kind, struct arena *arena);
+const struct kv_version *config_find_schema_or_guard(const struct kv *kv, enum keys_prefix_id kind,
+                                                     struct span name, struct arena *arena);
+int64_t config_count_schemas_or_guards(const struct kv *kv, enum keys_prefix_id kind,
+                                       struct arena *arena);
 
 /* ---- schemas.c ---- */
 
@@ -216,15 +217,15 @@ struct fval flag_parse_prerequisites(struct span definition, struct arena *arena
  * Rules beyond the limit are not checked. If one of them selects a missing variant, the error
  * appears only when the flag is evaluated. */
 enum { VARIANT_WORK_MAX = 16 << 20 };
-struct variant_checker *variant_checker_open(const struct config_callbacks *callbacks,
-                                             const struct kv *kv, const struct kv_txn *txn,
-                                             struct arena *arena);
-void variant_checker_close(struct variant_checker *c);
+struct variant_checker *
+feature_flag_variant_validator_open(const struct config_callbacks *callbacks, const struct kv *kv,
+                                    const struct kv_txn *txn, struct arena *arena);
+void feature_flag_variant_validator_close(struct variant_checker *c);
 /* True if, after this put of a flag or of shared rules, a targeting rule would return a variant
  * that its flag does not define. The error's message is allocated in `arena`. */
-bool variant_checker_rejects_put(struct variant_checker *c, const struct kv_put *put,
-                                 struct arena *scratch, struct arena *arena,
-                                 struct config_error *out);
+bool feature_flag_put_leaves_variant_undefined(struct variant_checker *c, const struct kv_put *put,
+                                               struct arena *scratch, struct arena *arena,
+                                               struct config_error *out);
 
 /* ---- referrers.c ---- */
 
@@ -370,7 +371,8 @@ bool batch_find_pending_write(struct pending_writes *index, struct span key, boo
                               struct typed_value *out);
 /* True if the key's current value was written after the batch (a large import or rollback) was
  * created, and by the user who created the batch. */
-bool batch_author_wrote_key(const struct pending_writes *index, struct span key);
+bool batch_author_wrote_key_after_batch_creation(const struct pending_writes *index,
+                                                 struct span key);
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
 

@@ -395,8 +395,8 @@ static bool validate_proposal(const struct change_set *c, const struct kv *kv, s
 
 static void check_share(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
-    if (!c->n_faults && user_has_reached_fair_share_of_keys(c->world, kv, keys_prefix(KEYS_DRAFT),
-                                                            DRAFT_KEYS_MAX, arena))
+    if (!c->n_faults && user_has_reached_fair_share_of_key_quota(
+                            c->world, kv, keys_prefix(KEYS_DRAFT), DRAFT_KEYS_MAX, arena))
         add_error(c, ERR_DRAFTS,
                   "the remaining room for drafts and comments is kept for other users: delete some "
                   "of your drafts, or have an approver delete them");
@@ -406,7 +406,7 @@ static void check_share_of_events(struct change_set *c, const struct draft *d, c
                                   struct arena *arena)
 {
     check_share(c, kv, arena);
-    if (!c->n_faults && user_has_reached_fair_share_of_keys(
+    if (!c->n_faults && user_has_reached_fair_share_of_key_quota(
                             c->world, kv, draft_key(arena, d->id, "/"), DRAFT_EVENTS_MAX, arena))
         add_error(c, ERR_DRAFT_STATE,
                   "its remaining comments and reviews are kept for other users");
@@ -678,7 +678,7 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
         require_reviewer(c, kv, arena);
     struct span dependencies = SPAN_NONE;
     if (good && !c->n_faults && c->world->approval_digests) {
-        dependencies = draft_hash_new_dependencies(c, kv, arena);
+        dependencies = draft_hash_new_dependencies_for_approval(c, kv, arena);
         if (!dependencies.len)
             add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
     }
@@ -770,7 +770,7 @@ static void check_may_delete(struct change_set *c, struct draft *d, const struct
     if (caller_is_ordinary_author(c, d, kv))
         check_author_may_delete(c, d, kv, arena);
     check_earlier_rejections(c, d, kv);
-    if (config_rule_count(kv, KEYS_GUARD, arena))
+    if (config_count_schemas_or_guards(kv, KEYS_GUARD, arena))
         check_final_reviews(c, d, kv);
 }
 

@@ -60,7 +60,7 @@ static void add(struct closure *c, struct dependency d)
 {
     uint64_t digest = name_digest(&d);
     struct arena *arena = c->impact->arena;
-    impact_charge_work_budget(c->impact, IMPACT_LOOKUP_COST + d.name.len);
+    impact_analysis_consume_cpu_budget(c->impact, IMPACT_LOOKUP_COST + d.name.len);
     c->impact->over = c->impact->over || c->by_name.n == IMPACT_VALUES_MAX;
     if (c->impact->over || map_get(&c->by_name, digest))
         return;
@@ -123,7 +123,7 @@ static void add_targets(struct closure *c, const struct dependency *d)
     struct span text = d->value.value;
     struct fval definition;
     char why[FLAG_WHY_MAX];
-    impact_charge_work_budget(c->impact, 2 * text.len);
+    impact_analysis_consume_cpu_budget(c->impact, 2 * text.len);
     if (d->kind == LINK_CONFIG) {
         config_for_each_reference(text, d->value.type, c->scratch, on_reference, c);
         return;
@@ -147,14 +147,14 @@ static void look_up(struct closure *c, struct dependency *d)
     struct span chain[ENVIRONMENT_LEVELS_MAX];
     size_t levels =
         environment_ancestry_after_txn(m->kv, txn, d->environment, 0, c->scratch, chain);
-    impact_charge_work_budget(m, levels * IMPACT_LOOKUP_COST);
+    impact_analysis_consume_cpu_budget(m, levels * IMPACT_LOOKUP_COST);
     for (size_t i = 0; i < levels && !d->source.len; i++) {
         struct span key = impact_build_store_key(d->kind, chain[i], d->name, c->scratch);
         bool found = config_lookup_after_txn(m->kv, txn, m->seen, key, 0, &d->written, &d->value);
         if (found && d->kind == LINK_RULE)
-            found =
-                i < reader->levels[c->side] &&
-                impact_find_shared_rule(m, reader->chain[c->side][i], c->side, d->name, &d->value);
+            found = i < reader->levels[c->side] &&
+                    impact_find_shared_targeting_rule(m, reader->chain[c->side][i], c->side,
+                                                      d->name, &d->value);
         if (found)
             d->source = arena_copy(m->arena, key);
     }
@@ -271,14 +271,14 @@ static struct change_set effective_changes(const struct change_set *c, const str
     return changed;
 }
 
-struct span draft_hash_new_dependencies(const struct change_set *c, const struct kv *kv,
-                                        struct arena *arena)
+struct span draft_hash_new_dependencies_for_approval(const struct change_set *c,
+                                                     const struct kv *kv, struct arena *arena)
 {
     struct arena kept;
     struct closure sides[2];
     arena_open(&kept, arena->alloc);
     struct change_set changed = effective_changes(c, kv, &kept);
-    if (!config_rule_count(kv, KEYS_GUARD, &kept))
+    if (!config_count_schemas_or_guards(kv, KEYS_GUARD, &kept))
         changed.n = 0;
     struct impact *m = impact_compute_for_change_set(&changed, kv, &kept);
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
@@ -488,8 +488,8 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
         if (!v->dependencies.len || v->edit != kv_version(d->record) || d->state == DRAFT_PUBLISHED)
             continue;
         if (!computed)
-            digest = draft_hash_new_dependencies(c, kv, arena);
-        if (!computed && config_rule_count(kv, KEYS_GUARD, arena))
+            digest = draft_hash_new_dependencies_for_approval(c, kv, arena);
+        if (!computed && config_count_schemas_or_guards(kv, KEYS_GUARD, arena))
             guarded = find_reached(c, kv, true, arena);
         if (!computed && guarded.n_values)
             all = find_reached(c, kv, false, arena);
@@ -674,7 +674,7 @@ void impact_visit_changes_only_rollout_clients_see(struct impact *write_impact,
     map_close(&s.rules);
 }
 
-bool impact_may_affect_rollout_values(struct impact *write)
+bool impact_write_may_affect_active_rollouts(struct impact *write)
 {
     struct staged_search s = { .write = write };
     struct arena arena;

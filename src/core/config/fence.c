@@ -30,8 +30,8 @@ static struct kv_compare key_unchanged(struct span key, int64_t mod_revision)
 /* Returns a compare that fails if a key in the range is created or modified after the current
  * revision. It cannot detect a deletion. So any deletion that could invalidate a concurrent write
  * also writes the key "confman/fence", which that write compares separately. */
-struct kv_compare fence_build_compare_for_unchanged_range(const struct kv *kv, struct span key,
-                                                          struct span end)
+struct kv_compare config_build_compare_for_no_puts_in_range(const struct kv *kv, struct span key,
+                                                            struct span end)
 {
     return (struct kv_compare){ .key = key,
                                 .range_end = end,
@@ -49,8 +49,8 @@ static struct kv_compare span_of_reads_unchanged(const struct impact *m, struct 
         first = span_compare(k->key, first) < 0 ? k->key : first;
         last = span_compare(k->key, last) > 0 ? k->key : last;
     }
-    return fence_build_compare_for_unchanged_range(m->kv, first,
-                                                   ARENA_JOIN(arena, last, SPAN("\0")));
+    return config_build_compare_for_no_puts_in_range(m->kv, first,
+                                                     ARENA_JOIN(arena, last, SPAN("\0")));
 }
 
 /* Builds at most `room` compares that fail if a key which validation has read is written
@@ -66,8 +66,8 @@ static size_t compare_reads(const struct impact *m, struct kv_compare *out, size
         needed += e->read ? 2 : 0;
     if (seen->over || needed + seen->n > room) {
         *out = seen->over || m->scanned
-                   ? fence_build_compare_for_unchanged_range(m->kv, keys_prefix(KEYS_CONFIG),
-                                                             keys_prefix_end(KEYS_FLAG))
+                   ? config_build_compare_for_no_puts_in_range(m->kv, keys_prefix(KEYS_CONFIG),
+                                                               keys_prefix_end(KEYS_FLAG))
                    : span_of_reads_unchanged(m, arena);
         return 1;
     }
@@ -75,8 +75,8 @@ static size_t compare_reads(const struct impact *m, struct kv_compare *out, size
         struct span prefixes[] = { config_build_store_key(arena, e->name, SPAN_NONE),
                                    flagset_key(arena, e->name, SPAN_NONE) };
         for (size_t i = 0; i < 2 && e->read; i++)
-            out[n++] = fence_build_compare_for_unchanged_range(m->kv, prefixes[i],
-                                                               kv_prefix_end(prefixes[i], arena));
+            out[n++] = config_build_compare_for_no_puts_in_range(m->kv, prefixes[i],
+                                                                 kv_prefix_end(prefixes[i], arena));
     }
     for (size_t i = 0; i < seen->n; i++)
         out[n++] = key_unchanged(seen->items[i].key, seen->items[i].mod_revision);
@@ -89,8 +89,8 @@ static struct kv_compare fence_unchanged(const struct kv *kv)
     return key_unchanged(keys_prefix(KEYS_FENCE), fence ? fence->mod_revision : 0);
 }
 
-void config_txn_require_fence_key_unchanged(const struct kv *kv, struct kv_txn *txn,
-                                            struct arena *arena)
+void config_txn_require_no_import_or_reference_change(const struct kv *kv, struct kv_txn *txn,
+                                                      struct arena *arena)
 {
     struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, txn->n_compares + 1);
     if (txn->n_compares)
@@ -109,7 +109,7 @@ static void append_put(struct kv_txn *txn, enum kv_type type, struct arena *aren
     txn->success = ops;
 }
 
-void config_txn_put_fence_key(struct kv_txn *txn, struct arena *arena)
+void config_txn_invalidate_concurrent_writes(struct kv_txn *txn, struct arena *arena)
 {
     append_put(txn, FENCE_IMPORT_TYPE, arena);
 }
@@ -122,24 +122,24 @@ static size_t add_compares(const struct impact *m, struct kv_compare *out, size_
     return m->structural ? 1 + compare_reads(m, out + 1, room - 1, arena) : 1;
 }
 
-size_t impact_build_preconditions_for_txn(const struct impact *m, struct kv_txn *txn,
-                                          struct kv_compare *out, size_t capacity,
-                                          struct arena *arena)
+size_t impact_build_conflict_checks_for_txn(const struct impact *m, struct kv_txn *txn,
+                                            struct kv_compare *out, size_t capacity,
+                                            struct arena *arena)
 {
     if (m->structural)
         append_put(txn, KV_BYTES, arena);
     return add_compares(m, out, capacity, arena);
 }
 
-void impact_build_preconditions_for_raw_write(const struct impact *m, struct span deleted,
-                                              struct span deleted_end, struct request_fence *out,
-                                              struct arena *arena)
+void impact_build_conflict_checks_for_raw_write(const struct impact *m, struct span deleted,
+                                                struct span deleted_end, struct request_fence *out,
+                                                struct arena *arena)
 {
     struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, KV_OPS_MAX);
     size_t n = 0;
     all[n++] = config_build_compare_for_unchanged_prefix(m->kv, KEYS_GUARD);
     if (deleted.len)
-        all[n++] = fence_build_compare_for_unchanged_range(m->kv, deleted, deleted_end);
+        all[n++] = config_build_compare_for_no_puts_in_range(m->kv, deleted, deleted_end);
     n += add_compares(m, all + n, KV_OPS_MAX - n, arena);
     *out = (struct request_fence){ .condition = { .compares = all, .n_compares = n },
                                    .puts = m->structural };

@@ -197,8 +197,8 @@ struct guard_cache {
 
 static struct parsed_guard *find_parsed(struct impact *m, struct span name, struct arena *scratch)
 {
-    const struct kv_version *stored = config_rule_find(m->kv, KEYS_GUARD, name, scratch);
-    impact_charge_work_budget(m, IMPACT_LOOKUP_COST);
+    const struct kv_version *stored = config_find_schema_or_guard(m->kv, KEYS_GUARD, name, scratch);
+    impact_analysis_consume_cpu_budget(m, IMPACT_LOOKUP_COST);
     if (!stored)
         return NULL;
     struct parsed_guard **bucket = &m->guard_cache->buckets[hash_bytes(name, 0) % CACHE_BUCKETS];
@@ -212,8 +212,8 @@ static struct parsed_guard *find_parsed(struct impact *m, struct span name, stru
                  !guard_read(arena_copy(m->arena, text), m->arena, &p->guard, ignore_error, NULL);
     if (p->invalid)
         p->guard = guard_none;
-    impact_charge_work_budget(m, PARSE_COST *
-                                     (text.len < GUARD_BYTES_MAX ? text.len : GUARD_BYTES_MAX));
+    impact_analysis_consume_cpu_budget(
+        m, PARSE_COST * (text.len < GUARD_BYTES_MAX ? text.len : GUARD_BYTES_MAX));
     return *bucket = p;
 }
 
@@ -283,7 +283,7 @@ static void add_overlapping(struct impact *m, struct span config, struct arena *
     r.range_end = kv_prefix_end(r.key, scratch);
     enum err e = kv_range(m->kv, &r, scratch, &found);
     CHECK(e == ERR_OK);
-    impact_charge_work_budget(m, IMPACT_LOOKUP_COST + MATCH_COST * found.n);
+    impact_analysis_consume_cpu_budget(m, IMPACT_LOOKUP_COST + MATCH_COST * found.n);
     for (size_t i = 0; i < found.n && !m->over; i++) {
         struct span name = span_from(kv_key(found.items[i]), keys_prefix(KEYS_GUARD).len);
         if (!span_starts(config, name) && find_overlap(name, config))
@@ -318,7 +318,7 @@ static bool names_value(struct span name, const struct impact_value *v)
 static bool reads_config(struct impact *m, const struct impact_environment *e, struct span name,
                          struct arena *scratch)
 {
-    impact_charge_work_budget(m, e->levels[IMPACT_BEFORE] * IMPACT_LOOKUP_COST);
+    impact_analysis_consume_cpu_budget(m, e->levels[IMPACT_BEFORE] * IMPACT_LOOKUP_COST);
     for (size_t i = 0; i < e->levels[IMPACT_BEFORE]; i++)
         if (kv_get(m->kv, config_build_store_key(scratch, e->chain[IMPACT_BEFORE][i]->name, name),
                    0))
@@ -367,8 +367,8 @@ bool guard_walk_next(struct guard_iterator *w)
     struct parsed_guard *p = w->at ? w->at->outer : guards_of(m, v, w->arena);
     for (; p && !m->over; p = p->outer) {
         const struct jdoc *environments = p->guard.environments;
-        impact_charge_work_budget(m, IMPACT_LOOKUP_COST +
-                                         (environments ? MATCH_COST * environments->n : 0));
+        impact_analysis_consume_cpu_budget(
+            m, IMPACT_LOOKUP_COST + (environments ? MATCH_COST * environments->n : 0));
         if (!guard_covers(m, &p->guard, p->name, v, w->arena))
             continue;
         w->at = p;
@@ -442,7 +442,7 @@ struct guard_requirements guard_find_demands(const struct change_set *c, const s
     bool *replaced = ARENA_ARRAY(arena, bool, c->n + 1);
     arena_open(&kept, arena->alloc);
     arena_open(&scratch, arena->alloc);
-    struct impact *m = config_rule_count(kv, KEYS_GUARD, &kept)
+    struct impact *m = config_count_schemas_or_guards(kv, KEYS_GUARD, &kept)
                            ? impact_compute_for_change_set(c, kv, &kept)
                            : NULL;
     for (struct impact_value *v = m ? m->values : NULL; v && !m->over; v = v->next) {
@@ -451,7 +451,7 @@ struct guard_requirements guard_find_demands(const struct change_set *c, const s
             all.guarded = true;
             all.indirect = all.indirect || !v->direct;
             *change_set_add_item(&all.keys, arena) =
-                (struct change){ .key = impact_value_key(v, arena) };
+                (struct change){ .key = impact_get_store_key_of_affected_value(v, arena) };
             if (c->n <= CHANGES_MAX)
                 impact_mark_changes_affecting_value(v, c, replaced);
         }
@@ -503,12 +503,13 @@ static bool has_review_guard(struct impact *m, struct span environment, struct a
 static bool changes_reviewed_value(struct impact *m, const struct impact_environment *e,
                                    struct arena *arena)
 {
-    impact_charge_work_budget(m, m->n);
+    impact_analysis_consume_cpu_budget(m, m->n);
     for (const struct impact_value *v = m->values; v && !m->over; v = v->next) {
         struct guard_iterator w = { .impact = m, .value = v, .arena = arena };
         while (v->environment == e && guard_walk_next(&w))
             if (w.guard.approvals ||
-                (w.guard.rollout && draft_may_approve_key(m->world, impact_value_key(v, arena))))
+                (w.guard.rollout &&
+                 draft_may_approve_key(m->world, impact_get_store_key_of_affected_value(v, arena))))
                 return true;
     }
     return false;
@@ -632,7 +633,7 @@ void guard_count_deletion(struct guard_counts *all, const struct guard_iterator 
     const struct impact_value *v = w->value;
     struct guard_count *c =
         count_of(all, v->environment->name, w->name, v->kind == LINK_FLAG, arena);
-    impact_charge_work_budget(w->impact, MATCH_COST * (size_t)(c - all->items));
+    impact_analysis_consume_cpu_budget(w->impact, MATCH_COST * (size_t)(c - all->items));
     c->percent_max = w->guard.deleted_percent_max;
     c->inherited = c->inherited || !v->direct;
     c->hide_name = c->hide_name && hide_name;
@@ -664,7 +665,7 @@ static int64_t count_values(const struct guard_count *c, struct impact *m, struc
             r.range_end = kv_prefix_end(r.key, arena);
             enum err e = kv_range(kv, &r, arena, &found);
             CHECK(e == ERR_OK);
-            impact_charge_work_budget(m, (found.n + 1) * (i - near) * IMPACT_LOOKUP_COST);
+            impact_analysis_consume_cpu_budget(m, (found.n + 1) * (i - near) * IMPACT_LOOKUP_COST);
             for (size_t k = 0; k < found.n && !m->over; k++) {
                 struct span name = span_from(kv_key(found.items[k]), r.key.len - c->name.len);
                 size_t next = near + 1;

@@ -246,7 +246,7 @@ static struct value_guards find_guards(struct merged_plan *all, const struct imp
             found.minimum = w.guard.rollout ? from : found.minimum;
             continue;
         }
-        impact_charge_work_budget(all->impact, MERGE_COST);
+        impact_analysis_consume_cpu_budget(all->impact, MERGE_COST);
         if (!w.repeated && jdoc_get(w.guard.rollout, "gates"))
             merge_gates(all, jdoc_get(w.guard.rollout, "gates"));
         struct plan_list *added = ARENA_NEW(all->arena, struct plan_list);

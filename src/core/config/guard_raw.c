@@ -166,10 +166,10 @@ static enum guard_raw_verdict check_value(struct impact *m, const struct impact_
     while (guard_walk_next(&w)) {
         if (!w.guard.refuse_raw)
             continue;
-        bool may =
-            keys_get_range_that_grants_permission(KEYS_OVERRIDE, impact_value_key(v, m->arena),
-                                                  SPAN_NONE, UINT32_MAX, &from, &to) &&
-            may_override(m->world, from.key, SPAN_NONE);
+        bool may = keys_map_permission_to_reserved_acl_range(
+                       KEYS_OVERRIDE, impact_get_store_key_of_affected_value(v, m->arena),
+                       SPAN_NONE, UINT32_MAX, &from, &to) &&
+                   may_override(m->world, from.key, SPAN_NONE);
         return may ? GUARD_RAW_OVERRIDDEN : GUARD_RAW_REFUSED;
     }
     return GUARD_RAW_ALLOWED;
@@ -219,7 +219,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
      * be safe, make such a write conflict with concurrent writes (fence.c). */
     m.structural |= w.deletes || w.branches;
     if (fence)
-        impact_build_preconditions_for_raw_write(&m, w.deleted, w.deleted_end, fence, arena);
+        impact_build_conflict_checks_for_raw_write(&m, w.deleted, w.deleted_end, fence, arena);
     return verdict;
 }
 

@@ -35,7 +35,8 @@ bool guard_is_visible_to_caller(const struct impact *m, const struct guard_itera
     if (span_starts(written, iterator->name))
         return true;
     return span_starts(iterator->value->name, iterator->name)
-               ? impact_caller_may_read_key(m, impact_value_key(iterator->value, iterator->arena))
+               ? impact_caller_may_read_key(
+                     m, impact_get_store_key_of_affected_value(iterator->value, iterator->arena))
                : impact_caller_may_read_key(
                      m, config_build_store_key(iterator->arena, iterator->value->environment->name,
                                                iterator->name));
@@ -46,7 +47,7 @@ static void add_guard(struct reached_environment *e, const struct guard_iterator
 {
     struct reached_guard **at = w->waived ? &e->waived : &e->guards;
     while (*at && !span_equal((*at)->name, w->name)) {
-        impact_charge_work_budget(w->impact, 8);
+        impact_analysis_consume_cpu_budget(w->impact, 8);
         at = &(*at)->next;
     }
     if (!*at) {
@@ -83,8 +84,8 @@ static void add_value(struct impact *m, struct reached_environment *e, const str
 {
     bool readable = impact_caller_may_read_value(m, v, scratch), guarded = false;
     e->reached = true;
-    e->visible =
-        e->visible || v->direct || impact_caller_may_read_key(m, impact_value_key(v, scratch));
+    e->visible = e->visible || v->direct ||
+                 impact_caller_may_read_key(m, impact_get_store_key_of_affected_value(v, scratch));
     for (int waived = 0; waived < 2; waived++) {
         struct guard_iterator w = { .impact = m, .value = v, .arena = scratch, .waived = waived };
         while (guard_walk_next(&w)) {

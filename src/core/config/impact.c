@@ -11,7 +11,7 @@ static const struct kv_txn *txn_of(const struct impact *m, enum impact_side side
     return side == IMPACT_AFTER ? m->txn : NULL;
 }
 
-void impact_charge_work_budget(struct impact *m, size_t work)
+void impact_analysis_consume_cpu_budget(struct impact *m, size_t work)
 {
     m->work += work;
     m->over = m->over || m->work > IMPACT_WORK_MAX;
@@ -87,12 +87,13 @@ static bool inherits(struct impact *m, struct impact_environment *e,
                      const struct impact_environment *from)
 {
     with_chains(m, e);
-    impact_charge_work_budget(m, e->levels[IMPACT_BEFORE] + e->levels[IMPACT_AFTER]);
+    impact_analysis_consume_cpu_budget(m, e->levels[IMPACT_BEFORE] + e->levels[IMPACT_AFTER]);
     return has_level(e, IMPACT_BEFORE, from) || has_level(e, IMPACT_AFTER, from);
 }
 
-const struct fval *impact_get_env_shared_rules(struct impact *m, struct impact_environment *e,
-                                               enum impact_side side)
+const struct fval *impact_get_env_shared_targeting_rules(struct impact *m,
+                                                         struct impact_environment *e,
+                                                         enum impact_side side)
 {
     struct typed_value text;
     bool written;
@@ -110,10 +111,11 @@ const struct fval *impact_get_env_shared_rules(struct impact *m, struct impact_e
     return e->rule_values[side];
 }
 
-bool impact_find_shared_rule(struct impact *m, struct impact_environment *environment,
-                             enum impact_side side, struct span name, struct typed_value *out)
+bool impact_find_shared_targeting_rule(struct impact *m, struct impact_environment *environment,
+                                       enum impact_side side, struct span name,
+                                       struct typed_value *out)
 {
-    const struct fval *rules = impact_get_env_shared_rules(m, environment, side);
+    const struct fval *rules = impact_get_env_shared_targeting_rules(m, environment, side);
     int64_t at = rules ? shared_rules_find(environment->rules[side], name) : -1;
     if (at >= 0)
         *out = (struct typed_value){ rules->members[at].raw, KV_JSON };
@@ -128,10 +130,10 @@ static bool find_in_level(struct impact *m, const struct impact_value *v, enum i
 {
     bool written;
     level->read = true;
-    impact_charge_work_budget(m, IMPACT_LOOKUP_COST);
+    impact_analysis_consume_cpu_budget(m, IMPACT_LOOKUP_COST);
     if (v->kind != LINK_RULE)
         return config_lookup_after_txn(m->kv, txn_of(m, side), m->seen, key, 0, &written, out);
-    return impact_find_shared_rule(m, level, side, v->name, out);
+    return impact_find_shared_targeting_rule(m, level, side, v->name, out);
 }
 
 static void look_up(struct impact *m, struct impact_value *v, enum impact_side side)
@@ -155,14 +157,15 @@ bool impact_resolve_config(struct impact *m, enum impact_side side, struct span 
     /* Charge the work budget for parsing this config's own JSON. resolve() counts only the JSON of
      * the configs that it refers to. */
     if (value->type == KV_JSON && resolve_has_references(value->value))
-        impact_charge_work_budget(m, value->value.len);
+        impact_analysis_consume_cpu_budget(m, value->value.len);
     enum err e = resolve(&r, source, environment, value->value, value->type, &value->value);
-    impact_charge_work_budget(m, resolve_reset_limits(&r));
+    impact_analysis_consume_cpu_budget(m, resolve_reset_limits(&r));
     return e == ERR_OK;
 }
 
-enum err impact_resolve_at_revision(struct impact *m, const struct impact_value *v,
-                                    int64_t revision, struct arena *arena, struct typed_value *out)
+enum err impact_resolve_config_at_past_revision(struct impact *m, const struct impact_value *v,
+                                                int64_t revision, struct arena *arena,
+                                                struct typed_value *out)
 {
     struct config_callbacks anybody = { .provides = m->world->provides,
                                         .context = m->world->context };
@@ -180,7 +183,7 @@ enum err impact_resolve_at_revision(struct impact *m, const struct impact_value 
         return e == ERR_OK ? ERR_NOT_FOUND : e;
     out->type = old->type;
     e = resolve(&r, kv_key(old), v->environment->name, kv_value(old), old->type, &out->value);
-    impact_charge_work_budget(m, kv_value(old).len + resolve_reset_limits(&r));
+    impact_analysis_consume_cpu_budget(m, kv_value(old).len + resolve_reset_limits(&r));
     return e;
 }
 
@@ -192,7 +195,8 @@ static size_t count_values(const struct jdoc *v)
     return n;
 }
 
-struct jdoc *impact_parse_value(struct impact *m, struct typed_value value, struct arena *arena)
+struct jdoc *impact_analysis_parse_config_value(struct impact *m, struct typed_value value,
+                                                struct arena *arena)
 {
     enum { BYTE_COST = 8, VALUE_COST = 128 };
     struct jdoc *tree;
@@ -200,7 +204,7 @@ struct jdoc *impact_parse_value(struct impact *m, struct typed_value value, stru
     bool parsed = config_value_parse(value.value, value.type, arena, &tree, &fault) == ERR_OK;
     size_t by_bytes = BYTE_COST * value.value.len;
     size_t by_values = VALUE_COST * (parsed ? count_values(tree) : value.value.len / 2);
-    impact_charge_work_budget(m, by_bytes > by_values ? by_bytes : by_values);
+    impact_analysis_consume_cpu_budget(m, by_bytes > by_values ? by_bytes : by_values);
     return parsed ? tree : NULL;
 }
 
@@ -212,8 +216,8 @@ static bool is_same(struct typed_value a, struct typed_value b)
 static bool config_differs(struct impact *m, struct impact_value *v)
 {
     struct typed_value read[2] = { v->stored[IMPACT_BEFORE], v->stored[IMPACT_AFTER] };
-    impact_charge_work_budget(m,
-                              (read[IMPACT_BEFORE].value.len + read[IMPACT_AFTER].value.len) / 16);
+    impact_analysis_consume_cpu_budget(
+        m, (read[IMPACT_BEFORE].value.len + read[IMPACT_AFTER].value.len) / 16);
     bool edited = !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]), resolved = true;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
         if (!impact_resolve_config(m, side, v->source[side], v->environment->name, &read[side],
@@ -237,7 +241,7 @@ static enum impact_change compare_sides(struct impact *m, struct impact_value *v
         return config_differs(m, v) ? IMPACT_CHANGED : IMPACT_NONE;
     if (span_equal(before.value, after.value))
         return IMPACT_NONE;
-    impact_charge_work_budget(m, before.value.len + after.value.len);
+    impact_analysis_consume_cpu_budget(m, before.value.len + after.value.len);
     return v->kind == LINK_FLAG &&
                    flagset_change_only_switches_off(before.value, after.value, &m->scratch)
                ? IMPACT_KILL
@@ -258,15 +262,15 @@ static void raise_change(struct impact *m, struct impact_value *v, enum impact_c
     m->queue = v;
 }
 
-struct impact_value *impact_find_or_add_value(struct impact *m, enum reference_kind kind,
-                                              struct impact_environment *e, struct span name,
-                                              struct span cause)
+struct impact_value *impact_find_or_add_affected_value(struct impact *m, enum reference_kind kind,
+                                                       struct impact_environment *e,
+                                                       struct span name, struct span cause)
 {
     uint64_t hash = hash_bytes(name, hash_bytes(e->name, kind));
     struct impact_value *first = map_get(&m->by_name, hash), *v = first;
     while (v && (v->kind != kind || v->environment != e || !span_equal(v->name, name)))
         v = v->same_hash;
-    impact_charge_work_budget(m, name.len + IMPACT_LOOKUP_COST);
+    impact_analysis_consume_cpu_budget(m, name.len + IMPACT_LOOKUP_COST);
     m->over = m->over || (!v && m->n == IMPACT_VALUES_MAX);
     if (v || m->over)
         return m->over ? NULL : v;
@@ -305,7 +309,8 @@ struct follower {
 static void visit_dependent(const struct follower *f, enum reference_kind kind,
                             struct impact_environment *e, struct span name, struct span key)
 {
-    struct impact_value *v = impact_find_or_add_value(f->m, kind, e, name, f->target->cause);
+    struct impact_value *v =
+        impact_find_or_add_affected_value(f->m, kind, e, name, f->target->cause);
     f->m->structural = true;
     if (!v || v == f->target ||
         (!comes_from(v, key) && !e->spring_view_of &&
@@ -349,9 +354,9 @@ static bool on_referrer(void *context, struct span key)
     CHECK(link_parse_store_key(key, &kind, &environment, &name));
     struct impact_environment *owner = environment_of(m, environment);
     if (kind == LINK_RULE) {
-        const struct fval *rules = impact_get_env_shared_rules(m, owner, IMPACT_BEFORE);
+        const struct fval *rules = impact_get_env_shared_targeting_rules(m, owner, IMPACT_BEFORE);
         for (uint32_t i = 0; rules && i < rules->n; i++) {
-            impact_charge_work_budget(m, rules->members[i].raw.len);
+            impact_analysis_consume_cpu_budget(m, rules->members[i].raw.len);
             if (impact_flag_uses_shared_rule(&rules->members[i].value, f->target->name))
                 visit_dependent(f, kind, f->target->environment, rules->members[i].name, key);
         }
@@ -391,10 +396,10 @@ static void visit_rules(struct impact *m, struct impact_environment *e,
                         struct impact_environment *level, struct span cause)
 {
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
-        const struct fval *rules = impact_get_env_shared_rules(m, level, side);
+        const struct fval *rules = impact_get_env_shared_targeting_rules(m, level, side);
         for (uint32_t i = 0; rules && i < rules->n; i++) {
             struct impact_value *v =
-                impact_find_or_add_value(m, LINK_RULE, e, rules->members[i].name, cause);
+                impact_find_or_add_affected_value(m, LINK_RULE, e, rules->members[i].name, cause);
             if (v && m->ignore_values && comes_from(v, cause))
                 raise_change(m, v, IMPACT_CHANGED, cause);
         }
@@ -414,7 +419,7 @@ static void visit_level(struct impact *m, enum reference_kind kind, struct impac
     level->read = true;
     m->over = m->over || found.more;
     for (size_t i = 0; i < found.n && !m->over; i++) {
-        struct impact_value *v = impact_find_or_add_value(
+        struct impact_value *v = impact_find_or_add_affected_value(
             m, kind, e, span_from(kv_key(found.items[i]), all.key.len), cause);
         if (v)
             v->lost = v->lost || (v->source[IMPACT_BEFORE].len && !v->source[IMPACT_AFTER].len);
@@ -426,14 +431,14 @@ static void visit_staged(struct impact *m, struct impact_environment *e,
 {
     for (size_t i = 0; m->rollouts && i < m->rollouts->n; i++) {
         const struct rollout_plan *p = &m->rollouts->items[i]->plan;
-        impact_charge_work_budget(m, p->n_changes * IMPACT_LOOKUP_COST);
+        impact_analysis_consume_cpu_budget(m, p->n_changes * IMPACT_LOOKUP_COST);
         for (const struct rollout_change *x = p->changes; x < p->changes + p->n_changes; x++) {
             struct span environment, name;
             rollout_parse_key_environment_and_name(x->key, &environment, &name);
-            struct impact_value *v =
-                span_equal(environment, level->name)
-                    ? impact_find_or_add_value(m, x->flag ? LINK_FLAG : LINK_CONFIG, e, name, cause)
-                    : NULL;
+            struct impact_value *v = span_equal(environment, level->name)
+                                         ? impact_find_or_add_affected_value(
+                                               m, x->flag ? LINK_FLAG : LINK_CONFIG, e, name, cause)
+                                         : NULL;
             if (v)
                 raise_change(m, v, IMPACT_CHANGED, cause);
         }
@@ -513,7 +518,7 @@ static void visit_op(struct impact *m, const struct kv_op *op, struct span key)
         } else if (kind == LINK_RULE) {
             visit_rules(m, e, owner, key);
         } else {
-            visit_written(m, impact_find_or_add_value(m, kind, e, name, key), key, deletes,
+            visit_written(m, impact_find_or_add_affected_value(m, kind, e, name, key), key, deletes,
                           e->chain[IMPACT_BEFORE][0] == owner);
         }
     }
@@ -675,7 +680,8 @@ void impact_mark_changes_affecting_value(struct impact_value *v, const struct ch
     }
 }
 
-struct span impact_value_key(const struct impact_value *v, struct arena *arena)
+struct span impact_get_store_key_of_affected_value(const struct impact_value *v,
+                                                   struct arena *arena)
 {
     return impact_build_store_key(v->kind, v->environment->name, v->name, arena);
 }
@@ -693,5 +699,6 @@ bool impact_caller_may_read_value(const struct impact *m, const struct impact_va
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
         readable =
             readable || (v->source[side].len && impact_caller_may_read_key(m, v->source[side]));
-    return readable && impact_caller_may_read_key(m, impact_value_key(v, arena));
+    return readable &&
+           impact_caller_may_read_key(m, impact_get_store_key_of_affected_value(v, arena));
 }

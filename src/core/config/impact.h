@@ -147,9 +147,10 @@ bool impact_analysis_applies_to_key(struct span key);
 void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_t end_op);
 /* Parses a config's value, and charges the parsing to the work budget. Returns NULL if the value
  * cannot be parsed. */
-struct jdoc *impact_parse_value(struct impact *m, struct typed_value value, struct arena *arena);
+struct jdoc *impact_analysis_parse_config_value(struct impact *m, struct typed_value value,
+                                                struct arena *arena);
 /* Adds to the work done, and sets m->over if the total exceeds IMPACT_WORK_MAX. */
-void impact_charge_work_budget(struct impact *m, size_t work);
+void impact_analysis_consume_cpu_budget(struct impact *m, size_t work);
 #define IMPACT_OVER_MESSAGE                                                                        \
     "it reaches too many values to check their guards and schemas: reduce the size or "            \
     "number of the configs that refer to it or inherit it. If it has several keys, "               \
@@ -167,21 +168,24 @@ bool impact_resolve_config(struct impact *m, enum impact_side side, struct span 
                            struct span environment, struct typed_value *value, struct arena *arena);
 /* Resolves the config `v` as it was at an earlier revision. Errors: ERR_NOT_FOUND, ERR_COMPACTED
  * and reference errors. */
-enum err impact_resolve_at_revision(struct impact *m, const struct impact_value *v,
-                                    int64_t revision, struct arena *arena,
-                                    struct typed_value *out) MUST_CHECK;
+enum err impact_resolve_config_at_past_revision(struct impact *m, const struct impact_value *v,
+                                                int64_t revision, struct arena *arena,
+                                                struct typed_value *out) MUST_CHECK;
 /* Returns the store key of a config or flag, or that of the environment's shared rules. */
 struct span impact_build_store_key(enum reference_kind kind, struct span environment,
                                    struct span name, struct arena *arena);
 /* Returns the shared rules ("$evaluators") that the environment defines itself, without inherited
  * ones, or NULL. */
-const struct fval *impact_get_env_shared_rules(struct impact *m, struct impact_environment *e,
-                                               enum impact_side side);
+const struct fval *impact_get_env_shared_targeting_rules(struct impact *m,
+                                                         struct impact_environment *e,
+                                                         enum impact_side side);
 /* Finds a shared rule that the environment itself defines. */
-bool impact_find_shared_rule(struct impact *m, struct impact_environment *environment,
-                             enum impact_side side, struct span name, struct typed_value *out);
+bool impact_find_shared_targeting_rule(struct impact *m, struct impact_environment *environment,
+                                       enum impact_side side, struct span name,
+                                       struct typed_value *out);
 /* Returns the store key that the value would have in its own environment. */
-struct span impact_value_key(const struct impact_value *v, struct arena *arena);
+struct span impact_get_store_key_of_affected_value(const struct impact_value *v,
+                                                   struct arena *arena);
 bool impact_caller_may_read_key(const struct impact *m, struct span key);
 /* True if the caller can read the value in its environment and in the one that defines it. */
 bool impact_caller_may_read_value(const struct impact *m, const struct impact_value *v,
@@ -193,9 +197,9 @@ bool impact_flag_uses_shared_rule(const struct fval *v, struct span name);
 struct impact_environment *impact_find_environment(struct impact *m, struct span name);
 /* Returns the entry for a value, or NULL if a limit is exceeded. The first visit compares the value
  * before and after the transaction. Call it only during impact_find_values_affected_by_txn. */
-struct impact_value *impact_find_or_add_value(struct impact *m, enum reference_kind kind,
-                                              struct impact_environment *e, struct span name,
-                                              struct span cause);
+struct impact_value *impact_find_or_add_affected_value(struct impact *m, enum reference_kind kind,
+                                                       struct impact_environment *e,
+                                                       struct span name, struct span cause);
 
 /* ---- impact_spring.c: the first and last steps of impact_find_values_affected_by_txn ---- */
 
@@ -252,8 +256,8 @@ const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_c
 
 /* True if the caller wrote the stored schema and cannot read all configs. Such a caller could use
  * the schema to guess values that it may not read (schema_access.c). */
-bool schema_was_written_by_restricted_caller(const struct impact *m,
-                                             const struct kv_version *schema);
+bool schema_author_is_caller_with_limited_read_access(const struct impact *m,
+                                                      const struct kv_version *schema);
 /* True if validating `v` against a schema could reveal something about a config that the caller may
  * not read, such as one that `v` refers to. */
 bool schema_validation_would_leak_value(struct impact *m, const struct impact_value *v,
@@ -343,8 +347,8 @@ const char *draft_explain_missing_admin_permission(const struct change_set *c,
 /* Returns a hash of the values that guarded configs and flags would start to depend on after the
  * changes, for example the target of a new reference. An approval stores this hash, and is valid
  * only while the hash stays the same. Returns an empty span if a limit was exceeded. */
-struct span draft_hash_new_dependencies(const struct change_set *c, const struct kv *kv,
-                                        struct arena *arena);
+struct span draft_hash_new_dependencies_for_approval(const struct change_set *c,
+                                                     const struct kv *kv, struct arena *arena);
 /* Writes a JSON array of the environments that the changes affect, to be stored with an approval.
  * The last item is an object that identifies the affected values. If a limit is exceeded, the array
  * is incomplete. That is safe: at worst the approval is later treated as outdated. */
@@ -376,7 +380,7 @@ void impact_visit_changes_only_rollout_clients_see(struct impact *write_impact,
                                                    staged_reader_callback *visit, void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
  * affects. */
-bool impact_may_affect_rollout_values(struct impact *write);
+bool impact_write_may_affect_active_rollouts(struct impact *write);
 /* Builds the transaction that writes the rollout's new values. Returns false if one of its staged
  * values is missing. */
 bool rollout_build_txn_to_commit_staged_values(const struct rollout *r, const struct kv *kv,
@@ -397,12 +401,12 @@ struct span guard_find_dependency_on_leased_key(const struct config_callbacks *c
 
 /* True if the transaction makes `v` depend on a key with a lease. `m` must have been computed with
  * `ignore_values` set, because a value can gain such a dependency without its content changing. */
-bool impact_adds_dependency_on_leased_key(struct impact *m, const struct impact_value *v,
-                                          struct arena *arena);
+bool impact_txn_makes_value_depend_on_leased_key(struct impact *m, const struct impact_value *v,
+                                                 struct arena *arena);
 /* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
  * adding a reference to it. Returns that rollout from m->rollouts, or NULL. `m` must have been
  * computed with `ignore_values` set. */
-const struct rollout *impact_find_rollout_changing_new_dependency(struct impact *m,
+const struct rollout *impact_find_rollout_of_newly_referenced_key(struct impact *m,
                                                                   const struct impact_value *v,
                                                                   struct arena *arena);
 /* Returns a running rollout that conflicts with a write over the value `v`, or NULL. They conflict
@@ -440,8 +444,8 @@ struct span impact_to_json(struct impact *m, struct arena *arena);
 /* ---- fence.c ---- */
 
 /* Returns a compare that fails if a key in the range is put after the current revision. */
-struct kv_compare fence_build_compare_for_unchanged_range(const struct kv *kv, struct span key,
-                                                          struct span end);
+struct kv_compare config_build_compare_for_no_puts_in_range(const struct kv *kv, struct span key,
+                                                            struct span end);
 
 enum { FENCE_COMPARES_MIN = 2 };
 
@@ -449,11 +453,11 @@ enum { FENCE_COMPARES_MIN = 2 };
  * `m`, and returns their number. `capacity` is at least FENCE_COMPARES_MIN. If m->structural is
  * set, also adds a put of the key "confman/fence", which makes the compares of concurrent writes
  * fail (fence.c). */
-size_t impact_build_preconditions_for_txn(const struct impact *m, struct kv_txn *txn,
-                                          struct kv_compare *out, size_t capacity,
-                                          struct arena *arena);
-/* Like impact_build_preconditions_for_txn, for a raw write. deleted..deleted_end must cover all
+size_t impact_build_conflict_checks_for_txn(const struct impact *m, struct kv_txn *txn,
+                                            struct kv_compare *out, size_t capacity,
+                                            struct arena *arena);
+/* Like impact_build_conflict_checks_for_txn, for a raw write. deleted..deleted_end must cover all
  * ranges that the write deletes. The compares also fail if a key is created in that range. */
-void impact_build_preconditions_for_raw_write(const struct impact *m, struct span deleted,
-                                              struct span deleted_end, struct request_fence *out,
-                                              struct arena *arena);
+void impact_build_conflict_checks_for_raw_write(const struct impact *m, struct span deleted,
+                                                struct span deleted_end, struct request_fence *out,
+                                                struct arena *arena);

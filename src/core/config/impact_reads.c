@@ -14,7 +14,7 @@ struct search {
 static bool read_key(struct search *s, struct span key, struct typed_value *value)
 {
     bool written;
-    impact_charge_work_budget(s->m, IMPACT_LOOKUP_COST + s->read.n);
+    impact_analysis_consume_cpu_budget(s->m, IMPACT_LOOKUP_COST + s->read.n);
     return config_lookup_after_txn(s->m->kv, s->side == IMPACT_AFTER ? s->m->txn : NULL, &s->read,
                                    key, 0, &written, value);
 }
@@ -33,7 +33,7 @@ static void read_flag(struct search *s, struct span name, struct read_set *names
         return;
     for (size_t i = 0; i < levels; i++)
         (void)read_key(s, flagset_shared_key(arena, chain[i]->name), &rules);
-    impact_charge_work_budget(s->m, IMPACT_COMPILE_COST * flag.value.len);
+    impact_analysis_consume_cpu_budget(s->m, IMPACT_COMPILE_COST * flag.value.len);
     struct fval list = flag_parse_prerequisites(flag.value, arena);
     for (const struct fval *one = list.items; list.n && one < list.items + list.n; one++) {
         const struct fval *other = one->type == FVAL_OBJECT ? fval_find(one, SPAN("flag")) : NULL;
@@ -118,8 +118,8 @@ static bool has_lease(const struct kv *kv, struct read_set keys)
     return false;
 }
 
-bool impact_adds_dependency_on_leased_key(struct impact *m, const struct impact_value *v,
-                                          struct arena *arena)
+bool impact_txn_makes_value_depend_on_leased_key(struct impact *m, const struct impact_value *v,
+                                                 struct arena *arena)
 {
     return has_lease(m->kv, keys_of(m, v, IMPACT_AFTER, arena)) &&
            !has_lease(m->kv, keys_of(m, v, IMPACT_BEFORE, arena));
@@ -133,7 +133,7 @@ static bool has_key(struct read_set keys, struct span key)
     return false;
 }
 
-const struct rollout *impact_find_rollout_changing_new_dependency(struct impact *m,
+const struct rollout *impact_find_rollout_of_newly_referenced_key(struct impact *m,
                                                                   const struct impact_value *v,
                                                                   struct arena *arena)
 {
@@ -175,7 +175,7 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
  * to a separately computed list, so it is matched by environment and name. */
 static bool changes_stored_value(struct impact *write, const struct impact_value *v)
 {
-    impact_charge_work_budget(write, write->n);
+    impact_analysis_consume_cpu_budget(write, write->n);
     for (const struct impact_value *x = write->values; x && !write->over; x = x->next)
         if (x->kind == v->kind && span_equal(x->name, v->name) &&
             span_equal(x->environment->name, v->environment->name) &&
@@ -192,7 +192,7 @@ static bool replaces_copied_value(struct impact *write, struct span key, struct 
 {
     struct span owner, name;
     config_split_key(key, &owner, &name);
-    impact_charge_work_budget(write, write->n);
+    impact_analysis_consume_cpu_budget(write, write->n);
     for (const struct impact_value *x = write->values; x && !write->over; x = x->next) {
         if (x->kind != LINK_CONFIG || !span_equal(x->name, name) ||
             !span_equal(x->environment->name, owner))
@@ -218,7 +218,7 @@ static const struct rollout *find_pinning_rollout(struct impact *write, struct i
     struct read_set after = keys_of(all, v, IMPACT_AFTER, arena);
     /* Ignore a rollout that writes `v` itself, because the guards of `v` were enforced when that
      * rollout started. */
-    struct span own = impact_value_key(v, arena);
+    struct span own = impact_get_store_key_of_affected_value(v, arena);
     for (size_t i = 0; i < after.n; i++) {
         struct span key = after.items[i].key;
         const struct rollout *r = rollout_that_changes_key(all->rollouts, key);

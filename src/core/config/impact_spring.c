@@ -22,7 +22,7 @@ static bool is_declared(struct impact *m, enum impact_side side, struct span nam
 
 static void add_view(struct impact *m, struct span name)
 {
-    impact_charge_work_budget(m, IMPACT_LOOKUP_COST);
+    impact_analysis_consume_cpu_budget(m, IMPACT_LOOKUP_COST);
     struct impact_environment *real = impact_find_environment(m, name);
     if (real->spring_checked || span_equal(name, BASE))
         return;
@@ -98,9 +98,9 @@ bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side 
     if (value->type == KV_JSON && resolve_has_references(value->value))
         /* Charge for the config's own JSON text, because the cost that resolve() reports leaves it
          * out. */
-        impact_charge_work_budget(m, value->value.len);
+        impact_analysis_consume_cpu_budget(m, value->value.len);
     enum err e = resolve(&r, source, chain[0], value->value, value->type, &value->value);
-    impact_charge_work_budget(m, resolve_reset_limits(&r));
+    impact_analysis_consume_cpu_budget(m, resolve_reset_limits(&r));
     return e == ERR_OK;
 }
 
@@ -188,7 +188,7 @@ static struct typed_value read_value(struct impact *m, const struct impact_value
 static const struct jdoc *parse_value(struct impact *m, struct typed_value value,
                                       struct arena *arena)
 {
-    struct jdoc *tree = impact_parse_value(m, value, arena);
+    struct jdoc *tree = impact_analysis_parse_config_value(m, value, arena);
     bool typed = value.type == KV_JSON || value.type == KV_NUMBER || value.type == KV_BOOLEAN;
     if (typed && tree)
         return tree;
@@ -219,7 +219,7 @@ static const struct jdoc *parse_if_sent(struct impact *m, const struct impact_va
     const struct jdoc *value = parse(m, v, side, reader);
     if (!value || span_equal(v->environment->name, BASE))
         return value;
-    if (!span_equal(v->source[side], impact_value_key(v, &m->scratch)))
+    if (!span_equal(v->source[side], impact_get_store_key_of_affected_value(v, &m->scratch)))
         /* Skip a value that this ancestor only inherits. It is checked separately, for the
          * environment that stores it. */
         return NULL;
@@ -289,8 +289,8 @@ static void visit_overrides(struct impact *m, const struct impact_value *hidden)
     for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
         if (!has_ancestor(e, IMPACT_AFTER, hidden->environment))
             continue;
-        struct impact_value *v = impact_find_or_add_value(m, LINK_CONFIG, e->chain[IMPACT_AFTER][0],
-                                                          hidden->name, hidden->cause);
+        struct impact_value *v = impact_find_or_add_affected_value(
+            m, LINK_CONFIG, e->chain[IMPACT_AFTER][0], hidden->name, hidden->cause);
         check_override(m, e, v, hidden);
     }
 }
@@ -322,7 +322,7 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     const struct jdoc *override = parse(m, own, IMPACT_AFTER, own->environment);
     const struct impact_dependency *d = v->hidden_dependencies;
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
-        impact_charge_work_budget(m, hidden.stored[IMPACT_AFTER].value.len);
+        impact_analysis_consume_cpu_budget(m, hidden.stored[IMPACT_AFTER].value.len);
     /* If `d` is NULL, the child environment seems to override every field that refers to a changed
      * value, so its Spring clients would see no change. Check that again with the references
      * resolved. A reference may resolve to a JSON object, and Spring merges an object with its
@@ -337,7 +337,7 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
 
 static void load_own_value(struct impact *m, struct impact_value *v, enum impact_side side)
 {
-    struct span key = impact_value_key(v, &m->scratch);
+    struct span key = impact_get_store_key_of_affected_value(v, &m->scratch);
     bool written;
     if (config_lookup_after_txn(m->kv, side == IMPACT_AFTER ? m->txn : NULL, m->seen, key, 0,
                                 &written, &v->stored[side]))
@@ -376,7 +376,7 @@ static void visit_overridden(struct impact *m, const struct impact_value *v, enu
         if (!moves && !v->hidden_dependencies)
             continue;
         struct impact_value *own =
-            impact_find_or_add_value(m, LINK_CONFIG, e->chain[side][0], v->name, v->cause);
+            impact_find_or_add_affected_value(m, LINK_CONFIG, e->chain[side][0], v->name, v->cause);
         if (!own)
             return;
         struct impact_value hidden = {
@@ -407,7 +407,7 @@ static bool hides_less(struct impact *m, const struct impact_value *v, struct ar
     bool cached = true;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++) {
         struct typed_value value = read_value(m, v, side, v->environment, arena);
-        impact_charge_work_budget(m, value.value.len / 16);
+        impact_analysis_consume_cpu_budget(m, value.value.len / 16);
         if (value.type == read[side].type && span_equal(value.value, read[side].value))
             continue;
         if (value.value.data != v->stored[side].value.data)
@@ -471,7 +471,7 @@ void impact_finish_spring_client_analysis(struct impact *m)
         if (!is_property(v) || !v->change || v->spring)
             continue;
         struct impact_value *own =
-            real ? impact_find_or_add_value(m, v->kind, real, v->name, v->cause) : NULL;
+            real ? impact_find_or_add_affected_value(m, v->kind, real, v->name, v->cause) : NULL;
         if (own && !own->change && !own->direct)
             mark_changed(m, own, v);
         if (!real)

@@ -279,8 +279,8 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
     struct change_walk all = { .prefixes = { import_get_target_key_prefix(c, arena) }, .n = 1 };
     /* The import deletes every key that is not in the file. Make it fail and be planned again if a
      * key is written under the prefix meanwhile, or that key would survive. */
-    c->guards[0] = fence_build_compare_for_unchanged_range(kv, all.prefixes[0],
-                                                           kv_prefix_end(all.prefixes[0], arena));
+    c->guards[0] = config_build_compare_for_no_puts_in_range(kv, all.prefixes[0],
+                                                             kv_prefix_end(all.prefixes[0], arena));
     c->n_guards = 1;
     struct removal_scan r = { .c = c, .arena = arena, .n = c->n };
     return config_walk_two_key_ranges_in_order(kv, &all, &all, arena, remove_missing, &r);

@@ -412,10 +412,9 @@ static bool link_is_denied(struct prerequisite_checker *c, const struct level *o
 
 /* ---- writes ---- */
 
-struct prerequisite_checker *prerequisite_checker_open(const struct config_callbacks *callbacks,
-                                                       const struct kv *kv,
-                                                       const struct kv_txn *txn,
-                                                       struct arena *arena)
+struct prerequisite_checker *
+flag_prerequisite_acl_checker_open(const struct config_callbacks *callbacks, const struct kv *kv,
+                                   const struct kv_txn *txn, struct arena *arena)
 {
     struct prerequisite_checker *c = ARENA_NEW(arena, struct prerequisite_checker);
     *c = (struct prerequisite_checker){ .world = callbacks, .kv = kv, .txn = txn, .arena = arena };
@@ -443,7 +442,7 @@ static bool put_is_denied(struct prerequisite_checker *c, const struct kv_put *p
                              : flag_write_is_denied(c, own, f->key, put->value);
 }
 
-bool prerequisite_checker_rejects_put(struct prerequisite_checker *c, const struct kv_put *put,
+bool flag_prerequisite_acl_denies_put(struct prerequisite_checker *c, const struct kv_put *put,
                                       struct arena *arena, struct config_error *out)
 {
     if (!c->world->permits)
@@ -461,24 +460,25 @@ bool prerequisite_checker_rejects_put(struct prerequisite_checker *c, const stru
     return denied;
 }
 
-bool prerequisite_write_must_put_fence_key(const struct prerequisite_checker *c)
+bool flag_acl_must_invalidate_concurrent_writes(const struct prerequisite_checker *c)
 {
     return c && c->links_unreadable && c->world->guards_11;
 }
 
-size_t prerequisite_checker_build_txn_conditions(const struct prerequisite_checker *c,
-                                                 struct kv_compare *out, size_t used,
-                                                 struct arena *arena)
+size_t flag_prerequisite_acl_build_txn_conditions(const struct prerequisite_checker *c,
+                                                  struct kv_compare *out, size_t used,
+                                                  struct arena *arena)
 {
     struct span flags = keys_prefix(KEYS_FLAG);
     size_t n = 1;
     if (!c || !c->levels || !c->world->guards_11 || may_read(c, flags, keys_prefix_end(KEYS_FLAG)))
         return 0;
     if (!c->links_unreadable) {
-        out[0] = fence_build_compare_for_unchanged_range(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);
+        out[0] =
+            config_build_compare_for_no_puts_in_range(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);
         return 1;
     }
-    out[0] = fence_build_compare_for_unchanged_range(c->kv, flags, keys_prefix_end(KEYS_FLAGSET));
+    out[0] = config_build_compare_for_no_puts_in_range(c->kv, flags, keys_prefix_end(KEYS_FLAGSET));
     for (const struct level *l = c->levels; l; l = l->next) {
         if (!l->linked)
             continue;
@@ -488,7 +488,7 @@ size_t prerequisite_checker_build_txn_conditions(const struct prerequisite_check
             return 1;
         struct span prefix = flagset_key(arena, l->name, SPAN_NONE);
         out[n++] =
-            fence_build_compare_for_unchanged_range(c->kv, prefix, kv_prefix_end(prefix, arena));
+            config_build_compare_for_no_puts_in_range(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
     /* So far, out[0] fails if any flag or shared rule is written. The flags that matter now have
      * their own compares, so narrow it to the shared rules, which sort after the flags. Start the
@@ -505,7 +505,7 @@ static bool raw_put_is_denied(struct prerequisite_checker *c, const struct kv_pu
 {
     struct config_error unused;
     return keys_is_reserved(put->key) &&
-           prerequisite_checker_rejects_put(c, put, c->arena, &unused);
+           flag_prerequisite_acl_denies_put(c, put, c->arena, &unused);
 }
 
 static bool raw_txn_is_denied(struct prerequisite_checker *c, const struct kv_txn *t)
@@ -525,16 +525,16 @@ static bool raw_write_is_denied(struct prerequisite_checker *c, const struct req
            (r->type == REQUEST_TXN && raw_txn_is_denied(c, &r->txn));
 }
 
-void flag_require_env_parents_unchanged(const struct config_callbacks *callbacks,
-                                        const struct kv *kv, const struct request *r,
-                                        struct request_fence *fence, struct arena *arena)
+void flag_write_require_env_inheritance_unchanged(const struct config_callbacks *callbacks,
+                                                  const struct kv *kv, const struct request *r,
+                                                  struct request_fence *fence, struct arena *arena)
 {
     struct prerequisite_checker c = { .world = callbacks, .kv = kv, .arena = arena };
     struct kv_compare *compare = ARENA_NEW(arena, struct kv_compare);
     /* Add a compare that fails if an environment's parent changes before the write commits. If the
      * guard check has already added compares, they detect such a change too. */
     if (!fence->condition.n_compares && !raw_write_is_denied(&c, r) &&
-        prerequisite_checker_build_txn_conditions(&c, compare, KV_OPS_MAX - 1, arena))
+        flag_prerequisite_acl_build_txn_conditions(&c, compare, KV_OPS_MAX - 1, arena))
         fence->condition = (struct kv_txn){ .compares = compare, .n_compares = 1 };
 }
 

@@ -4,19 +4,18 @@
 
 /* Creates a prerequisite check. Its cache is allocated in the arena, and is valid until the store
  * changes. */
-struct prerequisite_checker *prerequisite_checker_open(const struct config_callbacks *callbacks,
-                                                       const struct kv *kv,
-                                                       const struct kv_txn *txn,
-                                                       struct arena *arena);
+struct prerequisite_checker *
+flag_prerequisite_acl_checker_open(const struct config_callbacks *callbacks, const struct kv *kv,
+                                   const struct kv_txn *txn, struct arena *arena);
 /* True if a put of a flag, of shared rules or of an environment's record must be refused. The
  * error is allocated in `arena`. */
-bool prerequisite_checker_rejects_put(struct prerequisite_checker *c, const struct kv_put *put,
+bool flag_prerequisite_acl_denies_put(struct prerequisite_checker *c, const struct kv_put *put,
                                       struct arena *arena, struct config_error *out);
 /* True if the write changes an environment's parent, and thereby connects flags to an ancestor or
  * descendant environment that the caller cannot read. Its transaction must then also put the key
  * "confman/fence". Concurrent writes compare that key, so they fail and are validated again
  * (fence.c). `c` may be NULL. */
-bool prerequisite_write_must_put_fence_key(const struct prerequisite_checker *c);
+bool flag_acl_must_invalidate_concurrent_writes(const struct prerequisite_checker *c);
 enum { PARENT_COMPARES_MAX = 32 };
 /* Builds the transaction compares that keep the permission check on a flag's prerequisites valid
  * until commit. They detect a race between a flag write and a change of an environment's parent.
@@ -24,12 +23,12 @@ enum { PARENT_COMPARES_MAX = 32 };
  *
  * `used` is the number of compares that the transaction already has. If one compare per environment
  * would exceed the limit, a single compare covers all flags. `c` may be NULL. */
-size_t prerequisite_checker_build_txn_conditions(const struct prerequisite_checker *c,
-                                                 struct kv_compare *out, size_t used,
-                                                 struct arena *arena);
+size_t flag_prerequisite_acl_build_txn_conditions(const struct prerequisite_checker *c,
+                                                  struct kv_compare *out, size_t used,
+                                                  struct arena *arena);
 /* Adds a compare to `fence` that makes the raw write `r` fail if an environment's parent changes
  * before the write commits. The permission check on the written flags' dependencies holds only for
  * the current parents. Does nothing if `fence` already has compares. */
-void flag_require_env_parents_unchanged(const struct config_callbacks *callbacks,
-                                        const struct kv *kv, const struct request *r,
-                                        struct request_fence *fence, struct arena *arena);
+void flag_write_require_env_inheritance_unchanged(const struct config_callbacks *callbacks,
+                                                  const struct kv *kv, const struct request *r,
+                                                  struct request_fence *fence, struct arena *arena);

@@ -556,8 +556,8 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
     /* Also write the key "confman/fence". Every validated write requires that key to be unchanged
      * since its validation (fence.c). So a concurrent write that makes a value depend on one of the
      * rollout's keys is validated again, this time with the rollout running. */
-    if (c->world->guards_11 && (links || config_rule_count(kv, KEYS_GUARD, arena) ||
-                                config_rule_count(kv, KEYS_SCHEMA, arena)))
+    if (c->world->guards_11 && (links || config_count_schemas_or_guards(kv, KEYS_GUARD, arena) ||
+                                config_count_schemas_or_guards(kv, KEYS_SCHEMA, arena)))
         ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);
     CHECK(n <= KV_OPS_MAX);
     *out = (struct kv_txn){ c->txn.compares, ops, NULL, c->txn.n_compares, n, 0, NULL };

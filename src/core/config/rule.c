@@ -31,13 +31,14 @@ struct span config_build_schema_or_guard_key(enum keys_prefix_id kind, struct sp
     return span_of(p, root.len + name.len);
 }
 
-const struct kv_version *config_rule_find(const struct kv *kv, enum keys_prefix_id kind,
-                                          struct span name, struct arena *arena)
+const struct kv_version *config_find_schema_or_guard(const struct kv *kv, enum keys_prefix_id kind,
+                                                     struct span name, struct arena *arena)
 {
     return kv_get(kv, config_build_schema_or_guard_key(kind, name, arena), 0);
 }
 
-int64_t config_rule_count(const struct kv *kv, enum keys_prefix_id kind, struct arena *arena)
+int64_t config_count_schemas_or_guards(const struct kv *kv, enum keys_prefix_id kind,
+                                       struct arena *arena)
 {
     struct kv_range all = { .key = keys_prefix(kind), .count_only = true };
     struct kv_range_result r;

@@ -3,8 +3,8 @@
  * before validation, unless the user may read the value. */
 #include "core/config/impact.h"
 
-bool schema_was_written_by_restricted_caller(const struct impact *m,
-                                             const struct kv_version *schema)
+bool schema_author_is_caller_with_limited_read_access(const struct impact *m,
+                                                      const struct kv_version *schema)
 {
     /* Ask whether the caller may read all configs. As a side effect, `permits` stores the caller's
      * name in r.author. */
@@ -49,7 +49,7 @@ bool schema_validation_would_leak_value(struct impact *m, const struct impact_va
         on_lookup(&s, v->source[side]);
         (void)!resolve(&r, v->source[side], v->environment->name, value.value, value.type,
                        &value.value);
-        impact_charge_work_budget(m, resolve_reset_limits(&r));
+        impact_analysis_consume_cpu_budget(m, resolve_reset_limits(&r));
     }
     return s.hidden;
 }

@@ -11,6 +11,6 @@ struct span user_name_for_fair_share_limit(const struct config_callbacks *callba
 bool user_has_reached_fair_share(size_t user_count, size_t total_count, size_t cluster_limit);
 /* Applies user_has_reached_fair_share to the caller's keys below a prefix, where `cluster_limit` is
  * the number of keys allowed for all users. A key belongs to the user who wrote it last. */
-bool user_has_reached_fair_share_of_keys(const struct config_callbacks *callbacks,
-                                         const struct kv *kv, struct span prefix,
-                                         size_t cluster_limit, struct arena *arena);
+bool user_has_reached_fair_share_of_key_quota(const struct config_callbacks *callbacks,
+                                              const struct kv *kv, struct span prefix,
+                                              size_t cluster_limit, struct arena *arena);

@@ -24,7 +24,7 @@ static void on_lookup(void *context, struct span key)
     struct search *s = context;
     struct typed_value value;
     bool written, exists = kv_get(s->write->kv, key, 0) != NULL;
-    impact_charge_work_budget(s->write, IMPACT_LOOKUP_COST);
+    impact_analysis_consume_cpu_budget(s->write, IMPACT_LOOKUP_COST);
     for (size_t i = 0; i < s->rollouts->n; i++)
         if (rollout_plan_find_change(&s->rollouts->items[i]->plan, key)) {
             s->touched |= UINT64_C(1) << i;
@@ -67,7 +67,7 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
         if (served != stored)
             *out = (struct typed_value){ kv_value(served), served->type };
         enum err e = resolve(&r, key, v->environment->name, out->value, out->type, &out->value);
-        impact_charge_work_budget(m, resolve_reset_limits(&r));
+        impact_analysis_consume_cpu_budget(m, resolve_reset_limits(&r));
         return e;
     }
     return ERR_NOT_FOUND;
@@ -125,7 +125,7 @@ void impact_visit_dependents_of_write_and_rollout(struct impact *write_impact,
     /* A rollout's new value may refer to a key that this write changes. The index of references
      * does not cover such values, so the search above can miss affected configs. If that is
      * possible, also visit every config that each rollout affects. */
-    bool more = impact_may_affect_rollout_values(worst_case_impact);
+    bool more = impact_write_may_affect_active_rollouts(worst_case_impact);
     for (size_t i = 0; more && i < s.rollouts->n && !write_impact->over; i++) {
         struct kv_txn txn;
         struct impact m = { .world = worst_case_impact->world,
@@ -135,7 +135,7 @@ void impact_visit_dependents_of_write_and_rollout(struct impact *write_impact,
                             .ignore_values = true };
         if (rollout_build_txn_to_commit_staged_values(s.rollouts->items[i], m.kv, &arena, &txn))
             impact_find_values_affected_by_txn(&m, 0, txn.n_success);
-        impact_charge_work_budget(write_impact, m.work);
+        impact_analysis_consume_cpu_budget(write_impact, m.work);
         visit_values(&s, &m);
         arena_reset(&arena);
     }
@@ -148,7 +148,7 @@ static bool rollout_uses_rule(struct impact *m, const struct rollout *r,
 {
     struct kv_txn txn;
     struct span flags = flagset_key(scratch, rule->environment->name, SPAN_NONE);
-    impact_charge_work_budget(m, r->plan.n_changes * IMPACT_LOOKUP_COST);
+    impact_analysis_consume_cpu_budget(m, r->plan.n_changes * IMPACT_LOOKUP_COST);
     if (!rollout_build_txn_to_commit_staged_values(r, m->kv, scratch, &txn))
         return false;
     for (const struct kv_op *op = txn.success; op < txn.success + txn.n_success; op++) {
@@ -156,7 +156,7 @@ static bool rollout_uses_rule(struct impact *m, const struct rollout *r,
         char why[FLAG_WHY_MAX];
         if (op->type != KV_OP_PUT || !span_starts(op->put.key, flags))
             continue;
-        impact_charge_work_budget(m, IMPACT_COMPILE_COST * op->put.value.len);
+        impact_analysis_consume_cpu_budget(m, IMPACT_COMPILE_COST * op->put.value.len);
         if (fval_read(op->put.value, scratch, &flag, why) == ERR_OK &&
             impact_flag_uses_shared_rule(&flag, rule->name))
             return true;
@@ -184,7 +184,7 @@ static struct shared_rules *open_rules(struct impact *m, const struct impact_env
 {
     size_t n = 0;
     for (size_t i = 0; i < e->levels[side]; i++) {
-        const struct fval *own = impact_get_env_shared_rules(m, e->chain[side][i], side);
+        const struct fval *own = impact_get_env_shared_targeting_rules(m, e->chain[side][i], side);
         n += own ? own->n : 0;
     }
     struct fval_member *members = ARENA_ARRAY(arena, struct fval_member, n + 1);
@@ -192,10 +192,10 @@ static struct shared_rules *open_rules(struct impact *m, const struct impact_env
     /* Go from the farthest ancestor to the nearest, because the last rule with a given name
      * wins. */
     for (size_t i = e->levels[side]; i-- > 0;) {
-        const struct fval *own = impact_get_env_shared_rules(m, e->chain[side][i], side);
+        const struct fval *own = impact_get_env_shared_targeting_rules(m, e->chain[side][i], side);
         for (uint32_t k = 0; own && k < own->n; k++) {
             members[all.n++] = own->members[k];
-            impact_charge_work_budget(m, own->members[k].raw.len);
+            impact_analysis_consume_cpu_budget(m, own->members[k].raw.len);
         }
     }
     return shared_rules_open(&all, arena);
@@ -216,7 +216,7 @@ static bool compiles(struct flag_scope *s, struct span definition)
     char why[FLAG_WHY_MAX];
     if (!s->rules)
         s->rules = open_rules(s->impact, s->environment, s->side, s->arena);
-    impact_charge_work_budget(s->impact, definition.len);
+    impact_analysis_consume_cpu_budget(s->impact, definition.len);
     return flag_compile(SPAN("flag"), definition, s->rules, s->arena, &flag, why) == ERR_OK;
 }
 
@@ -232,7 +232,7 @@ static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span m
         struct span at = flagset_key(s->arena, s->environment->chain[s->side][i]->name, name);
         struct typed_value stored;
         bool written;
-        impact_charge_work_budget(s->impact, IMPACT_LOOKUP_COST);
+        impact_analysis_consume_cpu_budget(s->impact, IMPACT_LOOKUP_COST);
         if (config_lookup_after_txn(s->impact->kv, txn, NULL, at, 0, &written, &stored))
             return span_equal(at, key) && !written && !compiles(s, mix) &&
                    compiles(s, stored.value);

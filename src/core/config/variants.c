@@ -286,9 +286,9 @@ static bool breaks_any_flag(struct variant_checker *c, struct span written, stru
 
 /* ---- for the validator ---- */
 
-struct variant_checker *variant_checker_open(const struct config_callbacks *callbacks,
-                                             const struct kv *kv, const struct kv_txn *txn,
-                                             struct arena *arena)
+struct variant_checker *
+feature_flag_variant_validator_open(const struct config_callbacks *callbacks, const struct kv *kv,
+                                    const struct kv_txn *txn, struct arena *arena)
 {
     struct variant_checker *c = ARENA_NEW(arena, struct variant_checker);
     *c = (struct variant_checker){ .world = callbacks, .kv = kv, .after.txn = txn };
@@ -297,7 +297,7 @@ struct variant_checker *variant_checker_open(const struct config_callbacks *call
     return c;
 }
 
-void variant_checker_close(struct variant_checker *c)
+void feature_flag_variant_validator_close(struct variant_checker *c)
 {
     arena_close(&c->before.arena);
     arena_close(&c->after.arena);
@@ -306,16 +306,16 @@ void variant_checker_close(struct variant_checker *c)
 bool flag_uses_undefined_variant(const struct kv *kv, struct span environment,
                                  struct span definition, struct arena *arena)
 {
-    struct variant_checker *c = variant_checker_open(NULL, kv, NULL, arena);
+    struct variant_checker *c = feature_flag_variant_validator_open(NULL, kv, NULL, arena);
     struct verdict verdict;
     bool broken = is_broken(c, &c->after, environment, definition, arena, &verdict);
-    variant_checker_close(c);
+    feature_flag_variant_validator_close(c);
     return broken;
 }
 
-bool variant_checker_rejects_put(struct variant_checker *c, const struct kv_put *put,
-                                 struct arena *scratch, struct arena *arena,
-                                 struct config_error *out)
+bool feature_flag_put_leaves_variant_undefined(struct variant_checker *c, const struct kv_put *put,
+                                               struct arena *scratch, struct arena *arena,
+                                               struct config_error *out)
 {
     enum reference_kind kind;
     struct span environment, name, missing;

@@ -119,9 +119,9 @@ enum err flagset_document(struct flagset *s, enum flagset_hash hash, struct span
 
 /* Appends one definition that evaluates as `after` where the rule `condition` holds, and as
  * `before` elsewhere. NULL, or why there is no such definition. */
-const char *flagset_build_conditional_flag(struct span before, struct span after,
-                                           struct span condition, struct arena *arena,
-                                           struct buf *out);
+const char *flagset_combine_old_and_new_flag_by_condition(struct span before, struct span after,
+                                                          struct span condition,
+                                                          struct arena *arena, struct buf *out);
 /* Whether the definition switches its flag off for everybody. */
 bool flagset_is_flag_switched_off(struct span definition, struct arena *arena);
 /* True if `after` switches the flag off and differs from `before` in nothing else. A kill that

@@ -361,7 +361,7 @@ static bool read_lines(struct geo *g, struct span text, bool defaults, char *why
     return good;
 }
 
-struct geo *geo_open(struct alloc *alloc, struct span text, char why[GEO_WHY_MAX])
+struct geo *geo_routing_map_open(struct alloc *alloc, struct span text, char why[GEO_WHY_MAX])
 {
     struct geo *g = mem_zero(alloc, sizeof(*g));
     uint8_t *lower = mem_alloc(alloc, text.len + 1);
@@ -376,7 +376,7 @@ struct geo *geo_open(struct alloc *alloc, struct span text, char why[GEO_WHY_MAX
     bool good = read_lines(g, text, true, why) && g->rules.n && read_lines(g, text, false, why);
     mem_free(alloc, lower, text.len + 1);
     if (!good)
-        geo_close(g);
+        geo_routing_map_close(g);
     return good ? g : NULL;
 }
 
@@ -448,7 +448,7 @@ bool geo_compile_map(struct geo *g)
     return true;
 }
 
-void geo_close(struct geo *g)
+void geo_routing_map_close(struct geo *g)
 {
     for (size_t bits = 0; bits <= 128; bits++)
         VEC_CLOSE(&g->networks[bits], g->alloc);

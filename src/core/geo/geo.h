@@ -29,8 +29,8 @@ struct geo;
 /* Parses lines of the forms "NETWORK REGION...", "country:DE REGION...", "continent:EU REGION...",
  * "default REGION..." and, optionally, "learn". On an error, returns NULL and describes the line in
  * `why`. */
-struct geo *geo_open(struct alloc *alloc, struct span text, char why[GEO_WHY_MAX]);
-void geo_close(struct geo *g);
+struct geo *geo_routing_map_open(struct alloc *alloc, struct span text, char why[GEO_WHY_MAX]);
+void geo_routing_map_close(struct geo *g);
 bool geo_needs_geoip_database(const struct geo *g);
 bool geo_is_rtt_learning_enabled(const struct geo *g);
 /* Adds a client network to the geo map, with its regions ordered by measured round-trip time.

@@ -11,12 +11,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     char why[GEO_WHY_MAX];
     struct alloc heap;
     alloc_heap(&heap);
-    struct geo *g = geo_open(&heap, span_of(data, size), why);
+    struct geo *g = geo_routing_map_open(&heap, span_of(data, size), why);
     if (g) {
         CHECK(geo_add_network_from_geoip_database(g, &n, "DE", "EU") && geo_compile_map(g));
         CHECK(geo_find_regions(g, n.bytes).n > 0 &&
               geo_find_map_line_number_for_address(g, n.bytes) > 0);
-        geo_close(g);
+        geo_routing_map_close(g);
     }
     CHECK(heap.used == 0);
     return 0;

@@ -46,7 +46,7 @@ static void drop_note(struct kv *kv, const struct kv_key *key)
         mem_free(kv->alloc, note, sizeof(*note));
 }
 
-void kv_free_creation_info(struct kv *kv)
+void kv_free_creation_time_and_author(struct kv *kv)
 {
     struct map *m = &kv->keeping.births;
     for (size_t i = 0; i < m->cap; i++)
@@ -77,8 +77,8 @@ static struct birth birth_of(const struct kv *kv, const struct kv_version *v)
                  : (struct birth){ .create_revision = kv_create_revision(v) };
 }
 
-bool kv_get_creation_info(const struct kv *kv, const struct kv_version *v, int64_t *at_ms,
-                          struct span *author)
+bool kv_get_creation_time_and_author(const struct kv *kv, const struct kv_version *v,
+                                     int64_t *at_ms, struct span *author)
 {
     CHECK(!v->tombstone);
     struct birth b = birth_of(kv, v);
@@ -89,8 +89,8 @@ bool kv_get_creation_info(const struct kv *kv, const struct kv_version *v, int64
 
 /* ---- dropping versions ---- */
 
-void kv_preserve_creation_info(struct kv *kv, const struct kv_key *key,
-                               const struct kv_version *gone)
+void kv_preserve_creation_time_and_author(struct kv *kv, const struct kv_key *key,
+                                          const struct kv_version *gone)
 {
     const struct kv_version *next = key_newest(key) ? key_at(key, 0) : NULL;
     const struct birth *note = find_note(kv, key);
@@ -107,7 +107,7 @@ void kv_preserve_creation_info(struct kv *kv, const struct kv_key *key,
                                  version_author(gone), true });
 }
 
-void kv_enable_creation_info(struct kv *kv)
+void kv_enable_tracking_creation_time_and_author(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;
     struct kv_key *key;
@@ -125,14 +125,15 @@ void kv_enable_creation_info(struct kv *kv)
     buf_close(&at);
 }
 
-bool kv_is_creation_info_enabled(const struct kv *kv)
+bool kv_is_tracking_creation_time_and_author(const struct kv *kv)
 {
     return kv->keeping.births_on;
 }
 
 /* ---- checkpoint ---- */
 
-void kv_save_creation_info(const struct kv *kv, const struct kv_version *v, struct buf *out)
+void kv_save_creation_time_and_author(const struct kv *kv, const struct kv_version *v,
+                                      struct buf *out)
 {
     struct birth b = birth_of(kv, v);
     if (version_begins(v) || !b.known)
@@ -142,7 +143,7 @@ void kv_save_creation_info(const struct kv *kv, const struct kv_version *v, stru
     buf_varint(out, b.author);
 }
 
-void kv_load_creation_info(struct kv *kv, const struct kv_version *v)
+void kv_load_creation_time_and_author(struct kv *kv, const struct kv_version *v)
 {
     const struct kv_loading *l = &kv->loading;
     set_note(kv, key_of(v), (struct birth){ kv_create_revision(v), l->born_ms, l->born_by, true });

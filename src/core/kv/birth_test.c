@@ -40,13 +40,13 @@ static bool births_are_right(const int steps[STEPS])
     arena_open(&arena, &heap);
     struct kv *kv = kv_open(&heap);
     kv_enable_history_retention(kv);
-    kv_enable_creation_info(kv);
+    kv_enable_tracking_creation_time_and_author(kv);
     for (int at = 0, born = 0; right && at < STEPS; at++) {
         right = apply_step(kv, &arena, at, steps[at]);
         if (steps[at] == DELETE)
             born = at + 1;
         else
-            right = right && kv_get_creation_info(kv, kv_get(kv, KEY, 0), &at_ms, &by) &&
+            right = right && kv_get_creation_time_and_author(kv, kv_get(kv, KEY, 0), &at_ms, &by) &&
                     at_ms == 1000 + born && span_is(by, AUTHORS[born]);
     }
     kv_close(kv);

@@ -180,7 +180,7 @@ static bool birth_agrees(const struct model *w, const struct kv *kv, const struc
 {
     int64_t at_ms;
     struct span by;
-    bool known = !e->tombstone && kv_get_creation_info(kv, v, &at_ms, &by);
+    bool known = !e->tombstone && kv_get_creation_time_and_author(kv, v, &at_ms, &by);
     if (e->tombstone || !w->births)
         return true;
     return known != e->first->unknown &&
@@ -317,8 +317,8 @@ static void begin_births(struct model *w)
     w->births = true;
     for (size_t i = 0; i < w->n; i++)
         w->events[i].unknown = w->events[i].lost;
-    kv_enable_creation_info(w->kv[0]);
-    kv_enable_creation_info(w->kv[1]);
+    kv_enable_tracking_creation_time_and_author(w->kv[0]);
+    kv_enable_tracking_creation_time_and_author(w->kv[1]);
 }
 
 static bool step(struct model *w)

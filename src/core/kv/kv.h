@@ -61,16 +61,16 @@ int64_t kv_version_counted_across_deletes(const struct kv_version *v);
 
 /* When the life of a key began that a version (no tombstone) belongs to, and who wrote it then.
  * False: that is not known any more; always known of keys that keep their history, for what was
- * written since kv_enable_creation_info. */
-bool kv_get_creation_info(const struct kv *kv, const struct kv_version *v, int64_t *at_ms,
-                          struct span *author);
+ * written since kv_enable_tracking_creation_time_and_author. */
+bool kv_get_creation_time_and_author(const struct kv *kv, const struct kv_version *v,
+                                     int64_t *at_ms, struct span *author);
 
 /* A version outside any store. */
-struct kv_version *kv_alloc_standalone_version(struct alloc *alloc, struct span key,
-                                               struct span value, int64_t mod_revision,
-                                               int64_t create_revision, int64_t at_ms);
-void kv_free_standalone_version(struct alloc *alloc, struct kv_version *v);
-bool kv_is_standalone_version(const struct kv_version *v); /* false for NULL */
+struct kv_version *kv_alloc_version_outside_store(struct alloc *alloc, struct span key,
+                                                  struct span value, int64_t mod_revision,
+                                                  int64_t create_revision, int64_t at_ms);
+void kv_free_version_outside_store(struct alloc *alloc, struct kv_version *v);
+bool kv_version_is_outside_store(const struct kv_version *v); /* false for NULL */
 /* An empty version of v's key, as if written at that revision. Valid until a compaction step. */
 const struct kv_version *kv_stand_in(const struct kv_version *v, int64_t revision,
                                      struct arena *arena);
@@ -398,10 +398,11 @@ enum err kv_compact_with_retention(struct kv *kv, int64_t revision,
  * another format from then on, which tells it. */
 void kv_enable_history_retention(struct kv *kv);
 bool kv_is_retention_enabled(const struct kv *kv);
-/* From here on it is kept when the first version of such a key goes (kv_get_creation_info). The
- * same holds for it as for kv_enable_history_retention, which has to come first. */
-void kv_enable_creation_info(struct kv *kv);
-bool kv_is_creation_info_enabled(const struct kv *kv);
+/* From here on it is kept when the first version of such a key goes
+ * (kv_get_creation_time_and_author). The same holds for it as for kv_enable_history_retention,
+ * which has to come first. */
+void kv_enable_tracking_creation_time_and_author(struct kv *kv);
+bool kv_is_tracking_creation_time_and_author(const struct kv *kv);
 /* such keys can be read from there on; 0: all */
 int64_t kv_oldest_retained_revision(const struct kv *kv);
 

@@ -333,20 +333,22 @@ struct kv_key *kv_next_key_with_retention(const struct kv *kv, struct buf *at);
 
 /* ---- birth.c ---- */
 
-void kv_free_creation_info(struct kv *kv);
+void kv_free_creation_time_and_author(struct kv *kv);
 /* The oldest version of a key that keeps its history was taken out, and is about to be freed. */
-void kv_preserve_creation_info(struct kv *kv, const struct kv_key *key,
-                               const struct kv_version *gone);
+void kv_preserve_creation_time_and_author(struct kv *kv, const struct kv_key *key,
+                                          const struct kv_version *gone);
 /* The record C of the first version of its key that is saved, if it needs one. */
-void kv_save_creation_info(const struct kv *kv, const struct kv_version *v, struct buf *out);
+void kv_save_creation_time_and_author(const struct kv *kv, const struct kv_version *v,
+                                      struct buf *out);
 /* what kv->loading has read */
-void kv_load_creation_info(struct kv *kv, const struct kv_version *v);
+void kv_load_creation_time_and_author(struct kv *kv, const struct kv_version *v);
 
 /* ---- keep.c ---- */
 
 /* The base of the next version of a key (NULL: there is none): what
  * kv_version_counted_across_deletes adds. */
-int64_t kv_next_version_offset(const struct kv *kv, const struct kv_key *key, struct span name);
+int64_t kv_next_version_offset_across_deletes(const struct kv *kv, const struct kv_key *key,
+                                              struct span name);
 /* What follows from the version before (NULL: none is kept): of a put its base, of a deletion what
  * it ended. kept: the key keeps its history. Checkpoints tell it only where it is another one. */
 int64_t kv_version_offset_from_previous(const struct kv *kv, const struct kv_version *prev,
@@ -354,7 +356,7 @@ int64_t kv_version_offset_from_previous(const struct kv *kv, const struct kv_ver
 /* The key is being deleted: the base of its tombstone. */
 int64_t kv_record_last_version_of_deleted_key(struct kv *kv, const struct kv_key *key);
 /* the transaction at work is over, and took a revision */
-void kv_record_revision_day_for_retention(struct kv *kv);
+void kv_retention_record_first_revision_of_day(struct kv *kv);
 
 /* Whether what the key was at a revision from the floor on can still be told. */
 bool kv_key_has_history_at(const struct kv *kv, const struct kv_key *key, int64_t revision);

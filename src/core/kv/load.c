@@ -143,7 +143,7 @@ static enum err load_version(struct kv *kv, const struct kv_record *r)
         l->key = key_new_with(kv->alloc, name, &f);
     kv->n_versions++;
     if (l->has_birth)
-        kv_load_creation_info(kv, key_newest(l->key));
+        kv_load_creation_time_and_author(kv, key_newest(l->key));
     l->has_birth = false;
     return ERR_OK;
 }

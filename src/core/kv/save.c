@@ -26,7 +26,7 @@
  * it is without gaps; of that revision a store that was imported may have a part.
  *
  * Format 1 is written until keys keep their history (kv_enable_history_retention), format 2 until
- * it is kept when they came to be (kv_enable_creation_info). */
+ * it is kept when they came to be (kv_enable_tracking_creation_time_and_author). */
 #include "core/kv/kv_int.h"
 
 struct kv_save {
@@ -136,7 +136,7 @@ static bool save_key(struct kv_save *s, size_t end, struct buf *out)
         if (s->kept)
             save_number(s, v, out);
         if (s->kept && s->births && s->at == s->first && !v->tombstone)
-            kv_save_creation_info(s->kv, v, out);
+            kv_save_creation_time_and_author(s->kv, v, out);
         save_version(s, v, out);
     }
     return true;

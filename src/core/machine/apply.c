@@ -28,7 +28,7 @@ static void begin(struct apply *a)
 {
     kv_begin(a->machine->kv, a->command->now_ms, a->request->author);
     if (a->group)
-        region_begin_shared_key_write(a->machine->region, a->group);
+        region_begin_write_to_replicated_keys(a->machine->region, a->group);
 }
 
 int64_t version_size_bytes(const struct kv_version *v)
@@ -450,8 +450,8 @@ void machine_level_begins(struct machine *m)
 {
     if (m->level >= MACHINE_LEVEL_KEEPS && !kv_is_retention_enabled(m->kv))
         kv_enable_history_retention(m->kv);
-    if (m->level >= MACHINE_LEVEL_BIRTHS && !kv_is_creation_info_enabled(m->kv))
-        kv_enable_creation_info(m->kv);
+    if (m->level >= MACHINE_LEVEL_BIRTHS && !kv_is_tracking_creation_time_and_author(m->kv))
+        kv_enable_tracking_creation_time_and_author(m->kv);
 }
 
 static enum err apply_level(struct apply *a)
@@ -500,8 +500,8 @@ static enum err apply_region(struct apply *a)
                                          a->machine->level >= MACHINE_LEVEL_REWINDS);
     region_enable_failover_features(a->machine->region,
                                     a->machine->level >= MACHINE_LEVEL_FAILOVER);
-    region_enable_durable_failover_epochs(a->machine->region,
-                                          a->machine->level >= MACHINE_LEVEL_ERAS);
+    region_enable_key_version_reuse_prevention(a->machine->region,
+                                               a->machine->level >= MACHINE_LEVEL_ERAS);
     region_enable_trimming_of_stored_conflicts(a->machine->region,
                                                a->machine->level >= MACHINE_LEVEL_CONFLICTS);
     region_enable_data_loss_recovery_features(a->machine->region,
@@ -568,7 +568,8 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
     if (reply->err == ERR_OK)
         reply->err = request_barred(&m->alarms, &c.request);
     if (m->region)
-        reply->err = shared_keys_validate_request(m, &c.request, reply->err, arena, &a.group);
+        reply->err = machine_validate_request_for_replicated_keys(m, &c.request, reply->err, arena,
+                                                                  &a.group);
     if (reply->err == ERR_OK)
         reply->err = check_fence(m, &c.request);
     *changes = NULL;
@@ -581,7 +582,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
     if (reply->err == ERR_OK) {
         reply->err = handlers[c.number](&a);
         if (reply->err == ERR_OK && a.group)
-            shared_keys_replicate_changes(m, &c, a.changes, a.n_changes, arena);
+            machine_replicate_changes_to_regions(m, &c, a.changes, a.n_changes, arena);
         if (reply->err == ERR_OK && c.number > COMMAND_TXN)
             journaling_record_applied_command(m, &c, before, reply->auth_changes, arena);
     }

@@ -45,8 +45,7 @@ enum {
     MACHINE_LEVEL_KEYS = 5,        /* a key of transit may say that it can be deleted */
     MACHINE_LEVEL_ENDS = 5,        /* of a token it may be said that it ends later, not at once */
     MACHINE_LEVEL_CHECKS = 7,      /* members share the checks of services, and know more kinds */
-    MACHINE_LEVEL_BIRTHS =
-        7, /* who made a config is known while it lives: kv_enable_creation_info */
+    MACHINE_LEVEL_BIRTHS = 7,      /* a config keeps its creation time and author */
     MACHINE_LEVEL_PROVISIONAL = 8, /* the registry takes writes without a quorum */
     MACHINE_LEVEL_KEEPS =
         5, /* the history of configs outlives compactions: kv_enable_history_retention */
@@ -89,12 +88,12 @@ enum {
     MACHINE_LEVEL_CA_RING = 19,       /* the key that encrypts CA keys can have several versions */
     MACHINE_LEVEL_WAVE_LIMITS = 20,   /* see struct rollout_selection */
     MACHINE_LEVEL_ERAS =
-        20, /* transit key versions jump; see region_enable_durable_failover_epochs */
+        20, /* transit key versions jump; see region_enable_key_version_reuse_prevention */
     MACHINE_LEVEL_CONFLICTS = 21, /* see region_enable_trimming_of_stored_conflicts */
     MACHINE_LEVEL_CLOCKS = 22,    /* see region_enable_clock_correction */
     MACHINE_LEVEL_LOGINS = 22,    /* a login may carry an auth_password_fingerprint */
-    MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_durable_denylists */
-    MACHINE_LEVEL_RESTORES = 23,  /* see region_enable_repeated_restore_handling */
+    MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_keeping_credentials_revoked */
+    MACHINE_LEVEL_RESTORES = 23,  /* see region_enable_recovery_from_multiple_restores */
     MACHINE_LEVEL_RESTAMPS = 24,  /* see region_make_clock_correction_cancelable */
     MACHINE_LEVEL_ARCHIVES = 24,  /* see region_enable_saving_deleted_transit_keys */
     MACHINE_LEVEL_REJOINS = 25,   /* see region_enable_rejoin_after_forced_failover */
@@ -365,7 +364,7 @@ enum err machine_check_region_access(const struct machine *m, const struct reque
 /* True if the formats and rules of cluster version 12 may be used for shared keys: this cluster has
  * that version, and either it belongs to no federation or regions_all_confirmed_min_cluster_version
  * holds. */
-bool machine_are_regions_upgraded(const struct machine *m);
+bool machine_all_regions_have_min_cluster_version(const struct machine *m);
 /* True if several regions may write the key. Always false below MACHINE_LEVEL_DIGESTS, so that all
  * members of a region change the form of such a key's versions at once. */
 bool machine_key_is_multi_writer(const struct machine *m, struct span key);

@@ -349,11 +349,12 @@ enum err machine_load_end(struct machine *m)
         return err;
     if (kv_revision(m->kv) != m->loading.revision ||
         kv_is_retention_enabled(m->kv) != (m->loading.format > FORMAT_WITHOUT_KEPT) ||
-        kv_is_creation_info_enabled(m->kv) != (m->loading.format > FORMAT_WITHOUT_BIRTHS))
+        kv_is_tracking_creation_time_and_author(m->kv) !=
+            (m->loading.format > FORMAT_WITHOUT_BIRTHS))
         return ERR_CORRUPT;
     machine_level_begins(m);
     if (m->region)
-        machine_set_region_rules_for_cluster_version(m);
+        machine_enable_supported_replication_features(m);
     return kv_loaded_leases(m->kv) || limit_prefixes(m->limit) ? attach(m, NULL) : ERR_OK;
 }
 

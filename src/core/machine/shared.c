@@ -8,7 +8,7 @@ void machine_open_region_replication_state(struct machine *m)
         m->region = region_state_open(m->alloc, m->kv, m->auth, &m->regions);
 }
 
-bool machine_are_regions_upgraded(const struct machine *m)
+bool machine_all_regions_have_min_cluster_version(const struct machine *m)
 {
     bool alone = !regions_current_table(m->regions) && !regions_proposed_table(m->regions);
     return m->level >= MACHINE_LEVEL_REGIONS &&
@@ -71,28 +71,29 @@ enum err machine_check_region_access(const struct machine *m, const struct reque
     return out->err;
 }
 
-void machine_set_region_rules_for_cluster_version(struct machine *m)
+void machine_enable_supported_replication_features(struct machine *m)
 {
     region_enable_cascading_revocation(m->region, m->level >= MACHINE_LEVEL_CASCADE);
     region_enable_vault_conflict_handling(m->region, m->level >= MACHINE_LEVEL_VAULT_MERGE);
     region_enable_disk_rollback_handling(m->region, m->level >= MACHINE_LEVEL_REWINDS);
     region_enable_failover_features(m->region, m->level >= MACHINE_LEVEL_FAILOVER);
-    region_enable_durable_failover_epochs(m->region, m->level >= MACHINE_LEVEL_ERAS);
+    region_enable_key_version_reuse_prevention(m->region, m->level >= MACHINE_LEVEL_ERAS);
     region_enable_trimming_of_stored_conflicts(m->region, m->level >= MACHINE_LEVEL_CONFLICTS);
     region_enable_clock_correction(m->region, m->level >= MACHINE_LEVEL_CLOCKS);
-    region_enable_durable_denylists(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
-    region_enable_repeated_restore_handling(m->region, m->level >= MACHINE_LEVEL_RESTORES);
+    region_enable_keeping_credentials_revoked(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
+    region_enable_recovery_from_multiple_restores(m->region, m->level >= MACHINE_LEVEL_RESTORES);
     region_make_clock_correction_cancelable(m->region, m->level >= MACHINE_LEVEL_RESTAMPS);
     region_enable_saving_deleted_transit_keys(m->region, m->level >= MACHINE_LEVEL_ARCHIVES);
     region_enable_rejoin_after_forced_failover(m->region, m->level >= MACHINE_LEVEL_REJOINS);
 }
 
-enum err shared_keys_validate_request(struct machine *m, struct request *r, enum err err,
-                                      struct arena *arena, uint32_t *group)
+enum err machine_validate_request_for_replicated_keys(struct machine *m, struct request *r,
+                                                      enum err err, struct arena *arena,
+                                                      uint32_t *group)
 {
     struct region_verdict v;
     region_free_last_command_result(m->region);
-    machine_set_region_rules_for_cluster_version(m);
+    machine_enable_supported_replication_features(m);
     if (err)
         return err;
     if (r->id && region_find_revision_by_request_id(m->region, r->id))
@@ -107,8 +108,9 @@ enum err shared_keys_validate_request(struct machine *m, struct request *r, enum
     return err ? err : check_record_size(m, r, &v);
 }
 
-void shared_keys_replicate_changes(struct machine *m, const struct command *c,
-                                   const struct kv_change *changes, size_t n, struct arena *arena)
+void machine_replicate_changes_to_regions(struct machine *m, const struct command *c,
+                                          const struct kv_change *changes, size_t n,
+                                          struct arena *arena)
 {
     const struct request *r = &c->request;
     struct region_write_info about = { c->now_ms, r->author,

@@ -8,12 +8,14 @@ void machine_open_region_replication_state(struct machine *m);
 /* Turns on the cross-region replication features that the current cluster version supports. A
  * checkpoint does not store these switches, and the leader may need them before it applies its next
  * command. */
-void machine_set_region_rules_for_cluster_version(struct machine *m);
+void machine_enable_supported_replication_features(struct machine *m);
 /* Call at the start of each command if the machine has a replication state. `err` is the result of
  * the earlier checks. Operations on CRDT keys in the request are replaced by their results. */
-enum err shared_keys_validate_request(struct machine *m, struct request *r, enum err err,
-                                      struct arena *arena, uint32_t *group) MUST_CHECK;
-/* Writes the replication records of a successful command, if shared_keys_validate_request returned
- * a replication group for it. */
-void shared_keys_replicate_changes(struct machine *m, const struct command *c,
-                                   const struct kv_change *changes, size_t n, struct arena *arena);
+enum err machine_validate_request_for_replicated_keys(struct machine *m, struct request *r,
+                                                      enum err err, struct arena *arena,
+                                                      uint32_t *group) MUST_CHECK;
+/* Writes the replication records of a successful command, if
+ * machine_validate_request_for_replicated_keys returned a replication group for it. */
+void machine_replicate_changes_to_regions(struct machine *m, const struct command *c,
+                                          const struct kv_change *changes, size_t n,
+                                          struct arena *arena);

@@ -5,7 +5,7 @@
 
 enum { BEAT_FORMAT = 1 };
 
-bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group)
+bool sync_can_be_source_for_lagging_region(const struct region_state *s, uint32_t group)
 {
     const struct region_table *t = state_table(s);
     const struct group *g = &s->groups[group];
@@ -37,7 +37,7 @@ void region_encode_heartbeat(const struct region_state *s, struct span to, struc
             !region_is_in_replication_group(state_table(s), to, group))
             continue;
         buf_u8(out, (uint8_t)group);
-        buf_u8(out, sync_can_serve_catch_up(s, group));
+        buf_u8(out, sync_can_be_source_for_lagging_region(s, group));
         buf_u8(out, region_is_catching_up(s, group));
         buf_reset(&heads);
         region_encode_group_replication_positions(s, group, false, &heads);
@@ -82,8 +82,8 @@ void sync_peers_close(struct region_sync *sync)
         struct sync_peer *p = sync->peers.items[i];
         for (struct peer_group *g = p->groups; g <= p->groups + REGION_GROUPS_MAX; g++) {
             buf_close(&g->waiting);
-            region_vector_close(&g->counted, sync->alloc);
-            region_vector_close(&g->wrote, sync->alloc);
+            version_vector_close(&g->counted, sync->alloc);
+            version_vector_close(&g->wrote, sync->alloc);
         }
         arena_close(&p->arena);
         mem_free(sync->alloc, p, sizeof(*p));
@@ -125,12 +125,13 @@ bool sync_caught_up_with_peer(const struct region_sync *sync, const struct sync_
 
 /* ---- chain hashes ---- */
 
-bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint64_t writer_id,
-                            uint64_t record_number, uint64_t *out)
+bool sync_lookup_replication_log_checksum(const struct region_sync *sync, uint32_t group,
+                                          uint64_t writer_id, uint64_t record_number, uint64_t *out)
 {
-    const struct writer_state *row = region_find_writer_state(*sync->state, group, writer_id);
+    const struct writer_state *row =
+        region_find_writer_replication_state(*sync->state, group, writer_id);
     uint64_t applied =
-        region_vector_get(region_applied_version_vector(*sync->state, group), writer_id);
+        version_vector_get(region_applied_version_vector(*sync->state, group), writer_id);
     *out = 0;
     if (!row || !record_number)
         return false;
@@ -138,18 +139,19 @@ bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint
         *out = row->chain;
     else if (record_number > applied)
         *out = record_number == row->ahead.number ? row->ahead.chain : 0;
-    else if (region_find_chain_hash(row, record_number))
-        *out = region_find_chain_hash(row, record_number);
+    else if (region_find_log_checksum_at_record(row, record_number))
+        *out = region_find_log_checksum_at_record(row, record_number);
     else if (!sync->io.chain(sync->io.context, group, writer_id, record_number, out))
         *out = 0;
     return *out != 0;
 }
 
-bool sync_chain_hash_differs_from_local(const struct region_sync *sync, uint32_t group,
-                                        uint64_t writer_id, struct history_position tail)
+bool sync_peer_log_checksum_differs_from_local(const struct region_sync *sync, uint32_t group,
+                                               uint64_t writer_id, struct history_position tail)
 {
     uint64_t chain;
-    return tail.chain && sync_lookup_chain_hash(sync, group, writer_id, tail.number, &chain) &&
+    return tail.chain &&
+           sync_lookup_replication_log_checksum(sync, group, writer_id, tail.number, &chain) &&
            chain != tail.chain;
 }
 
@@ -161,8 +163,8 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
 {
     const struct region_state *s = *y->state;
     uint64_t chain;
-    return number > region_vector_get(&s->groups[group].stable, origin) &&
-           !sync_lookup_chain_hash(y, group, origin, number, &chain);
+    return number > version_vector_get(&s->groups[group].stable, origin) &&
+           !sync_lookup_replication_log_checksum(y, group, origin, number, &chain);
 }
 
 /* True if a peer region and this region may hold different transactions under the same sequence
@@ -176,14 +178,14 @@ static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_
                             struct history_position tail)
 {
     const struct region_state *s = *y->state;
-    return sync_chain_hash_differs_from_local(y, group, origin, tail) ||
+    return sync_peer_log_checksum_differs_from_local(y, group, origin, tail) ||
            (s->rewind_rules && origin == s->table->origin && !s->table->renewing &&
-            tail.number < region_vector_get(&s->groups[group].applied, origin) &&
+            tail.number < version_vector_get(&s->groups[group].applied, origin) &&
             record_is_unverified(y, group, origin, tail.number));
 }
 
-uint64_t sync_find_diverged_writer(const struct region_sync *sync, uint32_t group,
-                                   const struct replication_positions *positions)
+uint64_t sync_find_writer_whose_log_diverged(const struct region_sync *sync, uint32_t group,
+                                             const struct replication_positions *positions)
 {
     uint64_t origin = 0, own = (*sync->state)->table->origin;
     for (const struct head *h = positions->items;
@@ -207,7 +209,7 @@ static bool is_copying(const struct region_state *s, const struct sync_peer *p, 
     return false;
 }
 
-bool sync_group_is_unused(const struct region_table *t, uint32_t group)
+bool sync_replication_group_has_no_prefixes(const struct region_table *t, uint32_t group)
 {
     for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
         if (rule->group == group)
@@ -222,13 +224,13 @@ static void track_written(struct region_sync *y, struct sync_peer *p, uint32_t g
 {
     const struct region_table *t = state_table(*y->state);
     struct peer_group *g = &p->groups[group];
-    uint64_t wrote = region_vector_get(&g->heads.applied, p->origin);
+    uint64_t wrote = version_vector_get(&g->heads.applied, p->origin);
     if (region_find_index_by_writer_id(t, p->origin) < 0)
         return;
-    if (g->heads.epoch == t->epoch && sync_group_is_unused(t, group)) {
-        region_vector_set(&g->wrote, y->alloc, p->origin, 0);
-    } else if (wrote > region_vector_get(&g->wrote, p->origin)) {
-        region_vector_set(&g->wrote, y->alloc, p->origin, wrote);
+    if (g->heads.epoch == t->epoch && sync_replication_group_has_no_prefixes(t, group)) {
+        version_vector_set(&g->wrote, y->alloc, p->origin, 0);
+    } else if (wrote > version_vector_get(&g->wrote, p->origin)) {
+        version_vector_set(&g->wrote, y->alloc, p->origin, wrote);
         g->copying_origin = is_copying(*y->state, p, group) ? p->origin : 0;
     }
 }
@@ -245,14 +247,14 @@ static void receive_group_heads(struct region_sync *y, struct sync_peer *p, stru
     g->told = !in->bad;
     if (!shares_group(y, p, group))
         return;
-    uint64_t fork = sync_find_diverged_writer(y, group, &g->heads);
+    uint64_t fork = sync_find_writer_whose_log_diverged(y, group, &g->heads);
     g->forked = fork != 0;
     g->forked_own = fork && fork == (*y->state)->table->origin;
     track_written(y, p, group);
     /* Forget which replication records the peer has reported as applied, if there is a sign that
      * its disk was rolled back: it is running anti-entropy, its records differ from ours, or it
      * reports fewer records than before. It may no longer have what it reported. */
-    if (g->comparing || g->forked || !region_vector_dominates(&g->heads.applied, &g->counted)) {
+    if (g->comparing || g->forked || !version_vector_dominates(&g->heads.applied, &g->counted)) {
         g->counted_epoch = g->counted.n = 0;
         buf_reset(&g->waiting);
     } else if (!g->waiting.len ||
@@ -301,8 +303,8 @@ enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span 
     return err;
 }
 
-void region_sync_set_time_of_peer_state(struct region_sync *sync, struct span region,
-                                        int64_t peer_state_as_of_ms)
+void region_sync_set_peer_heartbeat_freshness(struct region_sync *sync, struct span region,
+                                              int64_t peer_state_as_of_ms)
 {
     struct sync_peer *p = sync_peer_find(sync, region);
     if (!p)
@@ -328,16 +330,17 @@ bool region_sync_may_accept_records_from(const struct region_sync *sync, struct 
 {
     const struct region_state *s = *sync->state;
     if (!region_sync_may_send_records_to(sync, region, group) ||
-        !region_can_apply_records(s, group))
+        !region_may_apply_writes_from_other_regions(s, group))
         return false;
     const struct replication_positions *h = &sync_peer_find(sync, region)->groups[group].heads;
     uint64_t own = s->table->origin;
     return region_has_applied_version_vector(s, group, &h->stable) &&
-           region_vector_get(&h->applied, own) <= region_vector_get(&s->groups[group].applied, own);
+           version_vector_get(&h->applied, own) <=
+               version_vector_get(&s->groups[group].applied, own);
 }
 
-void region_sync_mark_peer_records_unavailable(struct region_sync *sync, struct span region,
-                                               uint32_t group)
+void region_sync_mark_peer_unable_to_stream_log(struct region_sync *sync, struct span region,
+                                                uint32_t group)
 {
     struct sync_peer *p = sync_peer_find(sync, region);
     if (shares_group(sync, p, group))
@@ -369,7 +372,7 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
     }
     for (size_t i = 0; i < state_table(s)->n_ended; i++) {
         const struct region_retired_writer *e = &state_table(s)->ended[i];
-        uint64_t wrote = region_vector_get(&p->groups[e->group].wrote, e->origin);
+        uint64_t wrote = version_vector_get(&p->groups[e->group].wrote, e->origin);
         /* Do not count records that were discarded because histories had diverged (e->rewinds).
          * Their region has sent those writes again under a new id, so they are not lost. */
         if (e->rewinds || wrote <= e->last)
@@ -392,12 +395,12 @@ struct region_peer_status region_sync_get_peer_status(const struct region_sync *
  * The peer's progress must then be ignored when we compute which records all regions have, because
  * anti-entropy assumes that those records are identical everywhere. */
 static bool has_unverified_position(const struct region_sync *y, uint32_t group,
-                                    const struct region_vector *theirs)
+                                    const struct version_vector *theirs)
 {
     const struct group *g = &(*y->state)->groups[group];
     for (size_t i = 0; i < theirs->n; i++) {
         struct region_record_id dot = theirs->items[i];
-        if (dot.number < region_vector_get(&g->applied, dot.origin) &&
+        if (dot.number < version_vector_get(&g->applied, dot.origin) &&
             record_is_unverified(y, group, dot.origin, dot.number))
             return true;
     }
@@ -417,12 +420,12 @@ static void count_pending_heads(struct region_sync *y, struct peer_group *g, uin
     bool good = replication_positions_decode(buf_all(&g->waiting), &arena, &h) &&
                 h.epoch == state_table(s)->epoch;
     bool arrived = good && region_has_applied_version_vector(s, group, &h.applied);
-    if (arrived && !sync_find_diverged_writer(y, group, &h) &&
+    if (arrived && !sync_find_writer_whose_log_diverged(y, group, &h) &&
         !has_unverified_position(y, group, &h.applied)) {
-        region_vector_copy(&g->counted, y->alloc, &h.applied);
+        version_vector_copy(&g->counted, y->alloc, &h.applied);
         g->counted_epoch = h.epoch;
     }
-    if (!good || arrived || !region_vector_dominates(&g->heads.applied, &h.applied))
+    if (!good || arrived || !version_vector_dominates(&g->heads.applied, &h.applied))
         buf_reset(&g->waiting);
     arena_close(&arena);
 }
@@ -430,7 +433,7 @@ static void count_pending_heads(struct region_sync *y, struct peer_group *g, uin
 /* Lowers each item of the version vector `v` to what every other region of the group has applied.
  * Returns false if some region has not reported its progress since the region table last
  * changed. */
-static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct region_vector *v)
+static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct version_vector *v)
 {
     const struct region_table *t = state_table(*y->state);
     bool all = true;
@@ -442,30 +445,30 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
             count_pending_heads(y, g, group);
         all = all && g->counted_epoch == t->epoch;
         for (size_t j = v->n; j-- > 0;) {
-            uint64_t has = region_vector_get(&g->counted, v->items[j].origin);
+            uint64_t has = version_vector_get(&g->counted, v->items[j].origin);
             if (has < v->items[j].number)
-                region_vector_set(v, y->alloc, v->items[j].origin, has);
+                version_vector_set(v, y->alloc, v->items[j].origin, has);
         }
     }
     return all;
 }
 
-void sync_propose_fully_replicated_positions(struct region_sync *sync, uint32_t group)
+void sync_propose_positions_applied_by_all_regions(struct region_sync *sync, uint32_t group)
 {
     const struct region_state *s = *sync->state;
     const struct group *g = &s->groups[group];
-    struct region_vector v = { 0 };
+    struct version_vector v = { 0 };
     if (!region_self_is_in_replication_group(s, group) || region_is_catching_up(s, group) ||
         anti_entropy_group_under_repair(sync) == group)
         return;
-    region_vector_copy(&v, sync->alloc, &g->applied);
+    version_vector_copy(&v, sync->alloc, &g->applied);
     if (lower_to_peer_minimum(sync, group, &v) &&
-        (g->unswept || !region_vector_dominates(&g->stable, &v))) {
-        region_vector_encode(&v, sync_get_scratch_buffer(sync));
+        (g->unswept || !version_vector_dominates(&g->stable, &v))) {
+        version_vector_encode(&v, sync_get_scratch_buffer(sync));
         sync_propose_command(sync, (struct region_command){ .kind = REGION_DO_STABLE,
                                                             .group = group,
                                                             .number = s->table->version,
                                                             .bytes = buf_all(&sync->bytes) });
     }
-    region_vector_close(&v, sync->alloc);
+    version_vector_close(&v, sync->alloc);
 }

@@ -48,13 +48,13 @@ void region_sync_allow_catch_up_from_lagging_peer(struct region_sync *sync, stru
  * longer in use, such as that of a removed region. If `v`, a peer's version vector, is not NULL, an
  * id counts only if that peer has all of its records. */
 static bool lacks_final_records(const struct region_state *s, uint32_t group,
-                                const struct region_vector *v)
+                                const struct version_vector *v)
 {
     const struct region_table *t = state_table(s);
     for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
         if (e->group == group &&
-            region_vector_get(&s->groups[group].applied, e->origin) < e->last &&
-            (!v || region_vector_get(v, e->origin) == e->last))
+            version_vector_get(&s->groups[group].applied, e->origin) < e->last &&
+            (!v || version_vector_get(v, e->origin) == e->last))
             return true;
     return false;
 }
@@ -75,14 +75,14 @@ static bool is_outdated_source(const struct region_sync *y, const struct peer_gr
     const struct region_state *s = *y->state;
     for (size_t i = 0; i < y->peers.n; i++) {
         const struct sync_peer *p = y->peers.items[i];
-        const struct region_vector *stable = &p->groups[group].heads.stable;
+        const struct version_vector *stable = &p->groups[group].heads.stable;
         if (!p->groups[group].told || y->now_ms - p->heard_ms > SYNC_SILENT_MS)
             continue;
         for (size_t j = 0; j < stable->n; j++) {
             struct region_record_id dot = stable->items[j];
-            uint64_t needed = region_last_record_required_by_dependency(s, group, dot);
-            if (needed > region_vector_get(&source->heads.applied, dot.origin) &&
-                needed > region_vector_get(&s->groups[group].applied, dot.origin))
+            uint64_t needed = region_log_position_needed_by_causal_dependency(s, group, dot);
+            if (needed > version_vector_get(&source->heads.applied, dot.origin) &&
+                needed > version_vector_get(&s->groups[group].applied, dot.origin))
                 return true;
         }
     }
@@ -101,7 +101,7 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
         /* Prefer to copy from a region that has every replicated write that we have. This matters
          * if we have discarded some writes (`voids`). We must then get back the values that they
          * overwrote, and any earlier write may have set those. */
-        bool covers = region_vector_dominates(&g->heads.applied, &s->groups[group].applied);
+        bool covers = version_vector_dominates(&g->heads.applied, &s->groups[group].applied);
         return covers || waited || !s->groups[group].voids
                    ? 1 + 4 * covers + 2 * !outdated + !g->comparing
                    : 0;

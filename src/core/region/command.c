@@ -43,12 +43,12 @@ struct execution {
 
 static uint64_t last_applied_number(void *state, uint32_t group, uint64_t origin)
 {
-    return region_vector_get(region_applied_version_vector(state, group), origin);
+    return version_vector_get(region_applied_version_vector(state, group), origin);
 }
 
 static uint64_t last_chain_hash(void *state, uint32_t group, uint64_t origin)
 {
-    return region_get_applied_chain_hash(state, group, origin);
+    return region_get_checksum_of_applied_log(state, group, origin);
 }
 
 /* Stores the cluster id and the seal key's fingerprint that the command carries. A changed cluster
@@ -65,7 +65,7 @@ static void record_cluster_identity(struct execution *x)
         return;
     if (s->cluster != x->c->cluster && s->cluster &&
         region_self_is_in_replication_group(s, AUTH_GROUP))
-        region_table_pause_shared_writes(s->table, REGION_END_RESTORED, x->now_ms);
+        region_pause_writes_to_replicated_keys(s->table, REGION_END_RESTORED, x->now_ms);
     s->cluster = x->c->cluster;
 }
 
@@ -73,7 +73,7 @@ static bool all_delivered(const struct region_state *s)
 {
     uint64_t origin = s->table->origin;
     for (const struct group *g = s->groups; g <= s->groups + REGION_GROUPS_MAX; g++)
-        if (region_vector_get(&g->stable, origin) < region_vector_get(&g->applied, origin))
+        if (version_vector_get(&g->stable, origin) < version_vector_get(&g->applied, origin))
             return false;
     return !s->table->renewing;
 }
@@ -92,7 +92,8 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
  * instead. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
-    if (region_has_copy_recovery(s) && region_change_only_adds_to_reused_group(state_table(s), c))
+    if (region_has_copy_recovery(s) &&
+        region_change_only_grows_former_group_of_prefix(state_table(s), c))
         c->force = true;
 }
 
@@ -133,8 +134,8 @@ static enum err do_table(struct execution *x)
 {
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
-    uint64_t cut = state_table(s)->cut, confirmed = region_get_time_of_last_acked_rule_change(s);
-    struct saved_failover_epoch eras = failover_epoch_save_before_rule_change(s, x->arena);
+    uint64_t cut = state_table(s)->cut, confirmed = region_get_time_of_last_acked_sharing_change(s);
+    struct saved_failover_epoch eras = key_version_range_save_before_sharing_change(s, x->arena);
     bool new_cluster = epoch && s->cluster && x->c->cluster && s->cluster != x->c->cluster;
     record_cluster_identity(x);
     struct state_before_table_change before = {
@@ -147,7 +148,7 @@ static enum err do_table(struct execution *x)
                        ? apply_table_change(x, &around)
                        : regions_gossip_apply(s->table, x->c->bytes, x->arena, &around);
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
-        region_update_streams_on_table_change(
+        region_reconfigure_replication_for_new_table(
             s, s->recovery_rules ? before : (struct state_before_table_change){ 0 });
     /* A cluster restored from a backup must pause its replicated writes until it has a new id to
      * number them under (its writer id). Record "restored" as the reason for the pause.
@@ -158,7 +159,7 @@ static enum err do_table(struct execution *x)
     if (s->table->restore_rules && (new_cluster || before.restored) &&
         s->table->renewing != REGION_END_RESTORED &&
         region_self_is_in_replication_group(s, AUTH_GROUP))
-        region_table_pause_shared_writes(s->table, REGION_END_RESTORED, around.now_ms);
+        region_pause_writes_to_replicated_keys(s->table, REGION_END_RESTORED, around.now_ms);
     if (cut != state_table(s)->cut) {
         /* A prefix's sharing rule has changed, which every region must confirm first. If we do not
          * remember confirming it, our disk was rolled back. The exception is a change that took
@@ -166,11 +167,11 @@ static enum err do_table(struct execution *x)
          * region, and then nothing is confirmed. */
         if (x->c->kind != REGION_DO_CHANGE)
             region_pause_writes_if_disk_rolled_back(s, confirmed, x->now_ms);
-        region_move_crdt_parts_to_new_group(s);
-        failover_epoch_carry_over_after_rule_change(s, eras, x->now_ms);
+        region_move_crdts_to_new_replication_group(s);
+        key_version_range_restore_after_sharing_change(s, eras, x->now_ms);
     }
     if (epoch != state_table(s)->epoch)
-        failover_epoch_bump_for_new_prefixes(s, x->now_ms);
+        key_version_range_init_for_newly_shared_prefixes(s, x->now_ms);
     return err;
 }
 
@@ -197,7 +198,7 @@ static enum err do_move(struct execution *x)
                                   .body = arena_copy(x->arena, buf_all(&s->scratch)) } };
     size_t n = 1;
     bool starts_eras =
-        m.kind == REGION_MOVE_FORCE && !regions_get_key_failover_epoch(s->table, m.prefix);
+        m.kind == REGION_MOVE_FORCE && !regions_get_key_version_range_index(s->table, m.prefix);
     if (m.kind == REGION_MOVE_FORCE && regions_all_confirmed_min_cluster_version(s->table))
         ops[n++] = region_build_forced_failover_op(s->table, m.prefix, x->arena);
     struct region_write_info about = { .time_ms = x->now_ms };
@@ -206,9 +207,9 @@ static enum err do_move(struct execution *x)
     for (size_t i = 0; i < n; i++)
         region_apply_home_change_op(s, &ops[i], mark);
     if (starts_eras)
-        failover_epoch_raise_above_existing_versions(s, rule, x->now_ms);
+        key_version_range_skip_past_used_versions(s, rule, x->now_ms);
     if (m.kind == REGION_MOVE_TAKE)
-        failover_epoch_bump_after_data_loss(s, rule, earlier_home, x->now_ms);
+        key_version_range_skip_past_lost_writes(s, rule, earlier_home, x->now_ms);
     revocation_remove_all_revoked_grants(s, NULL);
     return ERR_OK;
 }
@@ -251,10 +252,10 @@ static enum err do_stable(struct execution *x)
     struct region_state *s = x->s;
     struct group *g = &s->groups[x->c->group];
     struct decoder in = { x->c->bytes, x->arena, false };
-    struct region_vector v;
-    region_vector_read_from_decoder(&in, &v);
+    struct version_vector v;
+    version_vector_read_from_decoder(&in, &v);
     if (!decoder_consumed_all_input(&in) || x->c->number != s->table->version ||
-        region_is_catching_up(s, x->c->group) || !region_vector_dominates(&g->applied, &v))
+        region_is_catching_up(s, x->c->group) || !version_vector_dominates(&g->applied, &v))
         return ERR_REGION_PENDING;
     region_advance_fully_replicated_positions(s, x->c->group, &v);
     region_purge_fully_replicated_tombstones(s, x->c->group, x->now_ms);
@@ -272,19 +273,19 @@ static enum err do_reissue(struct execution *x)
 
 static enum err end_comparison(struct execution *x)
 {
-    struct region_vector before = { 0 };
-    region_vector_copy(&before, x->s->alloc, &x->s->groups[AUTH_GROUP].applied);
+    struct version_vector before = { 0 };
+    version_vector_copy(&before, x->s->alloc, &x->s->groups[AUTH_GROUP].applied);
     const struct region_table *t = state_table(x->s);
     bool joins = regions_local_region_is_joining_group(x->s->table, x->c->group);
     enum err err = anti_entropy_finish_merge(x->s, x->c, x->arena);
     if (!err && joins)
-        failover_epoch_bump_for_new_prefixes(x->s, x->now_ms);
+        key_version_range_init_for_newly_shared_prefixes(x->s, x->now_ms);
     for (size_t i = 0; !err && joins && i < t->n_rules; i++)
         if (t->rules[i].group == x->c->group)
-            failover_epoch_bump_after_data_loss(x->s, &t->rules[i], SPAN_NONE, x->now_ms);
+            key_version_range_skip_past_lost_writes(x->s, &t->rules[i], SPAN_NONE, x->now_ms);
     if (!err && x->c->group == AUTH_GROUP)
         revocation_remove_all_revoked_grants(x->s, &before);
-    region_vector_close(&before, x->s->alloc);
+    version_vector_close(&before, x->s->alloc);
     return err;
 }
 
@@ -292,8 +293,8 @@ static enum err do_leftover(struct execution *x)
 {
     if (x->c->number >= REGION_SPACES || !x->c->bytes.len)
         return ERR_BAD_REQUEST;
-    region_delete_leftover_key_after_rule_change(x->s, (uint8_t)x->c->number, x->c->bytes,
-                                                 x->c->flag, x->now_ms);
+    region_delete_leftover_key_after_sharing_change(x->s, (uint8_t)x->c->number, x->c->bytes,
+                                                    x->c->flag, x->now_ms);
     return ERR_OK;
 }
 
@@ -317,7 +318,7 @@ static enum err do_restamp(struct execution *x)
 {
     if (x->s->table->renewing)
         return ERR_REGION_PENDING;
-    region_table_pause_shared_writes(x->s->table, REGION_END_RESTAMPED, x->now_ms);
+    region_pause_writes_to_replicated_keys(x->s->table, REGION_END_RESTAMPED, x->now_ms);
     return ERR_OK;
 }
 
@@ -348,7 +349,7 @@ static enum err do_resume(struct execution *x)
 {
     if (!x->s->table->reissuing || x->c->origin != x->s->table->origin)
         return ERR_REGION_PENDING;
-    region_resume_shared_writes(x->s);
+    region_resume_writes_to_replicated_keys(x->s);
     return ERR_OK;
 }
 
@@ -356,7 +357,7 @@ static enum err do_purge(struct execution *x)
 {
     if (regions_local_region_removal_reason(x->s->table) != REGION_END_LEFT)
         return ERR_REGION_PENDING;
-    region_purge_shared_keys(x->s, x->now_ms, x->arena);
+    region_delete_local_copy_of_replicated_keys(x->s, x->now_ms, x->arena);
     return ERR_OK;
 }
 
@@ -400,6 +401,6 @@ struct region_command_result region_execute_command(struct region_state *s,
     s->command_ms = now_ms;
     enum err err = kinds[c->kind].run(&x);
     s->command_ms = 0;
-    crdt_flush_merged_value_of_previous_key(s, SPAN_NONE);
+    crdt_flush_pending_value_if_key_differs(s, SPAN_NONE);
     return (struct region_command_result){ err, x.outcome, s->began };
 }

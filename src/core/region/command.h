@@ -36,8 +36,8 @@ enum region_command_kind {
     REGION_DO_RESTAMP,
     /* The leader's replication loop (sync.h) proposes the kinds from here on. */
     /* Advances the version vector of the records that all regions of `group` have. `bytes` is the
-     * new vector. `number` is the value of regions_get_change_count when the vector was computed,
-     * to detect a change of the region table since. */
+     * new vector. `number` is the value of regions_get_gossip_sequence_number when the vector was
+     * computed, to detect a change of the region table since. */
     REGION_DO_STABLE,
     /* Replicates an existing key again, in a new replication record. `bytes` is the key, and
      * `number` is its kind (enum region_space). If timestamps from a wrong clock are being
@@ -68,9 +68,9 @@ enum region_command_kind {
      */
     REGION_DO_FORKED,
     /* Switches this region to a new id for its replication records, for example after a restore.
-     * `number` is the value of regions_get_change_count. For each replication group, `bytes` names
-     * the last record under the old id, and the discarded records that other regions may
-     * nevertheless have.
+     * `number` is the value of regions_get_gossip_sequence_number. For each replication group,
+     * `bytes` names the last record under the old id, and the discarded records that other regions
+     * may nevertheless have.
      *
      * When timestamps from a wrong clock are being corrected (restamp.c), two more fields hold
      * timestamps, despite their names. `chain` is the highest one that remains valid. The corrected
@@ -89,7 +89,7 @@ enum region_command_kind {
     REGION_DO_LEFTOVER,
     /* Cancels the correction of timestamps from a wrong clock (REGION_DO_RESTAMP), and resumes
      * writes. This is possible only before the region switches to a new writer id. `number` is the
-     * value of regions_get_change_count. Added in cluster version 24. */
+     * value of regions_get_gossip_sequence_number. Added in cluster version 24. */
     REGION_DO_CANCEL_RESTAMP,
     REGION_DO_KINDS
 };

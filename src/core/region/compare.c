@@ -39,7 +39,7 @@ struct comparison {
     int64_t began_ms;
     uint64_t jumps, entries;
     struct arena arena;
-    struct region_vector theirs, their_stable;
+    struct version_vector theirs, their_stable;
     struct fork_check verification;
     struct region_snapshot *pin;
     struct {
@@ -100,7 +100,7 @@ static bool window_open(const struct region_sync *y)
 
 static enum progress send_request(struct region_sync *y, enum message_kind kind, enum phase next)
 {
-    sync_begin_request(y, kind);
+    sync_begin_request_to_peer(y, kind);
     sync_send_request_to_peer(y);
     y->comparison->phase = next;
     return WAITING;
@@ -119,7 +119,7 @@ void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t 
     arena_open(&c->arena, sync->alloc);
     map_open(&c->received, sync->alloc);
     map_open(&c->lacked, sync->alloc);
-    sync_start_or_end_exchange_with_peer(sync, p);
+    sync_reset_rpc_session_with_peer(sync, p);
     region_encode_group_replication_positions(*sync->state, group, !p,
                                               sync_get_scratch_buffer(sync));
     if (!p) {
@@ -129,7 +129,7 @@ void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t 
         c->phase = BEGUN;
         return;
     }
-    struct buf *q = sync_begin_request(sync, MESSAGE_OPEN);
+    struct buf *q = sync_begin_request_to_peer(sync, MESSAGE_OPEN);
     buf_u8(q, (uint8_t)group);
     buf_u8(q, repair);
     buf_u8(q, !p->groups[group].source);
@@ -142,14 +142,14 @@ void anti_entropy_close(struct region_sync *sync)
     struct comparison *c = sync->comparison;
     if (!c)
         return;
-    fork_check_switch_back_to_source_region(sync, &c->verification);
+    anti_entropy_direct_requests_back_to_source(sync, &c->verification);
     if (sync->exchange.peer) {
-        struct buf *q = sync_begin_request(sync, MESSAGE_CLOSE);
+        struct buf *q = sync_begin_request_to_peer(sync, MESSAGE_CLOSE);
         if (c->asks_for_repair)
             buf_u8(q, 1);
         sync_send_request_to_peer(sync);
     }
-    sync_start_or_end_exchange_with_peer(sync, NULL);
+    sync_reset_rpc_session_with_peer(sync, NULL);
     /* Tombstone collection was paused during this comparison. Reset its timer, so that it runs
      * before the next comparison starts. */
     sync->stable_ms = 0;
@@ -157,7 +157,7 @@ void anti_entropy_close(struct region_sync *sync)
     VEC_CLOSE(&c->hashes, sync->alloc);
     map_close(&c->received);
     map_close(&c->lacked);
-    region_vector_close(&c->verification.unverified, sync->alloc);
+    version_vector_close(&c->verification.unverified, sync->alloc);
     arena_close(&c->arena);
     mem_free(sync->alloc, c, sizeof(*c));
     sync->comparison = NULL;
@@ -176,7 +176,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     struct sync_peer *p = y->exchange.peer;
     struct replication_positions h;
     if (!replication_positions_decode(y->exchange.in.rest, &c->arena, &h) ||
-        h.epoch != state_table(s)->epoch || sync_find_diverged_writer(y, c->group, &h))
+        h.epoch != state_table(s)->epoch || sync_find_writer_whose_log_diverged(y, c->group, &h))
         return FAILED;
     c->theirs = h.applied;
     c->their_stable = h.stable;
@@ -184,8 +184,8 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
     /* Do not repair from a source region that lacks records which all regions once confirmed. It
      * could bring back a deleted key whose tombstone we have dropped. */
     if (c->repair)
-        return region_vector_dominates(&h.applied, &s->groups[c->group].stable) ? CONTINUING
-                                                                                : FAILED;
+        return version_vector_dominates(&h.applied, &s->groups[c->group].stable) ? CONTINUING
+                                                                                 : FAILED;
     p->clock_ahead = region_clock_skew_wait_ms(s, h.last_hlc, y->wall_ms) > 0;
     if (p->clock_ahead)
         return FAILED;
@@ -198,7 +198,7 @@ static enum progress step_opened(struct region_sync *y, struct comparison *c)
 
 static enum progress step_begun(struct region_sync *y, struct comparison *c)
 {
-    if (!fork_check_continue_comparing_histories(y, &c->verification))
+    if (!anti_entropy_continue_log_divergence_check(y, &c->verification))
         return WAITING;
     y->status.unverified += c->verification.unverified.n > 0;
     CHECK(!c->pin);
@@ -224,7 +224,7 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
         return true;
     struct region_entry here = region_entry_from_kv_version(s, v),
                         none = { .key = key, .time_ms = y->wall_ms };
-    if (!region_entry_is_shared_but_never_replicated(s, &here))
+    if (!region_is_stray_local_key_in_replicated_prefix(s, &here))
         return true;
     if (s->failover_rules) {
         propose_for(y, &here, REGION_DO_LEFTOVER, REGION_KEY, key);
@@ -279,7 +279,7 @@ static enum progress send_digests(struct region_sync *y, struct comparison *c, b
     uint64_t *digests = ARENA_ARRAY(&c->arena, uint64_t, n);
     for (size_t i = 0; i < c->hashes.n; i++)
         digests[comparison_bucket_index(c->hashes.items[i], c->bits)] ^= c->hashes.items[i];
-    struct buf *q = sync_begin_request(y, MESSAGE_DIGESTS);
+    struct buf *q = sync_begin_request_to_peer(y, MESSAGE_DIGESTS);
     buf_u8(q, (uint8_t)c->bits);
     for (size_t i = 0; i < n; i++)
         buf_u64(q, digests[i]);
@@ -314,7 +314,7 @@ static enum progress step_send_hashes(struct region_sync *y, struct comparison *
         return y->now_ms - y->exchange.asked_ms > SYNC_SILENT_MS ? FAILED : WAITING;
     if (c->sent == c->hashes.n)
         return send_request(y, MESSAGE_ENTRIES, RECEIVING);
-    struct buf *q = sync_begin_request(y, MESSAGE_HASHES);
+    struct buf *q = sync_begin_request_to_peer(y, MESSAGE_HASHES);
     for (size_t end = q->len + y->set.answer_bytes; c->sent < c->hashes.n && q->len < end;
          c->sent++)
         if (c->differs.data[comparison_bucket_index(c->hashes.items[c->sent], c->bits)])
@@ -332,7 +332,7 @@ static bool needs_command(const struct region_state *s, const struct comparison 
         return anti_entropy_entry_needs_repair(s, e);
     if (e->there != THERE_DELETED || e->past || s->groups[c->group].voids)
         return true;
-    struct region_entry here = region_entry_find(s, e->space, e->key);
+    struct region_entry here = region_find_replicated_entry_by_key(s, e->space, e->key);
     return here.there ? here.fate || region_entry_compare_write_order(s, e, &here) != 0
                       : !entry_is_in_vector(e, &s->groups[c->group].applied);
 }
@@ -345,8 +345,9 @@ static bool needs_command(const struct region_state *s, const struct comparison 
 static void restore_hidden_winner(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
-    struct region_entry here = region_entry_find(s, theirs->space, theirs->key), buried;
-    if (!anti_entropy_find_entry_to_restore(s, &here, &buried) ||
+    struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key),
+                        buried;
+    if (!anti_entropy_find_value_before_discarded_write(s, &here, &buried) ||
         region_entry_compare_write_order(s, &buried, theirs) <= 0)
         return;
     region_entry_encode(&buried, sync_get_scratch_buffer(y));
@@ -363,8 +364,8 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
     struct comparison *c = y->comparison;
     if (!c->verification.unverified.n)
         return;
-    struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
-    if (!fork_check_is_entry_unverified(y, &c->verification, &here) ||
+    struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
+    if (!anti_entropy_entry_is_from_unverified_log(y, &c->verification, &here) ||
         region_entry_compare_write_order(s, theirs, &here) <= 0 ||
         !conflict_encode_entry(s, c->group, &here, theirs, sync_get_scratch_buffer(y)))
         return;
@@ -378,7 +379,7 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
 static bool source_is_outdated(const struct region_state *s, const struct comparison *c,
                                const struct region_entry *theirs)
 {
-    struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
+    struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
     if (!theirs->there || !entry_is_valid(&here) || !entry_is_in_vector(&here, &c->theirs) ||
         (here.there == THERE_DELETED && theirs->there == THERE_DELETED) ||
         anti_entropy_entry_needs_repair(s, theirs))
@@ -444,8 +445,9 @@ static enum progress step_receive_lacks(struct region_sync *y, struct comparison
 static struct region_entry replacement_entry(struct region_sync *y, const struct region_entry *e)
 {
     const struct comparison *c = y->comparison;
-    struct region_entry here = region_entry_find(*y->state, e->space, e->key), buried;
-    if (anti_entropy_find_entry_to_restore(*y->state, &here, &buried) &&
+    struct region_entry here = region_find_replicated_entry_by_key(*y->state, e->space, e->key),
+                        buried;
+    if (anti_entropy_find_value_before_discarded_write(*y->state, &here, &buried) &&
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
@@ -453,7 +455,7 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
      * it once had it. So the region that we are copying from lacks it only because the key was
      * deleted. That is not a conflict. Store a tombstone, so that none is recorded; reshare.c
      * removes the tombstone later. */
-    if (region_entry_was_replicated_under_old_rule(*y->state, &here) && c->theirs.n &&
+    if (region_entry_replicated_before_sharing_change(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
                                                region_entry_find_prefix_rule(*y->state, &here))) {
         next.there = THERE_DELETED;
@@ -487,8 +489,8 @@ static bool visit_prune(void *context, const struct region_entry *e)
     const struct region_state *s = *y->state;
     struct comparison *c = y->comparison;
     bool goes = source_lacks_key(y, e);
-    if (e->fate && anti_entropy_must_discard_entry(s, c->group, e))
-        goes = region_entry_find(s, e->space, e->key).fate != FATE_VALID;
+    if (e->fate && anti_entropy_must_replace_local_entry(s, c->group, e))
+        goes = region_find_replicated_entry_by_key(s, e->space, e->key).fate != FATE_VALID;
     if (goes) {
         struct region_entry next = replacement_entry(y, e);
         region_entry_encode(&next, sync_get_scratch_buffer(y));
@@ -535,11 +537,12 @@ static void abandon_branch(struct region_sync *y, uint32_t group)
     const struct region_retired_writer *e =
         region_find_retired_writer_id(state_table(s), group, origin);
     if (e && theirs == e->chain)
-        sync_propose_command(
-            y, (struct region_command){ .kind = REGION_DO_FORKED,
-                                        .group = group,
-                                        .origin = origin,
-                                        .chain = region_get_applied_chain_hash(s, group, origin) });
+        sync_propose_command(y,
+                             (struct region_command){
+                                 .kind = REGION_DO_FORKED,
+                                 .group = group,
+                                 .origin = origin,
+                                 .chain = region_get_checksum_of_applied_log(s, group, origin) });
 }
 
 static bool still_valid(const struct region_sync *y, const struct comparison *c)

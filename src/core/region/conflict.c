@@ -66,7 +66,7 @@ static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
         !region_self_is_in_replication_group(s, group))
         return true;
     return s->rewind_rules && lost->fate && g->comparison &&
-           !region_vector_dominates(&g->theirs, &g->applied);
+           !version_vector_dominates(&g->theirs, &g->applied);
 }
 
 static bool is_bookkeeping(const struct region_state *s, struct span key)
@@ -83,7 +83,7 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
 static bool takes_effect(const struct region_state *s, uint32_t group,
                          const struct region_entry *lost, const struct region_entry *won)
 {
-    if (region_losing_write_is_redundant_copy(s, lost, won))
+    if (region_conflict_loser_is_resent_duplicate(s, lost, won))
         return true;
     if (!regions_all_confirmed_min_cluster_version(s->table) || lost->space == REGION_PART)
         return false;
@@ -91,12 +91,12 @@ static bool takes_effect(const struct region_state *s, uint32_t group,
         return true;
     if (s->denylist_rules && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
         return !denylist_value_is_stricter_than_current(lost->value, won->value, 0);
-    if (revocation_will_reapply_losing_secret_write(s, lost, won))
+    if (revocations_cover_all_of_losing_secret_write(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !deletion_may_be_undone(s, group, lost)) ||
-               entry_is_marker(lost) || deletion_has_revocation_marker(s, lost) ||
-               revocation_of_parent_will_delete_winning_entry(s, lost, won);
+               entry_is_marker(lost) || region_deletion_overrides_concurrent_writes(s, lost) ||
+               revocation_cascade_will_delete_conflict_winner(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
 }
@@ -126,8 +126,8 @@ static struct region_entry make_conflict(const struct region_state *s, uint32_t 
     struct jsonw w;
     if (!why)
         why = lost->fate ? "expelled"
-              : region_count_home_moves_before_entry(s, lost) <
-                      region_count_home_moves_before_entry(s, won)
+              : region_get_home_region_generation_of_entry(s, lost) <
+                      region_get_home_region_generation_of_entry(s, won)
                   ? "moved"
                   : "concurrent";
     buf_open(&name, s->alloc);
@@ -195,7 +195,7 @@ static void erase_from_earlier_conflicts(struct region_state *s, const struct re
 {
     enum { PAGE = 1000, HASH_DIGITS = 16 };
     struct arena arena;
-    if (!s->table->restore_rules || !secret_has_revocation_marker_by_same_region(s, lost))
+    if (!s->table->restore_rules || !secret_has_revocation_from_region_that_wrote_it(s, lost))
         return;
     arena_open_small(&arena, s->alloc);
     struct span end = conflict_key(lost, lost, &arena),
@@ -230,7 +230,7 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         (!revoked_key && keyring_preserve_keys_of_losing_write(s, lost, won)) ||
         takes_effect(s, group, lost, won) ||
         (lost->space == REGION_PART &&
-         !crdt_rewrite_lost_update_as_client_op(s, &write, won, may_exist)))
+         !crdt_format_losing_update_for_conflict_list(s, &write, won, may_exist)))
         return;
     /* The losing value was written while its key was still local to this region. Other regions may
      * lose their own local values of the same key. Label the value with this region's id and the
@@ -286,8 +286,9 @@ void conflict_remove(struct region_state *s, const struct region_entry *loser)
     CHECK(err == ERR_OK);
 }
 
-void conflict_add_revoked_write(struct region_state *s, const struct region_entry *loser,
-                                const struct region_entry *winner, uint64_t revoker)
+void conflict_save_write_undone_by_revocation(struct region_state *s,
+                                              const struct region_entry *loser,
+                                              const struct region_entry *winner, uint64_t revoker)
 {
     add(s, AUTH_GROUP, loser, winner, s->revocation_rules ? revoker : winner->origin, "revoked");
 }

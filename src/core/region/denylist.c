@@ -61,8 +61,8 @@ static void rereplicate_list(struct region_state *s, enum keys_prefix_id list)
     for (size_t i = 0; i < d.entries.n; i++) {
         struct region_entry *e = &d.entries.items[i];
         region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), e);
-        struct region_op op = region_op_from_entry(e);
-        region_entry_store(s, AUTH_GROUP, e);
+        struct region_op op = region_build_replication_op_for_entry(e);
+        region_store_replicated_entry(s, AUTH_GROUP, e);
         region_write_replication_record(
             s, AUTH_GROUP, e->hlc, &op, 1,
             &(struct region_write_info){ e->time_ms, e->author, SPAN_NONE });

@@ -58,15 +58,16 @@ static void read_stamp(const struct region_state *s, struct kv_stamp stamp, stru
     e->fate = e->number > row->cut ? row->fate : FATE_VALID;
     if (e->fate == FATE_REISSUE && entry_is_in_vector(e, &row->seen))
         e->fate = FATE_REVIEW;
-    if (!e->fate && region_entry_predates_current_prefix_rule(s, row->group, e))
+    if (!e->fate && region_entry_predates_prefix_sharing_change(s, row->group, e))
         e->fate = FATE_UNSTAMPED;
 }
 
-struct kv_stamp region_entry_make_kv_stamp(struct region_state *s, uint32_t group,
-                                           const struct region_entry *e)
+struct kv_stamp region_entry_pack_timestamp_and_record_id(struct region_state *s, uint32_t group,
+                                                          const struct region_entry *e)
 {
     return (struct kv_stamp){ e->hlc, e->number << ROW_BITS |
-                                          region_find_or_add_writer_state(s, group, e->origin) };
+                                          region_find_or_add_writer_replication_state(s, group,
+                                                                                      e->origin) };
 }
 
 struct region_entry region_entry_from_kv_version(const struct region_state *s,
@@ -103,7 +104,8 @@ struct region_entry region_entry_from_non_kv_item(const struct region_state *s,
     return e;
 }
 
-struct region_entry region_entry_find(const struct region_state *s, uint8_t space, struct span key)
+struct region_entry region_find_replicated_entry_by_key(const struct region_state *s, uint8_t space,
+                                                        struct span key)
 {
     const struct kv_version *v = space == REGION_KEY ? kv_get(s->kv, key, 0) : NULL;
     if (v)
@@ -116,39 +118,41 @@ struct region_entry region_entry_find(const struct region_state *s, uint8_t spac
 struct region_key_metadata region_get_key_replication_metadata(const struct region_state *s,
                                                                struct span key)
 {
-    struct region_entry e = s ? region_entry_find(s, REGION_KEY, key) : (struct region_entry){ 0 };
+    struct region_entry e =
+        s ? region_find_replicated_entry_by_key(s, REGION_KEY, key) : (struct region_entry){ 0 };
     return (struct region_key_metadata){ e.hlc, e.origin, e.number, e.there == THERE_DELETED,
                                          e.there == THERE_VALUE ? kv_get(s->kv, key, 0) : NULL };
 }
 
 /* ---- ordering ---- */
 
-uint32_t region_entry_group_id(const struct region_state *s, const struct region_entry *e)
+uint32_t region_entry_replication_group_id(const struct region_state *s,
+                                           const struct region_entry *e)
 {
     if (e->space == REGION_PART) {
         const struct region_prefix_rule *rule =
-            region_find_prefix_rule_for_key(s->table, crdt_key_from_part_name(e->key));
+            region_find_prefix_rule_for_key(s->table, crdt_parse_key_from_component_name(e->key));
         return rule && rule->type ? rule->group : 0;
     }
     return e->space == REGION_KEY ? region_get_replication_group_of_key(s->table, e->key)
                                   : AUTH_GROUP;
 }
 
-uint64_t region_count_home_moves_before_entry(const struct region_state *s,
-                                              const struct region_entry *e)
+uint64_t region_get_home_region_generation_of_entry(const struct region_state *s,
+                                                    const struct region_entry *e)
 {
     if (e->space == REGION_PART)
         return 0;
-    return regions_count_home_moves_before_record(
+    return regions_get_home_region_generation_at_record(
         s->table, e->space == REGION_KEY ? e->key : REGION_OWN_RULE, e->origin, e->number);
 }
 
 int region_entry_compare_write_order(const struct region_state *s, const struct region_entry *a,
                                      const struct region_entry *b)
 {
-    const uint64_t x[] = { region_count_home_moves_before_entry(s, a), a->hlc, a->origin,
+    const uint64_t x[] = { region_get_home_region_generation_of_entry(s, a), a->hlc, a->origin,
                            a->number };
-    const uint64_t y[] = { region_count_home_moves_before_entry(s, b), b->hlc, b->origin,
+    const uint64_t y[] = { region_get_home_region_generation_of_entry(s, b), b->hlc, b->origin,
                            b->number };
     /* Normally a write by a later home region wins regardless of timestamps: element 0 counts the
      * changes of home region before the write. Skip that element for the entries that replicate a
@@ -188,7 +192,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct regio
     struct kv_delete_result gone;
     region_begin_store_txn_if_needed(s, e->time_ms, e->author);
     if (e->there == THERE_VALUE) {
-        struct kv_stamp stamp = region_entry_make_kv_stamp(s, group, e);
+        struct kv_stamp stamp = region_entry_pack_timestamp_and_record_id(s, group, e);
         struct kv_put put = { .key = e->key, .value = e->value, .type = e->type };
         kv_put_copy(s->kv, &put, e->count, e->version, &stamp);
         return;
@@ -200,7 +204,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct regio
 static void store_part(struct region_state *s, const struct region_entry *e)
 {
     region_begin_store_txn_if_needed(s, e->time_ms, e->author);
-    crdt_flush_merged_value_of_previous_key(s, crdt_key_from_part_name(e->key));
+    crdt_flush_pending_value_if_key_differs(s, crdt_parse_key_from_component_name(e->key));
 }
 
 /* True if storing `e` would erase a revocation that this region must still send again, because its
@@ -210,12 +214,14 @@ static void store_part(struct region_state *s, const struct region_entry *e)
  * it may replace it with an older one, because this region revoked the same access twice. */
 static bool would_lose_revocation(const struct region_state *s, const struct region_entry *e)
 {
-    if (!entry_is_marker(e) || !revocation_marker_will_be_resent(s, e->key))
+    if (!entry_is_marker(e) || !revocation_was_discarded_but_will_be_resent(s, e->key))
         return false;
-    return !e->there || (s->rejoin_rules && e->hlc < region_entry_find(s, REGION_KEY, e->key).hlc);
+    return !e->there || (s->rejoin_rules &&
+                         e->hlc < region_find_replicated_entry_by_key(s, REGION_KEY, e->key).hlc);
 }
 
-void region_entry_store(struct region_state *s, uint32_t group, const struct region_entry *e)
+void region_store_replicated_entry(struct region_state *s, uint32_t group,
+                                   const struct region_entry *e)
 {
     if (would_lose_revocation(s, e))
         return;
@@ -228,7 +234,7 @@ void region_entry_store(struct region_state *s, uint32_t group, const struct reg
     if (e->there == THERE_NOTHING || (e->there == THERE_VALUE && e->space == REGION_KEY))
         non_kv_item_remove(s, non_kv_item_find(s, e->space, e->key));
     else
-        non_kv_item_add(s, group, e, region_entry_make_kv_stamp(s, group, e));
+        non_kv_item_add(s, group, e, region_entry_pack_timestamp_and_record_id(s, group, e));
     if (e->there == THERE_DELETED && entry_is_in_vector(e, &s->groups[group].stable))
         s->groups[group].unswept = true;
 }

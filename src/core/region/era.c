@@ -98,7 +98,7 @@ static const struct region_prefix_rule *rule_with_eras(const struct regions *r, 
  *
  * The third is the rank of the home's name among all region names. It gives different eras to two
  * homes that do not know of each other. */
-int64_t regions_get_key_failover_epoch(const struct regions *r, struct span key)
+int64_t regions_get_key_version_range_index(const struct regions *r, struct span key)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
     const struct region_prefix_rule *rule = rule_with_eras(r, key);
@@ -148,9 +148,9 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
  * If the numbers have jumped before, start_eras does nothing, but they still jump again. The range
  * depends on the region table's version, which rose when the table recorded the data loss by
  * retiring that region's writer id. */
-void failover_epoch_bump_after_data_loss(struct region_state *s,
-                                         const struct region_prefix_rule *rule,
-                                         struct span earlier_home, int64_t now_ms)
+void key_version_range_skip_past_lost_writes(struct region_state *s,
+                                             const struct region_prefix_rule *rule,
+                                             struct span earlier_home, int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct region_home_status home = regions_get_home_region_status(r, rule);
@@ -168,8 +168,8 @@ void failover_epoch_bump_after_data_loss(struct region_state *s,
  *
  * The new number comes from a range that neither has used (era.h). The range is derived from the
  * region table's version, which rose when this region recovered. */
-void region_bump_entry_version_after_divergence(struct region_state *s, struct region_entry *e,
-                                                int64_t now_ms)
+void region_assign_unused_key_version_after_fork(struct region_state *s, struct region_entry *e,
+                                                 int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule =
@@ -180,7 +180,7 @@ void region_bump_entry_version_after_divergence(struct region_state *s, struct r
     if (e->there != THERE_VALUE)
         return;
     struct kv_counts next = kv_counts_next((struct kv_counts){ e->count, e->version },
-                                           regions_get_key_failover_epoch(r, e->key));
+                                           regions_get_key_version_range_index(r, e->key));
     e->count = next.number;
     e->version = next.version;
 }
@@ -199,14 +199,14 @@ bool region_write_may_be_split_brain(const struct region_state *s, const struct 
     const struct prefix_home *forced =
         region_find_home_of_prefix(s->table, marker_name(rule->prefix, bytes));
     return g->voids ||
-           (forced && forced->mark.number > region_vector_get(&g->stable, forced->mark.origin));
+           (forced && forced->mark.number > version_vector_get(&g->stable, forced->mark.origin));
 }
 
-struct saved_failover_epoch failover_epoch_save_before_rule_change(const struct region_state *s,
-                                                                   struct arena *arena)
+struct saved_failover_epoch
+key_version_range_save_before_sharing_change(const struct region_state *s, struct arena *arena)
 {
     struct span prefix = state_table(s)->target.prefix;
-    if (!s->failover_rules || !prefix.len || !regions_get_key_failover_epoch(s->table, prefix))
+    if (!s->failover_rules || !prefix.len || !regions_get_key_version_range_index(s->table, prefix))
         return (struct saved_failover_epoch){ 0 };
     return (struct saved_failover_epoch){ arena_copy(arena, prefix),
                                           count_takeovers(s->table, prefix) };
@@ -218,8 +218,9 @@ struct saved_failover_epoch failover_epoch_save_before_rule_change(const struct 
  * Changing the sharing resets the count of failovers to 0. To restore it, the region that shares
  * the prefix records `saved.takeovers` dummy failovers before its first write. They look like real
  * ones, so regions on older releases apply them too. */
-void failover_epoch_carry_over_after_rule_change(struct region_state *s,
-                                                 struct saved_failover_epoch saved, int64_t now_ms)
+void key_version_range_restore_after_sharing_change(struct region_state *s,
+                                                    struct saved_failover_epoch saved,
+                                                    int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule =
@@ -254,9 +255,9 @@ static bool note_version(void *context, struct span key, const struct kv_version
  * The starting number is derived from how often the prefix's home region has moved (era.h). That
  * count is lost while a prefix has no home region. So this finds the highest stored version, and
  * records dummy moves until the starting number is above it. */
-void failover_epoch_raise_above_existing_versions(struct region_state *s,
-                                                  const struct region_prefix_rule *rule,
-                                                  int64_t now_ms)
+void key_version_range_skip_past_used_versions(struct region_state *s,
+                                               const struct region_prefix_rule *rule,
+                                               int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct version_search x = { .prefix = rule->prefix };
@@ -267,14 +268,14 @@ void failover_epoch_raise_above_existing_versions(struct region_state *s,
         return;
     start_eras(s, rule, now_ms);
     for (int i = 0;
-         i < ERA_TAKEOVERS_MAX && regions_get_key_failover_epoch(r, rule->prefix) <= used; i++)
+         i < ERA_TAKEOVERS_MAX && regions_get_key_version_range_index(r, rule->prefix) <= used; i++)
         write_takeover(
             s, rule->group,
             takeover_of(r, rule->prefix, regions_get_home_region_status(r, rule).turn + 1, &s->out),
             now_ms);
 }
 
-void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms)
+void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;
     const struct region_table *t = state_table(s);
@@ -282,7 +283,7 @@ void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms
         const struct region_prefix_rule *rule = &t->rules[i];
         if (rule->kind != REGION_HOME || !region_must_send_initial_sync(r, rule) ||
             regions_local_region_is_joining_group(r, rule->group) ||
-            regions_get_key_failover_epoch(r, rule->prefix) ||
+            regions_get_key_version_range_index(r, rule->prefix) ||
             !span_equal(regions_get_home_region_status(r, rule).region, regions_local_name(r)))
             continue;
         /* `heir` equals `founder` if the region that was copying the prefix's keys to the others
@@ -291,6 +292,6 @@ void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms
          * one. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
-        failover_epoch_raise_above_existing_versions(s, rule, now_ms);
+        key_version_range_skip_past_used_versions(s, rule, now_ms);
     }
 }

@@ -17,4 +17,4 @@ struct regions;
 
 /* Returns the index of the range from which the key's home region takes version numbers, as far as
  * this region knows. Each forced failover starts a new range. `r` may be NULL. */
-int64_t regions_get_key_failover_epoch(const struct regions *r, struct span key);
+int64_t regions_get_key_version_range_index(const struct regions *r, struct span key);

@@ -35,8 +35,8 @@ static int compare_parts(const void *key, const struct tree_node *node)
 {
     const struct extra_name *name = key;
     const struct non_kv_item *x = (const struct non_kv_item *)(const void *)node;
-    int order = span_compare(crdt_key_from_part_name(name->key),
-                             crdt_key_from_part_name(span_of(x->bytes, x->key_len)));
+    int order = span_compare(crdt_parse_key_from_component_name(name->key),
+                             crdt_parse_key_from_component_name(span_of(x->bytes, x->key_len)));
     return order ? order : compare(key, node);
 }
 
@@ -195,7 +195,8 @@ static void count_as_held(struct region_state *s, struct non_kv_item *x)
     x->held = true;
 }
 
-void non_kv_item_count_if_retained_tombstone(struct region_state *s, struct non_kv_item *item)
+void region_tally_tombstone_kept_for_removed_region(struct region_state *s,
+                                                    struct non_kv_item *item)
 {
     struct region_entry e = region_entry_from_non_kv_item(s, item);
     const struct group *g = &s->groups[item->list == AUTH_LIST ? AUTH_GROUP : item->list];
@@ -205,7 +206,7 @@ void non_kv_item_count_if_retained_tombstone(struct region_state *s, struct non_
 
 static void note_forgotten(struct region_state *s, uint32_t group, const struct region_entry *e)
 {
-    struct writer_state *row = region_find_writer_state(s, group, e->origin);
+    struct writer_state *row = region_find_writer_replication_state(s, group, e->origin);
     if (s->rewind_rules && row && e->number > row->forgotten)
         row->forgotten = e->number;
 }

@@ -230,7 +230,7 @@ void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena
     e->value = arena_take(arena, &b);
 }
 
-uint64_t grant_id_for_secret_settings(const struct region_entry *e, struct arena *arena)
+uint64_t grant_id_from_hash_of_secret_settings(const struct region_entry *e, struct arena *arena)
 {
     struct secret *s = ARENA_NEW(arena, struct secret);
     struct buf b;
@@ -253,7 +253,7 @@ static bool has_version(struct secret *s, const struct secret_version *v, int64_
             (secret_deleted(same, time_ms) && secret_deleted(v, time_ms)));
 }
 
-bool secret_entry_is_superset_of_conflict_loser(const struct region_entry *kept,
+bool secret_includes_everything_in_losing_write(const struct region_entry *kept,
                                                 const struct region_entry *loser,
                                                 struct arena *arena)
 {
@@ -273,7 +273,7 @@ static int row_of(uint8_t space, struct span key)
     return space == REGION_KEY ? keys_find_reserved_prefix(key) : -1;
 }
 
-bool region_key_can_hold_grants(uint8_t space, struct span key)
+bool region_key_can_hold_access_grants(uint8_t space, struct span key)
 {
     int row = row_of(space, key);
     return space == REGION_USER || space == REGION_ROLE || row == KEYS_ACCOUNT ||
@@ -300,7 +300,7 @@ static bool walk_entry(struct walk *w, const struct region_entry *e)
     bool root = entry_is_user_or_role(e) && span_equal(e->key, AUTH_ROOT);
     if (e->there == THERE_VALUE && row == KEYS_TRANSIT)
         return keeps(w, GRANT_EXISTS);
-    if (e->there != THERE_VALUE || !region_key_can_hold_grants(e->space, e->key))
+    if (e->there != THERE_VALUE || !region_key_can_hold_access_grants(e->space, e->key))
         return true;
     if (!root && row != KEYS_SECRET && !keeps(w, GRANT_EXISTS))
         return false;
@@ -357,8 +357,8 @@ static void index_ids(struct map *out, const uint64_t *ids, size_t n, struct are
         map_set(out, ids[i], no_replacement);
 }
 
-bool region_entry_has_grant(const struct region_entry *e, uint64_t grant_id,
-                            bool track_soft_deletes, struct alloc *alloc)
+bool region_entry_contains_access_grant(const struct region_entry *e, uint64_t grant_id,
+                                        bool track_soft_deletes, struct alloc *alloc)
 {
     struct arena arena;
     struct grants all;
@@ -372,9 +372,9 @@ bool region_entry_has_grant(const struct region_entry *e, uint64_t grant_id,
     return found;
 }
 
-void grants_for_each_change(const struct region_entry *before, const struct region_entry *after,
-                            bool track_soft_deletes, struct arena *arena, grant_change *changed,
-                            void *context)
+void grants_for_each_added_or_revoked(const struct region_entry *before,
+                                      const struct region_entry *after, bool track_soft_deletes,
+                                      struct arena *arena, grant_change *changed, void *context)
 {
     struct grants was, is;
     struct map old, kept, destroyed;
@@ -428,7 +428,7 @@ static bool winning_secret_was_removed(const struct region_state *s,
     if (row_of(c->space, c->key) != KEYS_SECRET || c->won.deleted || !c->won.number ||
         !region_self_is_in_replication_group(s, AUTH_GROUP) ||
         region_is_catching_up(s, AUTH_GROUP) ||
-        region_vector_get(&s->groups[AUTH_GROUP].applied, c->won.origin) < c->won.number)
+        version_vector_get(&s->groups[AUTH_GROUP].applied, c->won.origin) < c->won.number)
         return false;
     const struct region_retired_writer *end =
         region_find_retired_writer_id(state_table(s), AUTH_GROUP, c->won.origin);

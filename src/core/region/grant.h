@@ -25,7 +25,7 @@ enum {
 
 /* False if this kind of key never holds anything revocable, such as a role membership, a password
  * or a version of a secret. */
-bool region_key_can_hold_grants(uint8_t space, struct span key);
+bool region_key_can_hold_access_grants(uint8_t space, struct span key);
 /* True for users, roles, service accounts and the records of Vault auth methods. */
 bool region_key_is_user_role_or_account(uint8_t space, struct span key);
 uint64_t grant_id_for_role(struct span role); /* Returns the grant id for membership in the role. */
@@ -33,19 +33,19 @@ uint64_t grant_id_for_role(struct span role); /* Returns the grant id for member
  * Removing a secret revokes its versions and its settings in all regions, by their ids. This id is
  * a hash of the settings, so they survive if another region changed them concurrently during a
  * split brain. */
-uint64_t grant_id_for_secret_settings(const struct region_entry *e, struct arena *arena);
+uint64_t grant_id_from_hash_of_secret_settings(const struct region_entry *e, struct arena *arena);
 
-bool region_entry_has_grant(const struct region_entry *e, uint64_t grant_id,
-                            bool track_soft_deletes, struct alloc *alloc);
+bool region_entry_contains_access_grant(const struct region_entry *e, uint64_t grant_id,
+                                        bool track_soft_deletes, struct alloc *alloc);
 /* true if e has any grant */
 bool region_entry_grants_any_access(const struct region_entry *e, struct arena *arena);
 
 /* Reports each grant that a write has revoked or added. `replacement` is the new hash if the grant
  * is a revoked password. */
 typedef void grant_change(void *context, uint64_t id, bool revoked, struct span replacement);
-void grants_for_each_change(const struct region_entry *before, const struct region_entry *after,
-                            bool track_soft_deletes, struct arena *arena, grant_change *changed,
-                            void *context);
+void grants_for_each_added_or_revoked(const struct region_entry *before,
+                                      const struct region_entry *after, bool track_soft_deletes,
+                                      struct arena *arena, grant_change *changed, void *context);
 
 /* Removes revoked access from `e`, such as a user's role or a role's permission. Returns true if
  * `e` changed. The map `revoked` is keyed by grant id, and each value points to a span. For a
@@ -60,6 +60,6 @@ void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena
 
 /* True if the secret `kept` has the same settings as `loser`, and has every version of `loser` in
  * the same state. */
-bool secret_entry_is_superset_of_conflict_loser(const struct region_entry *kept,
+bool secret_includes_everything_in_losing_write(const struct region_entry *kept,
                                                 const struct region_entry *loser,
                                                 struct arena *arena);

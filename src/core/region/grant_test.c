@@ -39,7 +39,7 @@ static bool merges(struct span key, const char *before, const char *after, const
     jsonr_use(&heap);
     arena_open(&arena, &heap);
     map_open(&r.ids, &heap);
-    grants_for_each_change(&was, &is, false, &arena, collect, &r);
+    grants_for_each_added_or_revoked(&was, &is, false, &arena, collect, &r);
     grants_remove_revoked_from_entry(&e, &r.ids, false, &arena);
     bool same =
         wanted ? e.there == THERE_VALUE && span_is(e.value, wanted) : e.there != THERE_VALUE;

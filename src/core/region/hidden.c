@@ -31,7 +31,8 @@ static void store(struct region_state *s, uint32_t group, const struct region_en
                                  .key = hider->key,
                                  .value = encoded };
     if (encoded.len)
-        non_kv_item_add(s, group, &item, region_entry_make_kv_stamp(s, group, hider));
+        non_kv_item_add(s, group, &item,
+                        region_entry_pack_timestamp_and_record_id(s, group, hider));
 }
 
 static struct span encode(struct region_state *s, const struct region_entry *e)
@@ -41,11 +42,11 @@ static struct span encode(struct region_state *s, const struct region_entry *e)
     return buf_all(&s->scratch);
 }
 
-void anti_entropy_undo_log_add_entry(struct region_state *s, uint32_t group,
-                                     const struct region_entry *local,
-                                     const struct region_entry *remote)
+void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_t group,
+                                                 const struct region_entry *local,
+                                                 const struct region_entry *remote)
 {
-    const struct region_vector *applied = &s->groups[group].applied;
+    const struct version_vector *applied = &s->groups[group].applied;
     if (!s->recovery_rules || !remote->there || entry_is_in_vector(remote, applied))
         return;
     bool certain = entry_is_valid(local) && entry_is_in_vector(local, applied);
@@ -56,14 +57,14 @@ static void store_if_newer(struct region_state *s, uint32_t group, const struct 
                            const struct region_entry *loser)
 {
     struct region_entry kept;
-    if (!region_find_saved_overwritten_entry(s, here, &kept) ||
+    if (!region_find_backup_of_overwritten_entry(s, here, &kept) ||
         region_entry_compare_write_order(s, loser, &kept) > 0)
         store(s, group, here, encode(s, loser));
 }
 
-void anti_entropy_undo_log_add_losing_write(struct region_state *s, uint32_t group,
-                                            const struct region_entry *local,
-                                            const struct region_entry *loser)
+void anti_entropy_back_up_write_that_lost_conflict(struct region_state *s, uint32_t group,
+                                                   const struct region_entry *local,
+                                                   const struct region_entry *loser)
 {
     if (s->recovery_rules && !entry_is_in_vector(local, &s->groups[group].applied))
         store_if_newer(s, group, local, loser);
@@ -82,16 +83,18 @@ void clock_correction_save_losing_write_if_needed(struct region_state *s, uint32
                                                   const struct region_entry *loser)
 {
     if (region_entry_is_unacked_local_write(s, group, local) &&
-        region_count_home_moves_before_entry(s, loser) ==
-            region_count_home_moves_before_entry(s, local))
+        region_get_home_region_generation_of_entry(s, loser) ==
+            region_get_home_region_generation_of_entry(s, local))
         store_if_newer(s, group, local, loser);
 }
 
-bool region_find_saved_overwritten_entry(const struct region_state *s,
-                                         const struct region_entry *local, struct region_entry *out)
+bool region_find_backup_of_overwritten_entry(const struct region_state *s,
+                                             const struct region_entry *local,
+                                             struct region_entry *out)
 {
     struct decoder in = { .rest = hidden_by(s, local) };
     region_entry_decode(&in, out);
     return decoder_consumed_all_input(&in) &&
-           entry_is_in_vector(out, region_applied_version_vector(s, region_entry_group_id(s, out)));
+           entry_is_in_vector(
+               out, region_applied_version_vector(s, region_entry_replication_group_id(s, out)));
 }

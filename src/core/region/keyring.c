@@ -56,7 +56,7 @@ static bool has_deleted_version(struct region_state *s, struct span ring_key, st
     struct entry_list markers =
         entries_below(s, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &s->out));
     for (size_t i = 0; !found && i < markers.entries.n; i++)
-        found = keyring_deletion_marker_lists_any_key(markers.entries.items[i].value, &keys);
+        found = keyring_tombstone_covers_any_key_version(markers.entries.items[i].value, &keys);
     VEC_CLOSE(&markers.entries, s->alloc);
     return found;
 }
@@ -67,7 +67,7 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
     struct secret_keys keys;
     if (store_key_holds_archived_transit_key(archived->key) &&
         secret_keys_read(archived->value, &s->out, &keys) == ERR_OK &&
-        keyring_deletion_marker_lists_any_key(marker->value, &keys))
+        keyring_tombstone_covers_any_key_version(marker->value, &keys))
         conflict_add(s, AUTH_GROUP, archived, marker, "revoked");
 }
 
@@ -75,14 +75,14 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
  * unusable. This function saves such copies as a conflict. `key` is the store key of either the
  * archived copy or the marker. A marker's store key consists of KEYRING_DELETED, the transit key's
  * name, two slashes and a hash. */
-void keyring_add_conflict_if_archive_deleted(struct region_state *s, struct span key)
+void keyring_save_deleted_archived_key_as_conflict(struct region_state *s, struct span key)
 {
     enum { HASH_DIGITS = 16 };
     const size_t skip = strlen(KEYRING_DELETED);
     bool is_marker = span_starts(key, SPAN(KEYRING_DELETED)) && key.len > skip + HASH_DIGITS;
     if (!s->rejoin_rules || !(is_marker || store_key_holds_archived_transit_key(key)))
         return;
-    struct region_entry e = region_entry_find(s, REGION_KEY, key);
+    struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, key);
     struct span prefix =
         is_marker
             ? ARENA_JOIN(&s->out, SPAN(KEYRING_KEPT),
@@ -97,12 +97,12 @@ void keyring_add_conflict_if_archive_deleted(struct region_state *s, struct span
     VEC_CLOSE(&others.entries, s->alloc);
 }
 
-void keyring_add_conflicts_for_deleted_archives(struct region_state *s)
+void keyring_save_deleted_archived_keys_as_conflicts(struct region_state *s)
 {
     struct entry_list all = entries_below(s, SPAN(KEYRING_KEPT));
     for (size_t i = 0; i < all.entries.n; i++)
         if (!entry_is_in_vector(&all.entries.items[i], &s->groups[AUTH_GROUP].applied))
-            keyring_add_conflict_if_archive_deleted(s, all.entries.items[i].key);
+            keyring_save_deleted_archived_key_as_conflict(s, all.entries.items[i].key);
     VEC_CLOSE(&all.entries, s->alloc);
 }
 
@@ -123,7 +123,7 @@ bool keyring_preserve_keys_of_losing_write(struct region_state *s, const struct 
         if (store_key_holds_archived_transit_key(loser->key) &&
             has_deleted_version(s, keyring_archive_path_to_transit_key_path(loser->key, &s->out),
                                 loser->value))
-            conflict_add(s, region_entry_group_id(s, loser), loser, winner, "revoked");
+            conflict_add(s, region_entry_replication_group_id(s, loser), loser, winner, "revoked");
         else
             keep(s, again, winner);
         return true;
@@ -179,16 +179,17 @@ static bool destroys_versions(struct region_state *s, struct span before, struct
  *
  * Archived copies of the key are saved in the same way when they are deleted. Each gets a separate
  * conflict, because each has its own settings. */
-void keyring_save_destroyed_keys_as_conflict(struct region_state *s,
-                                             const struct region_entry *local,
-                                             const struct region_entry *incoming)
+void keyring_back_up_keys_destroyed_in_split_brain(struct region_state *s,
+                                                   const struct region_entry *local,
+                                                   const struct region_entry *incoming)
 {
     if (keyring_entry_holds_archived_transit_keys(s, local) && !local->fate &&
         incoming->there != THERE_VALUE) {
         struct region_entry ring = { .key = keyring_archive_path_to_transit_key_path(local->key,
                                                                                      &s->out) };
         if (region_write_may_be_split_brain(s, &ring))
-            conflict_add(s, region_entry_group_id(s, local), local, incoming, "revoked");
+            conflict_add(s, region_entry_replication_group_id(s, local), local, incoming,
+                         "revoked");
     }
     if (s->failover_rules && local->space == REGION_KEY && local->there == THERE_VALUE &&
         !local->fate && store_key_holds_vault_transit_key(local->key) &&

@@ -17,20 +17,20 @@ void region_encode_group_replication_positions(const struct region_state *s, uin
     const struct group *g = &s->groups[group];
     buf_varint(out, state_table(s)->epoch);
     buf_u64(out, s->last_hlc);
-    region_vector_encode(&g->applied, out);
-    region_vector_encode(&g->stable, out);
+    version_vector_encode(&g->applied, out);
+    version_vector_encode(&g->stable, out);
     buf_varint(out, g->rows.n);
     for (size_t i = 0; i < g->rows.n; i++) {
         const struct writer_state *row = &s->rows.items[g->rows.items[i]];
-        bool ahead = row->ahead.number > region_vector_get(&g->applied, row->origin);
+        bool ahead = row->ahead.number > version_vector_get(&g->applied, row->origin);
         buf_u64(out, row->origin);
         buf_u64(out, row->chain);
         buf_varint(out, ahead ? row->ahead.number : 0);
         if (ahead)
             buf_u64(out, row->ahead.chain);
-        region_vector_encode(whole ? &row->seen : &(struct region_vector){ 0 }, out);
+        version_vector_encode(whole ? &row->seen : &(struct version_vector){ 0 }, out);
     }
-    region_encode_prefix_homes(s->table, whole ? group : UINT32_MAX, out);
+    region_encode_home_region_assignments(s->table, whole ? group : UINT32_MAX, out);
 }
 
 bool replication_positions_decode(struct span bytes, struct arena *arena,
@@ -40,25 +40,25 @@ bool replication_positions_decode(struct span bytes, struct arena *arena,
     struct decoder in = { bytes, arena, false };
     *out = (struct replication_positions){ .epoch = decoder_read_varint(&in) };
     out->last_hlc = decoder_read_u64(&in);
-    region_vector_read_from_decoder(&in, &out->applied);
-    region_vector_read_from_decoder(&in, &out->stable);
+    version_vector_read_from_decoder(&in, &out->applied);
+    version_vector_read_from_decoder(&in, &out->stable);
     out->n = decoder_read_item_count(&in, REGION_VECTOR_MAX, HEAD_MIN);
     out->items = ARENA_ARRAY(arena, struct head, out->n);
     for (struct head *h = out->items; h < out->items + out->n; h++) {
         h->origin = decoder_read_u64(&in);
-        h->applied = (struct history_position){ region_vector_get(&out->applied, h->origin),
+        h->applied = (struct history_position){ version_vector_get(&out->applied, h->origin),
                                                 decoder_read_u64(&in) };
         h->ahead.number = decoder_read_varint(&in);
         if (h->ahead.number)
             h->ahead.chain = decoder_read_u64(&in);
         else
             h->ahead = h->applied;
-        region_vector_read_from_decoder(&in, &h->seen);
+        version_vector_read_from_decoder(&in, &h->seen);
         in.bad =
             in.bad || h->ahead.number < h->applied.number || h->ahead.number >> (NUMBER_BITS - 1);
     }
     out->homes = in.rest;
-    region_decode_and_merge_prefix_homes(NULL, &in);
+    region_decode_and_merge_home_region_assignments(NULL, &in);
     return decoder_consumed_all_input(&in);
 }
 
@@ -71,7 +71,7 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
     if (heads->epoch != state_table(s)->epoch || s->table->renewing)
         return false;
     for (const struct head *h = heads->items; h < heads->items + heads->n; h++)
-        if (h->ahead.number > region_vector_get(&s->groups[group].applied, h->origin) &&
+        if (h->ahead.number > version_vector_get(&s->groups[group].applied, h->origin) &&
             (h->origin == s->table->origin ||
              !regions_may_accept_replication_record(s->table, group, h->origin, h->ahead.number)))
             return false;
@@ -83,12 +83,12 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
 /* True if, in one of this region's replication groups, anti-entropy is still copying data from
  * another region, or keys still hold writes that replication has discarded. Writes may then have to
  * be undone, which needs the keys' old versions in the store
- * (anti_entropy_find_entry_to_restore). */
+ * (anti_entropy_find_value_before_discarded_write). */
 static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         const struct group *g = &s->groups[group];
-        if ((g->comparison || g->voids || region_has_partial_anti_entropy_data(s, group)) &&
+        if ((g->comparison || g->voids || region_has_data_from_unfinished_anti_entropy(s, group)) &&
             region_self_is_in_replication_group(s, group))
             return true;
     }
@@ -127,17 +127,18 @@ enum err anti_entropy_begin_merge(struct region_state *s, const struct region_co
         return ERR_OK;
     g->comparison = c->chain;
     buf_span(&g->heads, c->bytes);
-    region_vector_copy(&g->theirs, s->alloc, &heads.applied);
+    version_vector_copy(&g->theirs, s->alloc, &heads.applied);
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         if (!h->ahead.number)
             continue;
-        uint32_t index = region_find_or_add_writer_state(s, c->group, h->origin);
+        uint32_t index = region_find_or_add_writer_replication_state(s, c->group, h->origin);
         if (h->ahead.number > s->rows.items[index].ahead.number)
             s->rows.items[index].ahead = h->ahead;
     }
     if (heads.last_hlc > s->last_hlc)
         s->last_hlc = heads.last_hlc;
-    region_decode_and_merge_prefix_homes(s->table, &(struct decoder){ .rest = heads.homes });
+    region_decode_and_merge_home_region_assignments(s->table,
+                                                    &(struct decoder){ .rest = heads.homes });
     return ERR_OK;
 }
 
@@ -151,14 +152,14 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
         !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     if (c->group == AUTH_GROUP)
-        keyring_add_conflicts_for_deleted_archives(s);
+        keyring_save_deleted_archived_keys_as_conflicts(s);
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
-        struct writer_state *row = region_find_writer_state(s, c->group, h->origin);
-        if (!row || h->applied.number < region_vector_get(&g->applied, h->origin))
+        struct writer_state *row = region_find_writer_replication_state(s, c->group, h->origin);
+        if (!row || h->applied.number < version_vector_get(&g->applied, h->origin))
             continue;
-        region_vector_set(&g->applied, s->alloc, h->origin, h->applied.number);
+        version_vector_set(&g->applied, s->alloc, h->origin, h->applied.number);
         row->chain = h->applied.chain;
-        region_vector_copy(&row->seen, s->alloc, &h->seen);
+        version_vector_copy(&row->seen, s->alloc, &h->seen);
     }
     /* Take over the source's stable vector (the records that all regions have). The source has
      * already dropped the tombstones of those records, so the data that we copied lacks them
@@ -176,8 +177,8 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
 /* True if anti-entropy must replace our entry `local` with the source region's entry. That is the
  * case if `local` was discarded after a fork, or was written as a local key before this region knew
  * that its prefix is shared. */
-bool anti_entropy_must_discard_entry(const struct region_state *s, uint32_t group,
-                                     const struct region_entry *local)
+bool anti_entropy_must_replace_local_entry(const struct region_state *s, uint32_t group,
+                                           const struct region_entry *local)
 {
     if (local->fate != FATE_UNSTAMPED)
         return local->fate != FATE_VALID;
@@ -210,15 +211,15 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
  *
  * An older deletion in the history is assumed to be still valid, because the history does not say
  * which replicated transaction it came from. */
-bool anti_entropy_find_entry_to_restore(const struct region_state *s,
-                                        const struct region_entry *discarded_write,
-                                        struct region_entry *overwritten_out)
+bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
+                                                    const struct region_entry *discarded_write,
+                                                    struct region_entry *overwritten_out)
 {
     const struct kv_version *v;
     if (discarded_write->fate != FATE_REVIEW ||
         writer_ids_are_of_same_region(discarded_write->origin, s->table->origin))
         return false;
-    if (region_find_saved_overwritten_entry(s, discarded_write, overwritten_out))
+    if (region_find_backup_of_overwritten_entry(s, discarded_write, overwritten_out))
         return true;
     if (discarded_write->space != REGION_KEY || !kv_versions(s->kv, discarded_write->key, 0, &v, 1))
         return false;
@@ -234,28 +235,29 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
     /* Record no conflict if our entry `here` was replicated before the prefix's sharing rule last
      * changed. All regions had that entry at the time of the change, so the other region's entry
      * `theirs` is the same or newer. */
-    bool superseded = theirs->there && region_entry_was_replicated_under_old_rule(s, here);
-    anti_entropy_undo_log_add_entry(s, group, here, theirs);
-    region_entry_store(s, group, theirs);
+    bool superseded = theirs->there && region_entry_replicated_before_sharing_change(s, here);
+    anti_entropy_back_up_entry_before_overwrite(s, group, here, theirs);
+    region_store_replicated_entry(s, group, theirs);
     if (conflict ||
         (s->table->restore_rules && region_resent_entry_is_older_than_local(s, theirs, here)) ||
-        (here->fate > FATE_DROP && !superseded && anti_entropy_must_discard_entry(s, group, here)))
+        (here->fate > FATE_DROP && !superseded &&
+         anti_entropy_must_replace_local_entry(s, group, here)))
         conflict_add(s, group, here, theirs, NULL);
     else
-        keyring_save_destroyed_keys_as_conflict(s, here, theirs);
+        keyring_back_up_keys_destroyed_in_split_brain(s, here, theirs);
 }
 
 static void merge(struct region_state *s, uint32_t group, const struct region_entry *theirs,
                   bool never_had)
 {
     const struct group *g = &s->groups[group];
-    struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
+    struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
     bool known_here = entry_is_in_vector(theirs, &g->applied);
     bool known_there = entry_is_in_vector(&here, &g->theirs);
     if (denylist_local_entry_is_stricter(s, &here, theirs))
         return;
     if (!theirs->there) {
-        if (here.fate ? anti_entropy_must_discard_entry(s, group, &here)
+        if (here.fate ? anti_entropy_must_replace_local_entry(s, group, &here)
                       : here.there == THERE_VALUE && known_there)
             replace(s, group, &here, theirs, never_had);
     } else if (here.fate) {
@@ -266,9 +268,9 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
          * normally stays deleted. But if we have discarded writes because a region's history
          * diverged (`gave_up`), the deletion may be one of them, so store the write again. */
         bool gave_up =
-            g->voids && !theirs->past && region_vector_dominates(&g->theirs, &g->applied);
+            g->voids && !theirs->past && version_vector_dominates(&g->theirs, &g->applied);
         if (!known_here || gave_up)
-            region_entry_store(s, group, theirs);
+            region_store_replicated_entry(s, group, theirs);
     } else {
         int order = region_entry_compare_write_order(s, theirs, &here);
         if (order > 0) {
@@ -285,12 +287,12 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
 static bool replace_outdated(struct region_state *s, uint32_t group,
                              const struct region_entry *theirs)
 {
-    struct region_entry here = region_entry_find(s, theirs->space, theirs->key);
+    struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
     if (!(region_key_existed_before_prefix_was_shared(s, &here) ||
-          region_entry_was_resent_after_rule_change(s, &here)) ||
-        !anti_entropy_must_discard_entry(s, group, &here))
+          region_entry_was_resent_after_sharing_change(s, &here)) ||
+        !anti_entropy_must_replace_local_entry(s, group, &here))
         return false;
-    region_entry_store(s, group, theirs);
+    region_store_replicated_entry(s, group, theirs);
     return true;
 }
 
@@ -301,8 +303,8 @@ static bool read_entry(const struct region_state *s, const struct region_command
     region_entry_decode(&in, e);
     return decoder_consumed_all_input(&in) &&
            (entry_is_conflict(e) ||
-            (region_entry_group_id(s, e) == c->group &&
-             (!e->there || region_find_writer_state(s, c->group, e->origin))));
+            (region_entry_replication_group_id(s, e) == c->group &&
+             (!e->there || region_find_writer_replication_state(s, c->group, e->origin))));
 }
 
 enum err anti_entropy_merge_entry(struct region_state *s, const struct region_command *c)
@@ -337,9 +339,10 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
 bool anti_entropy_entry_needs_repair(const struct region_state *s,
                                      const struct region_entry *remote)
 {
-    struct region_entry here = region_entry_find(s, remote->space, remote->key);
-    if (!remote->there || !entry_is_in_vector(remote, region_applied_version_vector(
-                                                          s, region_entry_group_id(s, remote))))
+    struct region_entry here = region_find_replicated_entry_by_key(s, remote->space, remote->key);
+    if (!remote->there ||
+        !entry_is_in_vector(
+            remote, region_applied_version_vector(s, region_entry_replication_group_id(s, remote))))
         return false;
     if (!entry_is_valid(&here))
         return remote->there == THERE_VALUE;
@@ -363,10 +366,10 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
         return ERR_CORRUPT;
     if (!anti_entropy_entry_needs_repair(s, &theirs))
         return ERR_OK;
-    struct region_entry here = region_entry_find(s, theirs.space, theirs.key);
-    region_entry_store(s, c->group, &theirs);
+    struct region_entry here = region_find_replicated_entry_by_key(s, theirs.space, theirs.key);
+    region_store_replicated_entry(s, c->group, &theirs);
     if (here.there)
         conflict_add(s, c->group, &here, &theirs, "repair");
-    s->counts.repaired += !revocation_marker_is_for_regranted_access(&theirs);
+    s->counts.repaired += !revocation_entry_records_regranted_access(&theirs);
     return ERR_OK;
 }

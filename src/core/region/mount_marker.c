@@ -20,9 +20,8 @@ static bool contains(struct span text, struct span part)
     return text.len && memmem(text.data, text.len, part.data, part.len);
 }
 
-struct span mount_build_key_for_revocation_markers(const struct region_state *s,
-                                                   const struct region_entry *e,
-                                                   struct arena *arena)
+struct span mount_build_revocation_key_from_uuid(const struct region_state *s,
+                                                 const struct region_entry *e, struct arena *arena)
 {
     if (!s->era_rules || e->space != REGION_KEY || !span_starts(e->key, SPAN(MOUNT_RECORDS)))
         return SPAN_NONE;
@@ -51,8 +50,9 @@ static bool visit_record(void *context, struct span key, const struct kv_version
     return true;
 }
 
-void mount_list_keys_for_revocation_marker(const struct region_state *s, struct span marker_key,
-                                           struct arena *arena, struct revocation_children *out)
+void mount_list_records_matching_revocation_key(const struct region_state *s,
+                                                struct span marker_key, struct arena *arena,
+                                                struct revocation_children *out)
 {
     struct search x = { span_from(marker_key, strlen(MOUNT_MARKERS)), arena, out };
     kv_scan(s->kv, SPAN(MOUNT_RECORDS), 0, visit_record, &x);
@@ -70,7 +70,7 @@ struct region_entry mount_get_default_auth_method_record(const struct region_sta
         struct mount_table mounts = mount_table_read_stored_mounts(s->kv, arena);
         struct region_entry e = { .key = arena_format_span(arena, MOUNT_RECORDS "%s/", path),
                                   .there = THERE_VALUE };
-        if (region_entry_find(s, REGION_KEY, e.key).there ||
+        if (region_find_replicated_entry_by_key(s, REGION_KEY, e.key).there ||
             mount_find_overlapping_path(&mounts, path) ||
             mount_table_overrides_built_in_mount(&mounts, s->kv, path, store, arena))
             break;

@@ -17,7 +17,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
                       struct history_position to, enum fate fate)
 {
     struct group *g = &s->groups[group];
-    uint32_t old = region_find_or_add_writer_state(s, group, origin);
+    uint32_t old = region_find_or_add_writer_replication_state(s, group, origin);
     size_t kept = 0;
     for (struct writer_state *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->group == group && row->origin == origin && (!row->fate || row->cut > to.number)) {
@@ -28,15 +28,15 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
         if (g->rows.items[i] != old)
             g->rows.items[kept++] = g->rows.items[i];
     g->rows.n = kept;
-    uint32_t index = region_find_or_add_writer_state(s, group, origin);
+    uint32_t index = region_find_or_add_writer_replication_state(s, group, origin);
     uint64_t forgotten = s->rows.items[old].forgotten;
     s->rows.items[index].chain = to.chain;
     s->rows.items[index].forgotten = forgotten < to.number ? forgotten : to.number;
-    region_vector_close(&s->rows.items[old].seen, s->alloc);
-    region_drop_chain_hashes_up_to(s, &s->rows.items[old], UINT64_MAX);
-    region_vector_set(&g->applied, s->alloc, origin, to.number);
-    if (region_vector_get(&g->stable, origin) > to.number)
-        region_vector_set(&g->stable, s->alloc, origin, to.number);
+    version_vector_close(&s->rows.items[old].seen, s->alloc);
+    region_drop_log_checksums_up_to_record(s, &s->rows.items[old], UINT64_MAX);
+    version_vector_set(&g->applied, s->alloc, origin, to.number);
+    if (version_vector_get(&g->stable, origin) > to.number)
+        version_vector_set(&g->stable, s->alloc, origin, to.number);
     region_undo_home_moves_after_record(s->table, group, origin, to.number);
     region_table_mark_group_needs_catch_up(s->table, group);
     anti_entropy_abort_merge(s, group);
@@ -61,7 +61,7 @@ static bool wrote_unaware(const struct region_state *s, const struct region_reti
 static void rewind_own_if_rolled_back(struct region_state *s, const struct region_retired_writer *e,
                                       uint64_t applied, struct state_before_table_change before)
 {
-    struct history_position stable = { region_vector_get(&s->groups[e->group].stable, e->origin),
+    struct history_position stable = { version_vector_get(&s->groups[e->group].stable, e->origin),
                                        0 };
     bool suspect = s->recovery_rules
                        ? wrote_unaware(s, e, before)
@@ -84,7 +84,7 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
 static void rewind_to_fork(struct region_state *s, const struct region_retired_writer *e,
                            struct state_before_table_change before)
 {
-    struct history_position stable = { region_vector_get(&s->groups[e->group].stable, e->origin),
+    struct history_position stable = { version_vector_get(&s->groups[e->group].stable, e->origin),
                                        0 };
     struct history_position common = { e->common, e->common_chain };
     enum fate fate = FATE_REVIEW;
@@ -103,7 +103,7 @@ static void rewind_to_fork(struct region_state *s, const struct region_retired_w
 static void rewind_to_end(struct region_state *s, const struct region_retired_writer *e,
                           bool unverified)
 {
-    struct history_position stable = { region_vector_get(&s->groups[e->group].stable, e->origin),
+    struct history_position stable = { version_vector_get(&s->groups[e->group].stable, e->origin),
                                        0 };
     struct history_position end = { e->last, e->chain };
     rewind_to(s, e->group, e->origin, unverified && stable.number < e->last ? stable : end,
@@ -115,7 +115,7 @@ static bool ends_differently(const struct region_state *s, const struct region_r
 {
     return s->recovery_rules && at.number == e->last && at.chain && e->chain &&
            at.chain != e->chain &&
-           region_vector_get(&s->groups[e->group].stable, e->origin) < e->last;
+           version_vector_get(&s->groups[e->group].stable, e->origin) < e->last;
 }
 
 static void reconcile_row_with_table(struct region_state *s, struct writer_state row,
@@ -123,7 +123,7 @@ static void reconcile_row_with_table(struct region_state *s, struct writer_state
 {
     const struct region_table *t = state_table(s);
     const struct region_retired_writer *e = region_find_retired_writer_id(t, row.group, row.origin);
-    struct history_position at = { region_vector_get(&s->groups[row.group].applied, row.origin),
+    struct history_position at = { version_vector_get(&s->groups[row.group].applied, row.origin),
                                    row.chain };
     int self = region_find_index_by_name(t, regions_local_name(s->table));
     bool ahead = row.ahead.number > at.number;
@@ -145,8 +145,8 @@ static void reconcile_row_with_table(struct region_state *s, struct writer_state
         rewind_own_if_rolled_back(s, e, at.number, before);
 }
 
-void region_update_streams_on_table_change(struct region_state *s,
-                                           struct state_before_table_change before)
+void region_reconfigure_replication_for_new_table(struct region_state *s,
+                                                  struct state_before_table_change before)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         anti_entropy_abort_merge(s, group);
@@ -171,28 +171,28 @@ void region_pause_or_rewind_on_diverged_history(struct region_state *s,
                                                 const struct region_command *c, int64_t now_ms)
 {
     const struct group *g = &s->groups[c->group];
-    uint64_t applied = region_vector_get(&g->applied, c->origin);
+    uint64_t applied = version_vector_get(&g->applied, c->origin);
     if (c->origin == s->table->origin) {
         /* Another region has replication records that we wrote, but ours differ (c->flag) or are
          * missing. Our disk must have been rolled back, so stop writing. Check again that they are
          * missing: our leader may simply not have applied them yet when it proposed this
          * command. */
         if (!s->table->renewing && (c->flag || c->number > applied))
-            region_table_pause_shared_writes(s->table, REGION_END_FORKED, now_ms);
+            region_pause_writes_to_replicated_keys(s->table, REGION_END_FORKED, now_ms);
         return;
     }
     /* c->origin is an id under which some region wrote in the past. Our copies of its replication
      * records differ from those that the regions agreed to keep, and nobody noticed when the id was
      * replaced. Discard all of our copies. */
     if (region_find_retired_writer_id(state_table(s), c->group, c->origin) &&
-        c->chain == region_get_applied_chain_hash(s, c->group, c->origin) &&
+        c->chain == region_get_checksum_of_applied_log(s, c->group, c->origin) &&
         s->rows.n < ROWS_MAX / 2)
         rewind_to(s, c->group, c->origin, (struct history_position){ 0 }, FATE_REVIEW);
 }
 
 /* ---- the new origin ---- */
 
-void region_encode_final_positions_of_old_writer(
+void region_encode_log_ends_of_retired_writer_id(
     const struct region_state *s, const struct writer_final_position *last_record_by_group,
     struct buf *out)
 {
@@ -233,7 +233,7 @@ static void review_uncertain_records(struct region_state *s, uint64_t origin,
 {
     for (struct writer_state *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->origin == origin && row->fate == FATE_REISSUE && endings[row->group].uncertain) {
-            region_vector_set(&row->seen, s->alloc, origin, endings[row->group].uncertain);
+            version_vector_set(&row->seen, s->alloc, origin, endings[row->group].uncertain);
             s->groups[row->group].voids = true;
         }
 }
@@ -258,7 +258,7 @@ static struct first_record first_record(struct region_state *s, uint32_t group,
     for (size_t i = 0; i < r->turns.n; i++) {
         const struct home_generation *t = &r->turns.items[i];
         if (t->origin == r->origin &&
-            region_prefix_home_is_in_group(r, &r->homes.items[t->home], group))
+            region_prefix_is_in_replication_group(r, &r->homes.items[t->home], group))
             held[n++] = (struct region_held){ home_prefix(&r->homes.items[t->home]), t->turn };
     }
     out.ops[0] = (struct region_op){ .kind = REGION_OP_ORIGIN,
@@ -267,7 +267,7 @@ static struct first_record first_record(struct region_state *s, uint32_t group,
     for (size_t i = 0; i < r->homes.n && out.n < REGION_OPS_MAX; i++) {
         const struct prefix_home *h = &r->homes.items[i];
         if (h->mark.origin != r->origin || h->mark.number <= end->common.number ||
-            !region_prefix_home_is_in_group(r, h, group))
+            !region_prefix_is_in_replication_group(r, h, group))
             continue;
         buf_reset(&s->scratch);
         buf_sized(&s->scratch, home_prefix(h));
@@ -293,7 +293,7 @@ enum err region_switch_to_new_writer_id(struct region_state *s, const struct reg
             first[group] = first_record(s, group, &endings[group], arena);
     uint64_t retired = s->table->origin;
     region_activate_new_writer_id(s->table, endings, arena);
-    region_update_streams_on_table_change(s, (struct state_before_table_change){ 0 });
+    region_reconfigure_replication_for_new_table(s, (struct state_before_table_change){ 0 });
     review_uncertain_records(s, retired, endings);
     s->clock_ms = now_ms;
     if (s->table->renewing == REGION_END_RESTAMPED) {
@@ -318,7 +318,7 @@ enum err region_switch_to_new_writer_id(struct region_state *s, const struct reg
     return ERR_OK;
 }
 
-void region_resume_shared_writes(struct region_state *s)
+void region_resume_writes_to_replicated_keys(struct region_state *s)
 {
     for (size_t i = 0; i < s->rows.n; i++)
         if (s->rows.items[i].fate == FATE_REISSUE)
@@ -365,7 +365,8 @@ bool region_has_replicated_data(const struct region_state *s)
 
 /* Deletes shared keys locally, without writing replication records. Users and roles are kept so
  * that operators can still log in. Conflicts are kept because this may be their only copy. */
-void region_purge_shared_keys(struct region_state *s, int64_t now_ms, struct arena *arena)
+void region_delete_local_copy_of_replicated_keys(struct region_state *s, int64_t now_ms,
+                                                 struct arena *arena)
 {
     const struct region_table *t = state_table(s);
     struct purge p = { .keys = ARENA_ARRAY(arena, struct span, PURGE_MAX),
@@ -377,7 +378,8 @@ void region_purge_shared_keys(struct region_state *s, int64_t now_ms, struct are
         s->groups[t->rules[i].group].voids = true;
     }
     for (size_t i = 0; i < p.n; i++)
-        region_entry_store(s, 0, &(struct region_entry){ .key = p.keys[i], .time_ms = now_ms });
+        region_store_replicated_entry(
+            s, 0, &(struct region_entry){ .key = p.keys[i], .time_ms = now_ms });
     if (p.n == PURGE_MAX)
         return;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {

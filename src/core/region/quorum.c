@@ -67,12 +67,12 @@ static bool head_read(struct decoder *in, uint64_t *origin, struct history_posit
 
 static void write_own_heads(const struct region_state *s, uint32_t group, struct buf *out)
 {
-    const struct region_vector *v = region_applied_version_vector(s, group);
+    const struct version_vector *v = region_applied_version_vector(s, group);
     for (const struct region_record_id *d = v->items; d < v->items + v->n; d++)
-        head_write(
-            out, d->origin,
-            (struct history_position){
-                .number = d->number, .chain = region_get_applied_chain_hash(s, group, d->origin) });
+        head_write(out, d->origin,
+                   (struct history_position){
+                       .number = d->number,
+                       .chain = region_get_checksum_of_applied_log(s, group, d->origin) });
 }
 
 static bool has_heads(const struct region_sync *y, uint32_t group, struct span heads)
@@ -80,9 +80,9 @@ static bool has_heads(const struct region_sync *y, uint32_t group, struct span h
     struct decoder in = { .rest = heads };
     struct history_position tail;
     for (uint64_t origin; head_read(&in, &origin, &tail);)
-        if (region_vector_get(region_applied_version_vector(*y->state, group), origin) <
+        if (version_vector_get(region_applied_version_vector(*y->state, group), origin) <
                 tail.number ||
-            sync_chain_hash_differs_from_local(y, group, origin, tail))
+            sync_peer_log_checksum_differs_from_local(y, group, origin, tail))
             return false;
     return !in.bad;
 }
@@ -133,11 +133,10 @@ static void begin_round(struct global_quorum_state *q, enum phase phase, int64_t
     q->deadline_ms = now_ms + REGION_QUORUM_MS;
 }
 
-struct global_quorum_state *region_global_quorum_open(struct region_sync *sync,
-                                                      const struct region_voters *voters,
-                                                      uint32_t group,
-                                                      struct global_quorum_requirement requirement,
-                                                      const uint8_t *request, int64_t now_ms)
+struct global_quorum_state *
+region_global_quorum_request_open(struct region_sync *sync, const struct region_voters *voters,
+                                  uint32_t group, struct global_quorum_requirement requirement,
+                                  const uint8_t *request, int64_t now_ms)
 {
     struct global_quorum_state *q = mem_alloc(sync->alloc, sizeof(*q));
     *q = (struct global_quorum_state){
@@ -152,7 +151,7 @@ struct global_quorum_state *region_global_quorum_open(struct region_sync *sync,
     return q;
 }
 
-void region_global_quorum_close(struct global_quorum_state *q)
+void region_global_quorum_request_close(struct global_quorum_state *q)
 {
     arena_close(&q->arena);
     mem_free(q->y->alloc, q, sizeof(*q));
@@ -251,12 +250,13 @@ static struct tally tally(struct global_quorum_state *q, int64_t now_ms)
  * prefix. A region without that record may still accept or confirm writes from the old home
  * region. */
 static bool lacks_takeover(const struct region_state *s, uint32_t group,
-                           const struct region_vector *v)
+                           const struct version_vector *v)
 {
     const struct regions *r = s->table;
     for (const struct prefix_home *h = r->homes.items; h < r->homes.items + r->homes.n; h++)
-        if (h->turn && h->mark.origin == r->origin && region_prefix_home_is_in_group(r, h, group) &&
-            h->mark.number > region_vector_get(v, r->origin))
+        if (h->turn && h->mark.origin == r->origin &&
+            region_prefix_is_in_replication_group(r, h, group) &&
+            h->mark.number > version_vector_get(v, r->origin))
             return true;
     return false;
 }
@@ -334,10 +334,10 @@ static bool write_single_key_head(struct global_quorum_state *q, struct buf *hea
     const struct region_state *s = *q->y->state;
     if (q->need.kind != REGION_NEEDS_KEY)
         return false;
-    struct region_entry e = region_entry_find(s, REGION_KEY, q->need.key);
+    struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, q->need.key);
     struct history_position tail = { .number = e.number };
-    if (e.there &&
-        (e.fate || !sync_lookup_chain_hash(q->y, q->group, e.origin, e.number, &tail.chain)))
+    if (e.there && (e.fate || !sync_lookup_replication_log_checksum(q->y, q->group, e.origin,
+                                                                    e.number, &tail.chain)))
         return false;
     if (e.there)
         head_write(heads, e.origin, tail);

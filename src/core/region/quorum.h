@@ -62,15 +62,15 @@ enum global_quorum_step {
     REGION_QUORUM_UNKNOWN,     /* failed after the request ran; do not return its response */
 };
 
-/* The state of one GLOBAL_QUORUM request. In region_global_quorum_open, `request_id` is the 16-byte
- * id of a write, or NULL. That function copies the id and requirement.key. */
+/* The state of one GLOBAL_QUORUM request. In region_global_quorum_request_open, `request_id` is the
+ * 16-byte id of a write, or NULL. That function copies the id and requirement.key. */
 struct global_quorum_state;
-struct global_quorum_state *region_global_quorum_open(struct region_sync *sync,
-                                                      const struct region_voters *voters,
-                                                      uint32_t group,
-                                                      struct global_quorum_requirement requirement,
-                                                      const uint8_t *request_id, int64_t now_ms);
-void region_global_quorum_close(struct global_quorum_state *q); /* call before region_sync_close */
+struct global_quorum_state *
+region_global_quorum_request_open(struct region_sync *sync, const struct region_voters *voters,
+                                  uint32_t group, struct global_quorum_requirement requirement,
+                                  const uint8_t *request_id, int64_t now_ms);
+void region_global_quorum_request_close(
+    struct global_quorum_state *q); /* call before region_sync_close */
 enum global_quorum_step region_global_quorum_advance_request(struct global_quorum_state *q,
                                                              int64_t now_ms);
 /* Reports that the request has run. `state_is_loaded` is false while a checkpoint is replacing the

@@ -27,7 +27,7 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
                                                               uint64_t chain_hash,
                                                               const struct region_record *r)
 {
-    uint64_t applied = region_vector_get(region_applied_version_vector(s, group), writer_id);
+    uint64_t applied = version_vector_get(region_applied_version_vector(s, group), writer_id);
     if (r->number <= applied)
         return REGION_KNOWN;
     if (!s || r->epoch > state_table(s)->epoch)
@@ -37,11 +37,11 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
     if (!region_self_is_in_replication_group(s, group) ||
         !regions_may_accept_replication_record(s->table, group, writer_id, r->number))
         return REGION_ENDED;
-    if (!region_can_apply_records(s, group) || must_follow_restamp(s, r))
+    if (!region_may_apply_writes_from_other_regions(s, group) || must_follow_restamp(s, r))
         return REGION_BUSY;
     if (r->number > applied + 1)
         return REGION_GAP;
-    if (chain_hash != region_get_applied_chain_hash(s, group, writer_id))
+    if (chain_hash != region_get_checksum_of_applied_log(s, group, writer_id))
         return REGION_CHAIN;
     if (r->unknown)
         return REGION_KIND;
@@ -57,9 +57,9 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
 
 static bool deps_proposed(const struct region_state *s, const struct region_received_record *a)
 {
-    const struct region_vector *deps = &a->record->deps;
+    const struct version_vector *deps = &a->record->deps;
     for (size_t i = 0; i < deps->n; i++)
-        if (region_last_record_required_by_dependency(s, a->group, deps->items[i]) >
+        if (region_log_position_needed_by_causal_dependency(s, a->group, deps->items[i]) >
             a->proposed(a->context, a->group, deps->items[i].origin))
             return false;
     return true;
@@ -113,30 +113,31 @@ static bool had_seen(const struct region_state *s, uint32_t group, const struct 
 static void receive_entry(struct region_state *s, uint32_t group, const struct region_entry *op,
                           const struct region_record *r)
 {
-    if (region_entry_predates_current_prefix_rule(s, group, op)) {
-        region_save_late_write_as_conflict(s, op);
+    if (region_entry_predates_prefix_sharing_change(s, group, op)) {
+        region_save_write_under_old_sharing_as_conflict(s, op);
         return;
     }
-    if (region_entry_group_id(s, op) != group)
+    if (region_entry_replication_group_id(s, op) != group)
         return;
-    struct region_entry here = region_entry_find(s, op->space, op->key);
+    struct region_entry here = region_find_replicated_entry_by_key(s, op->space, op->key);
     int order = entry_is_valid(&here) ? region_entry_compare_write_order(s, op, &here) : 1;
     if (order > 0) {
-        region_entry_store(s, group, op);
+        region_store_replicated_entry(s, group, op);
         if (entry_is_valid(&here) ? !had_seen(s, group, op, r, &here)
                                   : region_key_existed_before_prefix_was_shared(s, &here) ||
                                         region_resent_entry_is_older_than_local(s, op, &here))
             conflict_add(s, group, &here, op, NULL);
         else
-            keyring_save_destroyed_keys_as_conflict(s, &here, op);
+            keyring_back_up_keys_destroyed_in_split_brain(s, &here, op);
         return;
     }
-    anti_entropy_undo_log_add_losing_write(s, group, &here, op);
+    anti_entropy_back_up_write_that_lost_conflict(s, group, &here, op);
     /* The incoming write `op` loses to our entry `here`. Report a conflict unless the two may
      * simply have arrived out of order. That happens if anti-entropy copied `here` from a region
      * that had already applied `op`. */
-    bool came_ahead = !entry_is_in_vector(&here, &s->groups[group].applied) &&
-                      op->number <= region_find_writer_state(s, group, op->origin)->ahead.number;
+    bool came_ahead =
+        !entry_is_in_vector(&here, &s->groups[group].applied) &&
+        op->number <= region_find_writer_replication_state(s, group, op->origin)->ahead.number;
     if (order < 0 && !came_ahead)
         conflict_add(s, group, op, &here, NULL);
 }
@@ -145,9 +146,9 @@ void region_apply_home_change_op(struct region_state *s, const struct region_op 
                                  struct region_record_stamp stamp)
 {
     if (op->kind == REGION_OP_HAND)
-        (void)!regions_apply_home_handover(s->table, op->body, stamp);
+        (void)!regions_apply_home_region_handover(s->table, op->body, stamp);
     if (op->kind == REGION_OP_HOME)
-        (void)!regions_apply_home_takeover(s->table, op->body, stamp);
+        (void)!regions_apply_home_region_takeover(s->table, op->body, stamp);
     for (size_t i = 0; op->kind == REGION_OP_ORIGIN && i < op->origin.n_homes; i++) {
         const struct region_held *held = &op->origin.homes[i];
         if (held->prefix.len && held->prefix.len <= REGION_PREFIX_MAX)
@@ -185,7 +186,7 @@ static void receive_op(struct region_state *s, const struct region_command *c,
         e.there = e.value.len ? THERE_VALUE : THERE_DELETED;
     } else {
         if (op->kind == REGION_OP_ORIGIN ||
-            !region_home_move_is_stale(s->table, op->body, c->group, r->hlc))
+            !region_home_move_predates_sharing_change(s->table, op->body, c->group, r->hlc))
             region_apply_home_change_op(s, op,
                                         (struct region_record_stamp){ e.hlc, e.origin, e.number });
         return;
@@ -213,6 +214,6 @@ enum err region_apply_remote_record(struct region_state *s, const struct region_
     revocation_remove_grants_after_remote_write(s, c->origin, &r);
     for (size_t i = 0; i < r.n_ops; i++)
         if (r.ops[i].kind == REGION_OP_PUT)
-            keyring_add_conflict_if_archive_deleted(s, r.ops[i].put.key);
+            keyring_save_deleted_archived_key_as_conflict(s, r.ops[i].put.key);
     return ERR_OK;
 }

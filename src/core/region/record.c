@@ -78,7 +78,7 @@ void region_record_encode(const struct region_record *r, struct buf *out)
     buf_varint(out, r->number);
     buf_varint(out, r->epoch);
     buf_u64(out, r->hlc);
-    region_vector_encode(&r->deps, out);
+    version_vector_encode(&r->deps, out);
     buf_u64(out, (uint64_t)r->time_ms);
     buf_sized(out, r->author);
     buf_sized(out, r->request);
@@ -87,11 +87,11 @@ void region_record_encode(const struct region_record *r, struct buf *out)
         write_op(&r->ops[i], out);
     if (r->ahead) {
         buf_u8(out, MARK_AHEAD);
-        region_vector_encode(&r->applied, out);
+        version_vector_encode(&r->applied, out);
     }
 }
 
-uint64_t region_extend_chain_hash(uint64_t previous_hash, struct span record)
+uint64_t region_add_record_to_log_checksum(uint64_t previous_hash, struct span record)
 {
     uint8_t bytes[8];
     for (size_t i = 0; i < sizeof(bytes); i++)
@@ -209,7 +209,7 @@ enum err region_record_decode(struct span in, struct arena *arena, struct region
     *out = (struct region_record){ 0 };
     bool ok = region_read_varint(&in, &out->number) && out->number &&
               region_read_varint(&in, &out->epoch) && span_u64(&in, &out->hlc) &&
-              region_vector_decode(&in, arena, &out->deps) && span_u64(&in, &time) &&
+              version_vector_decode(&in, arena, &out->deps) && span_u64(&in, &time) &&
               region_read_length_prefixed(&in, &out->author) &&
               region_read_length_prefixed(&in, &out->request) &&
               (!out->request.len || out->request.len == REGION_REQUEST_BYTES) &&
@@ -217,7 +217,7 @@ enum err region_record_decode(struct span in, struct arena *arena, struct region
     out->ahead = ok && in.len && in.data[0] == MARK_AHEAD;
     if (out->ahead) {
         in = span_from(in, 1);
-        ok = region_vector_decode(&in, arena, &out->applied);
+        ok = version_vector_decode(&in, arena, &out->applied);
     }
     out->time_ms = ok ? (int64_t)time : 0;
     return ok && !in.len ? ERR_OK : ERR_CORRUPT;

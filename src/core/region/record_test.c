@@ -79,13 +79,13 @@ TEST(region_record_bytes_stay)
     EXPECT(span_is(buf_all(&text), golden));
     EXPECT(region_record_decode(buf_all(&bytes), &arena, &back) == ERR_OK);
     EXPECT(back.number == 300 && back.unknown == 17 && back.n_ops == r.n_ops);
-    EXPECT(back.deps.n == 2 && region_vector_get(&back.deps, 9) == 1 && back.time_ms == -1);
+    EXPECT(back.deps.n == 2 && version_vector_get(&back.deps, 9) == 1 && back.time_ms == -1);
     EXPECT(span_is(back.ops[0].put.value, "30") && back.ops[0].put.number == 4);
     EXPECT(back.ops[6].origin.common == 90 &&
            span_is(back.ops[6].origin.homes[0].prefix, "confman/"));
-    EXPECT(region_extend_chain_hash(0, buf_all(&bytes)) == 0xe3591887e757d8c4);
-    EXPECT(region_extend_chain_hash(1, buf_all(&bytes)) !=
-           region_extend_chain_hash(0, buf_all(&bytes)));
+    EXPECT(region_add_record_to_log_checksum(0, buf_all(&bytes)) == 0xe3591887e757d8c4);
+    EXPECT(region_add_record_to_log_checksum(1, buf_all(&bytes)) !=
+           region_add_record_to_log_checksum(0, buf_all(&bytes)));
     for (size_t cut = 0; cut < bytes.len; cut++)
         EXPECT(region_record_decode(span_of(bytes.data, cut), &arena, &back) == ERR_CORRUPT);
     buf_u8(&bytes, 0);
@@ -134,21 +134,21 @@ TEST(region_vectors)
 {
     struct alloc heap;
     alloc_heap(&heap);
-    struct region_vector a = { 0 }, b = { 0 };
-    region_vector_set(&a, &heap, 5, 2);
-    region_vector_set(&a, &heap, 3, 1);
-    region_vector_set(&a, &heap, 9, 4);
-    EXPECT(a.n == 3 && a.items[0].origin == 3 && region_vector_get(&a, 5) == 2);
-    EXPECT(region_vector_dominates(&a, &b) && !region_vector_dominates(&b, &a));
-    region_vector_set(&b, &heap, 9, 4);
-    EXPECT(region_vector_dominates(&a, &b));
-    region_vector_set(&b, &heap, 9, 5);
-    EXPECT(!region_vector_dominates(&a, &b));
-    region_vector_set(&b, &heap, 9, 0);
-    EXPECT(b.n == 0 && region_vector_get(&b, 9) == 0);
-    region_vector_set(&b, &heap, 4, 1);
-    EXPECT(!region_vector_dominates(&a, &b));
-    region_vector_close(&a, &heap);
-    region_vector_close(&b, &heap);
+    struct version_vector a = { 0 }, b = { 0 };
+    version_vector_set(&a, &heap, 5, 2);
+    version_vector_set(&a, &heap, 3, 1);
+    version_vector_set(&a, &heap, 9, 4);
+    EXPECT(a.n == 3 && a.items[0].origin == 3 && version_vector_get(&a, 5) == 2);
+    EXPECT(version_vector_dominates(&a, &b) && !version_vector_dominates(&b, &a));
+    version_vector_set(&b, &heap, 9, 4);
+    EXPECT(version_vector_dominates(&a, &b));
+    version_vector_set(&b, &heap, 9, 5);
+    EXPECT(!version_vector_dominates(&a, &b));
+    version_vector_set(&b, &heap, 9, 0);
+    EXPECT(b.n == 0 && version_vector_get(&b, 9) == 0);
+    version_vector_set(&b, &heap, 4, 1);
+    EXPECT(!version_vector_dominates(&a, &b));
+    version_vector_close(&a, &heap);
+    version_vector_close(&b, &heap);
     EXPECT(heap.used == 0);
 }

@@ -30,7 +30,7 @@ struct region_record_id {
 };
 
 /* A version vector: the last record number of each writer, sorted by writer id, without zeros. */
-struct region_vector {
+struct version_vector {
     struct region_record_id *items;
     size_t n;
     size_t cap; /* 0 if the items belong to an arena */
@@ -39,22 +39,22 @@ struct region_vector {
 enum { REGION_VECTOR_MAX = 4096 }; /* maximum number of writers in a version vector */
 
 /* Returns the writer's record number, or 0 if the vector lacks the writer. */
-uint64_t region_vector_get(const struct region_vector *v, uint64_t writer_id);
+uint64_t version_vector_get(const struct version_vector *v, uint64_t writer_id);
 /*
  * Sets a writer's record number in the version vector; 0 removes the writer. The vector must have
  * been zeroed or built by this function.
  */
-void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t writer_id,
-                       uint64_t number);
-void region_vector_close(struct region_vector *v, struct alloc *alloc);
+void version_vector_set(struct version_vector *v, struct alloc *alloc, uint64_t writer_id,
+                        uint64_t number);
+void version_vector_close(struct version_vector *v, struct alloc *alloc);
 /* True if version vector a is at least b for every writer. */
-bool region_vector_dominates(const struct region_vector *a, const struct region_vector *b);
+bool version_vector_dominates(const struct version_vector *a, const struct version_vector *b);
 /*
  * Encodes a version vector as a count, then each writer id and record number. Decoding rejects
  * unsorted ids and zeros.
  */
-void region_vector_encode(const struct region_vector *v, struct buf *out);
-bool region_vector_decode(struct span *in, struct arena *arena, struct region_vector *out);
+void version_vector_encode(const struct version_vector *v, struct buf *out);
+bool version_vector_decode(struct span *in, struct arena *arena, struct version_vector *out);
 
 /* ---- the hybrid logical clock (HLC) ---- */
 
@@ -147,12 +147,12 @@ struct region_record {
     uint64_t hlc;
     /* Dependencies: the items of the writer's version vector that have changed since its previous
      * record. */
-    struct region_vector deps;
+    struct version_vector deps;
     /* True if the region wrote this record while anti-entropy was still copying other regions'
      * writes to it. It is then not known exactly which of their records it had seen. `deps` lists
      * all that it may have seen, and `applied` those that it certainly had. */
     bool ahead;
-    struct region_vector applied;
+    struct version_vector applied;
     int64_t time_ms; /* wall-clock time shown to users */
     struct span author;
     struct span request; /* the client's 16-byte request id, or empty */
@@ -172,7 +172,7 @@ enum err region_record_decode(struct span bytes, struct arena *arena,
  * Extends the cumulative hash of a writer's records by one encoded record. Equal hashes imply equal
  * histories. The hash before the first record is 0.
  */
-uint64_t region_extend_chain_hash(uint64_t previous_hash, struct span record);
+uint64_t region_add_record_to_log_checksum(uint64_t previous_hash, struct span record);
 
 /* ---- the replication state of a state machine ---- */
 
@@ -184,24 +184,24 @@ struct region_state;
  * Returns the last applied record of each writer in the replication group, including this region.
  * The vector is empty if the group is unknown or s is NULL (the machine has no region table).
  */
-const struct region_vector *region_applied_version_vector(const struct region_state *s,
-                                                          uint32_t group);
+const struct version_vector *region_applied_version_vector(const struct region_state *s,
+                                                           uint32_t group);
 /* Returns the version vector of the records whose writes a client may have read. During
  * anti-entropy it can be ahead of the applied vector. */
-struct region_vector region_client_visible_version_vector(const struct region_state *s,
-                                                          uint32_t group, struct arena *arena);
+struct version_vector region_client_visible_version_vector(const struct region_state *s,
+                                                           uint32_t group, struct arena *arena);
 /* Returns the version vector of the records that every region of the group has. Tombstones from
  * those records can be dropped. */
-const struct region_vector *region_get_fully_replicated_positions(const struct region_state *s,
-                                                                  uint32_t group);
+const struct version_vector *region_get_fully_replicated_positions(const struct region_state *s,
+                                                                   uint32_t group);
 /* Returns the cumulative hash of the writer's applied records, or 0 if none is applied. */
-uint64_t region_get_applied_chain_hash(const struct region_state *s, uint32_t group,
-                                       uint64_t writer_id);
+uint64_t region_get_checksum_of_applied_log(const struct region_state *s, uint32_t group,
+                                            uint64_t writer_id);
 /* Returns the version vector that the writer `writer_id` had when it wrote its last applied
  * record. */
-const struct region_vector *region_writer_last_known_version_vector(const struct region_state *s,
-                                                                    uint32_t group,
-                                                                    uint64_t writer_id);
+const struct version_vector *region_writer_last_known_version_vector(const struct region_state *s,
+                                                                     uint32_t group,
+                                                                     uint64_t writer_id);
 uint64_t region_last_hlc(const struct region_state *s);
 /* Returns the cluster id most recently carried by a region command, or 0. */
 uint64_t region_cluster_id(const struct region_state *s);
@@ -245,13 +245,15 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
 /* A replicated write must wait for the records that it depends on. Returns the record number to
  * wait for to satisfy `dep`, normally dep.number. If the stream of dep.origin was closed before
  * that number, returns its final record's number instead. */
-uint64_t region_last_record_required_by_dependency(const struct region_state *s, uint32_t group,
-                                                   struct region_record_id dep);
+uint64_t region_log_position_needed_by_causal_dependency(const struct region_state *s,
+                                                         uint32_t group,
+                                                         struct region_record_id dep);
 /* Returns how many of the transactions that the version vector `v` covers are lost for good. When a
  * region is removed or restored, the region table records its last accepted transaction. Any that
  * it had written after that one will never be applied. */
-uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
-                                   const struct region_vector *v);
+uint64_t region_count_log_records_that_will_never_apply(const struct region_state *s,
+                                                        uint32_t group,
+                                                        const struct version_vector *v);
 
 /* A record's timestamp may be at most REGION_AHEAD_MS ahead of the local clock. A record that is
  * further ahead must wait before it enters the log. region_clock_skew_wait_ms returns the time to
@@ -262,7 +264,7 @@ int64_t region_clock_skew_wait_ms(const struct region_state *s, uint64_t hlc, in
 /* Returns how often this region's position in a replication stream has jumped, instead of advancing
  * by one record. It jumps when anti-entropy ends, or when diverged records are discarded. Code that
  * sends or receives records must then restart from region_applied_version_vector and
- * region_get_applied_chain_hash. */
+ * region_get_checksum_of_applied_log. */
 uint64_t region_get_version_vector_reset_count(const struct region_state *s);
 /* True while this region is catching up with the other regions of the replication group. The stored
  * keys may then not match the list of applied replication records (the version vector). */
@@ -313,9 +315,9 @@ struct region_key_metadata region_get_key_replication_metadata(const struct regi
 
 /* The namespace of an entry's name. Stored: append, never renumber. */
 enum region_space { REGION_KEY, REGION_USER, REGION_ROLE, REGION_PART, REGION_SPACES };
-struct span
-crdt_key_from_part_name(struct span name); /* Returns the key that a CRDT part belongs to. */
-size_t region_count_crdt_parts(const struct region_state *s, struct span key);
+struct span crdt_parse_key_from_component_name(
+    struct span name); /* Returns the key that a CRDT part belongs to. */
+size_t crdt_count_state_components_of_key(const struct region_state *s, struct span key);
 
 /* ---- conflicts: local keys below confman/conflict/, oldest first ---- */
 

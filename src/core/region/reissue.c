@@ -18,7 +18,7 @@ static void reissue(struct region_sync *y, const struct region_entry *e)
 {
     y->reissued++;
     if ((*y->state)->table->renewing == REGION_END_RESTAMPED)
-        clock_correction_queue_write(y, e);
+        clock_correction_queue_write_for_new_timestamp(y, e);
     else
         sync_propose_command(y, (struct region_command){ .kind = REGION_DO_REISSUE,
                                                          .number = e->space,
@@ -37,7 +37,7 @@ static bool may_undo_revocation(const struct regions *t, const struct region_ent
     int row = e->space == REGION_KEY ? keys_find_reserved_prefix(e->key) : -1;
     return t->renewing == REGION_END_FORKED && regions_all_confirmed_min_cluster_version(t) &&
            e->there == THERE_VALUE &&
-           (region_key_can_hold_grants(e->space, e->key) || row == KEYS_MOUNT ||
+           (region_key_can_hold_access_grants(e->space, e->key) || row == KEYS_MOUNT ||
             row == KEYS_TRANSIT);
 }
 
@@ -102,7 +102,7 @@ static bool reissue_markers(struct region_sync *y, const struct region_state *s)
 static bool reissue_abandoned_branch(struct region_sync *y, const struct region_state *s)
 {
     bool restamps = s->table->renewing == REGION_END_RESTAMPED;
-    if (!y->reissuing && (restamps ? clock_correction_propose_queued_writes(y)
+    if (!y->reissuing && (restamps ? clock_correction_propose_new_write_timestamps(y)
                                    : y->reissue_group == AUTH_GROUP && reissue_markers(y, s)))
         return true;
     for (; y->reissue_group <= REGION_GROUPS_MAX; y->reissue_group++)
@@ -124,7 +124,7 @@ bool region_continue_rereplicating_entries(struct region_sync *sync)
     sync->reissue_version = s->table->version;
     if (s->table->reissuing)
         return reissue_abandoned_branch(sync, s);
-    if (!regions_find_home_move_to_propose(s->table, &move))
+    if (!regions_find_next_step_of_home_region_move(s->table, &move))
         return false;
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(s->table, move.prefix);
     uint32_t group = rule->group;

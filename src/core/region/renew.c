@@ -11,8 +11,9 @@ static bool detect_own_fork(struct region_sync *y, struct peer_group *g, uint32_
     for (size_t i = 0; i < g->heads.n; i++)
         if (g->heads.items[i].origin == own)
             has = g->heads.items[i].ahead.number;
-    g->forked_own = g->forked_own && sync_find_diverged_writer(y, group, &g->heads) == own;
-    if (!g->forked_own && has <= region_vector_get(&s->groups[group].applied, own))
+    g->forked_own =
+        g->forked_own && sync_find_writer_whose_log_diverged(y, group, &g->heads) == own;
+    if (!g->forked_own && has <= version_vector_get(&s->groups[group].applied, own))
         return false;
     sync_propose_command(y, (struct region_command){ .kind = REGION_DO_FORKED,
                                                      .flag = g->forked_own,
@@ -28,8 +29,8 @@ bool region_sync_peer_is_ahead(const struct region_sync *sync, struct span regio
     const struct sync_peer *p = sync_peer_find(sync, region);
     for (uint32_t group = 1; s && p && group <= REGION_GROUPS_MAX; group++)
         if (p->groups[group].told && region_self_is_in_replication_group(s, group) &&
-            region_vector_get(&p->groups[group].heads.applied, s->table->origin) >
-                region_vector_get(&s->groups[group].applied, s->table->origin))
+            version_vector_get(&p->groups[group].heads.applied, s->table->origin) >
+                version_vector_get(&s->groups[group].applied, s->table->origin))
             return true;
     return false;
 }
@@ -49,10 +50,10 @@ bool region_detect_diverged_history(struct region_sync *sync)
                 return true;
         }
     for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++) {
-        uint64_t chain = region_get_applied_chain_hash(s, e->group, e->origin);
+        uint64_t chain = region_get_checksum_of_applied_log(s, e->group, e->origin);
         if (region_self_is_in_replication_group(s, e->group) &&
-            sync_chain_hash_differs_from_local(sync, e->group, e->origin,
-                                               (struct history_position){ e->last, e->chain })) {
+            sync_peer_log_checksum_differs_from_local(
+                sync, e->group, e->origin, (struct history_position){ e->last, e->chain })) {
             sync_propose_command(sync, (struct region_command){ .kind = REGION_DO_FORKED,
                                                                 .group = e->group,
                                                                 .origin = e->origin,
@@ -67,15 +68,17 @@ static bool end_is_verified(const struct region_sync *y, const struct region_ret
 {
     const struct region_state *s = *y->state;
     uint64_t chain;
-    if (e->last <= region_vector_get(region_get_fully_replicated_positions(s, e->group), e->origin))
+    if (e->last <=
+        version_vector_get(region_get_fully_replicated_positions(s, e->group), e->origin))
         return true;
     /* A region has stopped writing under the id e->origin, and we lack its last replication
      * records. If it is another region, they will simply arrive later. If it is our own, we could
      * reuse their sequence numbers for different records before we adopt the new region table. Our
      * history may then differ from the other regions', so return false. */
-    if (e->last > region_vector_get(region_applied_version_vector(s, e->group), e->origin))
+    if (e->last > version_vector_get(region_applied_version_vector(s, e->group), e->origin))
         return e->origin != s->table->origin;
-    return sync_lookup_chain_hash(y, e->group, e->origin, e->last, &chain) && chain == e->chain;
+    return sync_lookup_replication_log_checksum(y, e->group, e->origin, e->last, &chain) &&
+           chain == e->chain;
 }
 
 uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
@@ -93,7 +96,8 @@ uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *syn
     return groups;
 }
 
-bool region_sync_gossip_would_undo_deletes(const struct region_sync *sync, struct span gossip)
+bool region_new_table_would_resurrect_deleted_data(const struct region_sync *sync,
+                                                   struct span gossip)
 {
     const struct region_state *s = *sync->state;
     struct region_table t, next;
@@ -107,8 +111,8 @@ bool region_sync_gossip_would_undo_deletes(const struct region_sync *sync, struc
             region_find_retired_writer_id(&t, row->group, row->origin);
         /* Skip a group that no prefix uses in either table, because no deleted key can reappear in
          * it. */
-        if (e && sync_group_is_unused(&t, row->group) &&
-            sync_group_is_unused(state_table(s), row->group))
+        if (e && sync_replication_group_has_no_prefixes(&t, row->group) &&
+            sync_replication_group_has_no_prefixes(state_table(s), row->group))
             continue;
         loses = !row->fate && region_find_index_by_writer_id(&t, row->origin) < 0 &&
                 row->forgotten > (e ? e->last : 0);
@@ -132,7 +136,7 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
             return;
         c.origin = y->restamp.hlc;
     }
-    region_encode_final_positions_of_old_writer(s, b->endings, sync_get_scratch_buffer(y));
+    region_encode_log_ends_of_retired_writer_id(s, b->endings, sync_get_scratch_buffer(y));
     c.bytes = buf_all(&y->bytes);
     sync_propose_command(y, c);
 }
@@ -143,8 +147,8 @@ static struct history_position own_tail(const struct region_sync *y, uint32_t gr
 {
     const struct region_state *s = *y->state;
     return (
-        struct history_position){ region_vector_get(&s->groups[group].applied, s->table->origin),
-                                  region_get_applied_chain_hash(s, group, s->table->origin) };
+        struct history_position){ version_vector_get(&s->groups[group].applied, s->table->origin),
+                                  region_get_checksum_of_applied_log(s, group, s->table->origin) };
 }
 
 /* Says whether another region's copy of the replication records that we wrote matches our own copy.
@@ -157,11 +161,12 @@ static enum branch branch_of(const struct region_sync *y, const struct report *r
     const struct region_state *s = *y->state;
     uint64_t origin = s->table->origin, chain;
     if (r->tail.number > own_tail(y, r->group).number ||
-        sync_chain_hash_differs_from_local(y, r->group, origin, r->tail))
+        sync_peer_log_checksum_differs_from_local(y, r->group, origin, r->tail))
         return BRANCH_OTHER;
-    bool unknown = s->table->renewing == REGION_END_FORKED &&
-                   r->tail.number > region_vector_get(&s->groups[r->group].stable, origin) &&
-                   !sync_lookup_chain_hash(y, r->group, origin, r->tail.number, &chain);
+    bool unknown =
+        s->table->renewing == REGION_END_FORKED &&
+        r->tail.number > version_vector_get(&s->groups[r->group].stable, origin) &&
+        !sync_lookup_replication_log_checksum(y, r->group, origin, r->tail.number, &chain);
     return unknown ? BRANCH_UNKNOWN : BRANCH_OURS;
 }
 
@@ -191,7 +196,7 @@ static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t f
         const struct report *r = &t->reports.items[b->report];
         if (r->group == b->group && r->tail.number == last.number && r->tail.chain == last.chain) {
             b->low = b->common;
-            sync_start_or_end_exchange_with_peer(
+            sync_reset_rpc_session_with_peer(
                 y, sync_peer_find(y, t->next.table.regions[r->place].name));
             return true;
         }
@@ -219,7 +224,7 @@ static void begin_group(struct region_sync *y, struct bisection *b)
     b->low = b->common = other ? 0 : b->high;
     b->begun = true;
     b->diverged = false;
-    sync_start_or_end_exchange_with_peer(y, NULL);
+    sync_reset_rpc_session_with_peer(y, NULL);
     if (other)
         ask_next_region(y, b, 0);
 }
@@ -239,7 +244,7 @@ static void end_group(struct region_sync *y, struct bisection *b)
         regions_all_confirmed_min_cluster_version(t))
         e->uncertain = 1;
     if (b->common != e->last.number)
-        sync_lookup_chain_hash(y, b->group, t->origin, b->common, &e->common.chain);
+        sync_lookup_replication_log_checksum(y, b->group, t->origin, b->common, &e->common.chain);
     if (own_tail(y, b->group).number > b->common)
         e->rewinds =
             UINT32_C(1) << region_find_index_by_name(&t->next.table, regions_local_name(t));
@@ -275,8 +280,10 @@ static void narrow_bisection(struct region_sync *y, struct bisection *b)
     const struct region_state *s = *y->state;
     uint64_t number = next_probe(b, y->exchange.serial), theirs = decoder_read_u64(&y->exchange.in),
              ours;
-    uint64_t stable = region_vector_get(&s->groups[b->group].stable, s->table->origin);
-    bool known = sync_lookup_chain_hash(y, b->group, s->table->origin, number, &ours) && theirs;
+    uint64_t stable = version_vector_get(&s->groups[b->group].stable, s->table->origin);
+    bool known =
+        sync_lookup_replication_log_checksum(y, b->group, s->table->origin, number, &ours) &&
+        theirs;
     if (known && ours != theirs) {
         b->high = number - 1;
         b->diverged = true;
@@ -304,7 +311,7 @@ static void bisect(struct region_sync *y, struct bisection *b)
         }
         if (!x->peer || (x->answered && x->answered != MESSAGE_CHAIN))
             break;
-        struct buf *q = sync_begin_request(y, MESSAGE_CHAIN);
+        struct buf *q = sync_begin_request_to_peer(y, MESSAGE_CHAIN);
         buf_u8(q, (uint8_t)b->group);
         buf_u64(q, (*y->state)->table->origin);
         buf_varint(q, next_probe(b, x->serial));

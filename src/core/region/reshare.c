@@ -21,12 +21,13 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
                                                                const struct region_entry *e)
 {
     if (e->space == REGION_PART)
-        return region_find_prefix_rule_for_key(s->table, crdt_key_from_part_name(e->key));
+        return region_find_prefix_rule_for_key(s->table,
+                                               crdt_parse_key_from_component_name(e->key));
     return e->space == REGION_KEY ? region_find_prefix_rule_for_key(s->table, e->key) : NULL;
 }
 
-bool region_entry_predates_current_prefix_rule(const struct region_state *s, uint32_t group,
-                                               const struct region_entry *e)
+bool region_entry_predates_prefix_sharing_change(const struct region_state *s, uint32_t group,
+                                                 const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
         state_table(s)->cut ? region_entry_find_prefix_rule(s, e) : NULL;
@@ -49,8 +50,8 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
             (!rule->previous_group && !span_equal(rule->founder, regions_local_name(s->table))));
 }
 
-bool region_entry_was_replicated_under_old_rule(const struct region_state *s,
-                                                const struct region_entry *e)
+bool region_entry_replicated_before_sharing_change(const struct region_state *s,
+                                                   const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
         e->fate == FATE_UNSTAMPED && e->hlc ? region_entry_find_prefix_rule(s, e) : NULL;
@@ -73,9 +74,9 @@ static bool has_failed_since(const struct region_table *t, struct span name, uin
     return false;
 }
 
-bool region_losing_write_is_redundant_copy(const struct region_state *s,
-                                           const struct region_entry *loser,
-                                           const struct region_entry *winner)
+bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
+                                               const struct region_entry *loser,
+                                               const struct region_entry *winner)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, loser);
     if (is_copy(s, rule, loser))
@@ -96,7 +97,7 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
                                              const struct region_entry *resent,
                                              const struct region_entry *local)
 {
-    return region_entry_was_replicated_under_old_rule(s, local) &&
+    return region_entry_replicated_before_sharing_change(s, local) &&
            is_copy(s, region_entry_find_prefix_rule(s, resent), resent) &&
            resent->time_ms < local->time_ms;
 }
@@ -127,7 +128,7 @@ bool region_prefix_data_may_be_from_backup(const struct region_state *s,
     return false;
 }
 
-uint64_t region_get_time_of_last_acked_rule_change(const struct region_state *s)
+uint64_t region_get_time_of_last_acked_sharing_change(const struct region_state *s)
 {
     const struct region_table *next = regions_proposed_table(s->table);
     if (!region_self_is_in_replication_group(s, AUTH_GROUP))
@@ -145,7 +146,7 @@ void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t la
     for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
         if (region_has_copy_recovery(s) && !s->table->renewing && rule->previous_group &&
             rule->since > last_acked_time && region_self_is_in_replication_group(s, rule->group))
-            region_table_pause_shared_writes(s->table, REGION_END_FORKED, now_ms);
+            region_pause_writes_to_replicated_keys(s->table, REGION_END_FORKED, now_ms);
 }
 
 /* After a prefix's sharing rule changes, the region rule->founder sends the prefix's keys to the
@@ -232,8 +233,8 @@ static bool restore_is_only_failure(const struct region_state *s, struct backup_
  * When a region is removed, its writes are discarded in each group in which it was the only region.
  * But e's key prefix may have moved to a different group since `e` was written. If the removed
  * region had already copied the prefix's keys to that group, nothing is lost. */
-bool region_entry_was_resent_after_rule_change(const struct region_state *s,
-                                               const struct region_entry *e)
+bool region_entry_was_resent_after_sharing_change(const struct region_state *s,
+                                                  const struct region_entry *e)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return s->table->restore_rules && e->fate == FATE_REVIEW && rule && rule->previous_group &&
@@ -249,7 +250,7 @@ bool region_value_is_from_stale_backup(const struct region_sync *sync, const str
     if (!v || (uint64_t)v->mod_revision > backup.revision)
         return false;
     struct region_entry here = region_entry_from_kv_version(s, v);
-    if (region_entry_was_resent_after_rule_change(s, &here))
+    if (region_entry_was_resent_after_sharing_change(s, &here))
         return true;
     return region_key_existed_before_prefix_was_shared(s, &here) &&
            restore_is_only_failure(s, backup, region_entry_find_prefix_rule(s, &here));
@@ -257,10 +258,11 @@ bool region_value_is_from_stale_backup(const struct region_sync *sync, const str
 
 /* ---- commands ---- */
 
-void region_save_late_write_as_conflict(struct region_state *s, const struct region_entry *late)
+void region_save_write_under_old_sharing_as_conflict(struct region_state *s,
+                                                     const struct region_entry *late)
 {
-    uint32_t group = region_entry_group_id(s, late);
-    struct region_entry here = region_entry_find(s, late->space, late->key);
+    uint32_t group = region_entry_replication_group_id(s, late);
+    struct region_entry here = region_find_replicated_entry_by_key(s, late->space, late->key);
     if (region_self_is_in_replication_group(s, group))
         conflict_add(s, group, late, &here, "moved");
 }
@@ -276,7 +278,7 @@ static void regroup_item(struct region_state *s, struct non_kv_item *x)
         non_kv_item_add(s, rule->group, &e, x->stamp);
 }
 
-void region_move_crdt_parts_to_new_group(struct region_state *s)
+void region_move_crdts_to_new_replication_group(struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
         for (struct non_kv_item *x = s->groups[group].first; x; x = x->next)
@@ -302,30 +304,31 @@ static bool is_leftover(const struct region_state *s, const struct region_entry 
     return rule && rule->since && is_settled(s, rule);
 }
 
-bool region_entry_is_shared_but_never_replicated(const struct region_state *s,
-                                                 const struct region_entry *e)
+bool region_is_stray_local_key_in_replicated_prefix(const struct region_state *s,
+                                                    const struct region_entry *e)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     if (!rule || e->space != REGION_KEY || e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
-    return rule->type ? !region_count_crdt_parts(s, e->key) : !e->hlc && is_settled(s, rule);
+    return rule->type ? !crdt_count_state_components_of_key(s, e->key)
+                      : !e->hlc && is_settled(s, rule);
 }
 
-void region_delete_leftover_key_after_rule_change(struct region_state *s, uint8_t space,
-                                                  struct span key, bool outdated, int64_t now_ms)
+void region_delete_leftover_key_after_sharing_change(struct region_state *s, uint8_t space,
+                                                     struct span key, bool outdated, int64_t now_ms)
 {
-    struct region_entry here = region_entry_find(s, space, key);
+    struct region_entry here = region_find_replicated_entry_by_key(s, space, key);
     struct region_entry none = { .key = key, .space = space, .time_ms = now_ms };
-    bool stray = s->failover_rules && region_entry_is_shared_but_never_replicated(s, &here);
+    bool stray = s->failover_rules && region_is_stray_local_key_in_replicated_prefix(s, &here);
     if (!stray && !is_leftover(s, &here))
         return;
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &here);
     bool listed = region_self_is_in_replication_group(s, rule->group);
-    region_entry_store(s, rule->group, &none);
+    region_store_replicated_entry(s, rule->group, &none);
     if (outdated && region_key_existed_before_prefix_was_shared(s, &here))
         return;
     if ((listed && !founder_has_newer_keys(s, rule)) ||
-        !region_entry_was_replicated_under_old_rule(s, &here))
+        !region_entry_replicated_before_sharing_change(s, &here))
         conflict_add(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }
@@ -336,20 +339,20 @@ void region_delete_leftover_key_after_rule_change(struct region_state *s, uint8_
  * prefix is shared. Each must have stopped writing the prefix, and must have every write in the
  * version vector `v`. We must also have applied all of its writes. */
 static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
-                             const struct region_vector *v)
+                             const struct version_vector *v)
 {
     const struct region_table *t = state_table(*y->state);
     for (size_t i = 0; i < y->peers.n; i++) {
         const struct sync_peer *p = y->peers.items[i];
         if (region_is_in_replication_group(t, name_of(&p->name), group) &&
             (p->groups[group].counted_epoch != t->epoch ||
-             !region_vector_dominates(&p->groups[group].counted, v)))
+             !version_vector_dominates(&p->groups[group].counted, v)))
             return false;
     }
     return true;
 }
 
-void region_activate_rule_change_if_ready(struct region_sync *sync)
+void region_activate_prefix_sharing_change_if_ready(struct region_sync *sync)
 {
     const struct region_state *s = *sync->state;
     const struct region_table *t = state_table(s);
@@ -357,14 +360,14 @@ void region_activate_rule_change_if_ready(struct region_sync *sync)
         return;
     uint32_t group = region_find_prefix_rule_for_key(s->table, t->target.prefix)->group;
     if (region_is_catching_up(s, group) ||
-        !peers_are_frozen(sync, group, &(struct region_vector){ 0 }))
+        !peers_are_frozen(sync, group, &(struct version_vector){ 0 }))
         return;
     /* Before the prefix's sharing rule changes, the other regions must have applied all replication
      * records that we have. Give them a fixed target: a copy of our version vector, taken once per
      * version of the region table. They might never reach the live vector, because other prefixes
      * in the replication group are still being written. */
     if (sync->frozen_epoch != t->epoch)
-        region_vector_copy(&sync->frozen, sync->alloc, &s->groups[group].applied);
+        version_vector_copy(&sync->frozen, sync->alloc, &s->groups[group].applied);
     sync->frozen_epoch = t->epoch;
     if (!peers_are_frozen(sync, group, &sync->frozen) ||
         region_clock_skew_wait_ms(s, s->last_hlc, sync->wall_ms))
@@ -376,7 +379,7 @@ void region_activate_rule_change_if_ready(struct region_sync *sync)
                                                         .bytes = buf_all(&sync->bytes) });
 }
 
-void region_stop_cleanup_after_rule_change(struct region_sync *sync)
+void region_stop_key_cleanup_after_sharing_change(struct region_sync *sync)
 {
     region_snapshot_close(sync->sweep.pin);
     sync->sweep = (struct sweep){ 0 };
@@ -387,7 +390,7 @@ static bool visit_leftover(void *context, const struct region_entry *e)
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
     if (is_leftover(s, e) ||
-        (s->failover_rules && region_entry_is_shared_but_never_replicated(s, e))) {
+        (s->failover_rules && region_is_stray_local_key_in_replicated_prefix(s, e))) {
         y->sweep.found = true;
         sync_propose_command(
             y, (struct region_command){ .kind = REGION_DO_LEFTOVER,
@@ -413,14 +416,14 @@ static uint32_t settled_groups(const struct region_state *s)
     return changed & ~unsettled;
 }
 
-bool region_continue_cleanup_after_rule_change(struct region_sync *sync)
+bool region_continue_key_cleanup_after_sharing_change(struct region_sync *sync)
 {
     struct region_state *s = *sync->state;
     struct sweep *w = &sync->sweep;
     if (!state_table(s)->cut)
         return false;
     if (w->version != s->table->version || (w->pin && !region_snapshot_is_valid(w->pin)))
-        region_stop_cleanup_after_rule_change(sync);
+        region_stop_key_cleanup_after_sharing_change(sync);
     w->version = s->table->version;
     uint32_t settled = settled_groups(s), due = settled & ~w->done;
     if (!w->pin && !due)

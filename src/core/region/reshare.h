@@ -12,8 +12,8 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
 /* True if the key `e` is under a prefix that regions share, but was written as a local key and has
  * no replication metadata. Replication would neither send it to other regions nor remove it
  * here. */
-bool region_entry_is_shared_but_never_replicated(const struct region_state *s,
-                                                 const struct region_entry *e);
+bool region_is_stray_local_key_in_replicated_prefix(const struct region_state *s,
+                                                    const struct region_entry *e);
 
 /* After a prefix's sharing rule changes, one region sends the prefix's keys to the others. Returns
  * true if the cluster can recover from a region's failure during that transfer, which needs cluster
@@ -25,9 +25,9 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
 /* True if the write `loser`, which lost to `winner`, need not be stored as a conflict. That
  * requires two things. It only sent an existing value again after its prefix's sharing rule
  * changed. And the other regions already have that value or a newer one. */
-bool region_losing_write_is_redundant_copy(const struct region_state *s,
-                                           const struct region_entry *loser,
-                                           const struct region_entry *winner);
+bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
+                                               const struct region_entry *loser,
+                                               const struct region_entry *winner);
 /* True if `resent`, an entry that was replicated again after its prefix's rule changed, has an
  * older value than our entry `local`. That happens if the sending region was restored from a
  * backup. */
@@ -44,19 +44,19 @@ bool region_prefix_data_may_be_from_backup(const struct region_state *s,
 /* Every region must acknowledge a change to a prefix's replication settings. Returns the timestamp
  * of the last such change that this region has acknowledged, or UINT64_MAX if this region is not in
  * the region table. */
-uint64_t region_get_time_of_last_acked_rule_change(const struct region_state *s);
+uint64_t region_get_time_of_last_acked_sharing_change(const struct region_state *s);
 /* Pauses writes to shared keys if the region table has a change of a sharing rule that this region
  * does not remember confirming, which means that its disk was rolled back. Call this when a new
- * table takes effect. `last_acked_time` is what region_get_time_of_last_acked_rule_change returned
- * under the previous table. */
+ * table takes effect. `last_acked_time` is what region_get_time_of_last_acked_sharing_change
+ * returned under the previous table. */
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms);
 
 /* When the sharing of a key prefix changes, one region replicates all of the prefix's keys again.
  * Returns true if the discarded write `e` predates such a change, and was made by the region that
  * sent the keys again. */
-bool region_entry_was_resent_after_rule_change(const struct region_state *s,
-                                               const struct region_entry *e);
+bool region_entry_was_resent_after_sharing_change(const struct region_state *s,
+                                                  const struct region_entry *e);
 
 struct region_sync;
 /* True if the local value of e's key was restored from a backup, and this region deleted or shared

@@ -21,7 +21,7 @@ static bool is_reported(const struct region_sync *y, uint32_t group, struct regi
 {
     for (size_t i = 0; i < y->peers.n; i++) {
         const struct peer_group *g = &y->peers.items[i]->groups[group];
-        if (g->told && region_vector_get(&g->heads.applied, dot.origin) >= dot.number)
+        if (g->told && version_vector_get(&g->heads.applied, dot.origin) >= dot.number)
             return true;
     }
     return false;
@@ -103,7 +103,7 @@ static bool floor_is_complete(const struct region_sync *y,
 {
     const struct region_state *s = *y->state;
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
-        const struct region_vector *applied = &s->groups[group].applied;
+        const struct version_vector *applied = &s->groups[group].applied;
         for (size_t i = 0; is_shared_with_a_peer(y, group) && i < applied->n; i++) {
             struct region_record_id dot = applied->items[i];
             if (dot.origin == s->table->origin)
@@ -179,7 +179,8 @@ static void free_write(struct tree_node *node, void *alloc)
     mem_free(alloc, w, sizeof(*w) + w->key_len);
 }
 
-void clock_correction_queue_write(struct region_sync *sync, const struct region_entry *e)
+void clock_correction_queue_write_for_new_timestamp(struct region_sync *sync,
+                                                    const struct region_entry *e)
 {
     static const struct tree_type type = { compare_writes, NULL };
     struct queued_write *w = mem_alloc(sync->alloc, sizeof(*w) + e->key.len);
@@ -194,7 +195,7 @@ void clock_correction_queue_write(struct region_sync *sync, const struct region_
         tree_insert(&sync->restamp.queue, w, &w->node);
 }
 
-bool clock_correction_propose_queued_writes(struct region_sync *sync)
+bool clock_correction_propose_new_write_timestamps(struct region_sync *sync)
 {
     struct restamp *r = &sync->restamp;
     bool any = r->queue.root != NULL;
@@ -249,7 +250,7 @@ bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group
         return true;
     }
     hlc = next_timestamp(s->table, e->hlc, hlc);
-    if (region_find_saved_overwritten_entry(s, e, &rival)) {
+    if (region_find_backup_of_overwritten_entry(s, e, &rival)) {
         /* Our write `e` won against `rival`, another write to the same key, perhaps only because
          * our clock was ahead. Decide whether `e` really came later. Its wall clock time must be
          * after the timestamp of `rival`. That time must also not be in the future, which shows
@@ -259,7 +260,7 @@ bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group
          * ours as a conflict. Never do this for one of confman's own keys, because our write may
          * record a logout. */
         if (!is_later && e->space == REGION_KEY && !keys_is_reserved(e->key)) {
-            region_entry_store(s, group, &rival);
+            region_store_replicated_entry(s, group, &rival);
             conflict_remove(s, &rival);
             conflict_add(s, group, e, &rival, "concurrent");
             return false;

@@ -411,7 +411,7 @@ static enum record_kind kind_of(const struct region_state *s, const struct regio
     return store_key_holds_vault_transit_key(e->key) ? TRANSIT : OTHER;
 }
 
-bool acl_restrictions_are_tracked_for_key(const struct region_state *s, struct span key)
+bool acl_key_is_tracked_for_access_restrictions(const struct region_state *s, struct span key)
 {
     return kind_of(s, &(struct region_entry){ .key = key }) != OTHER;
 }
@@ -588,10 +588,10 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
            changed;
 }
 
-struct span acl_restriction_extract_from_write(const struct region_state *s,
-                                               const struct region_entry *before,
-                                               const struct region_entry *after,
-                                               struct arena *arena)
+struct span acl_describe_how_write_restricts_access(const struct region_state *s,
+                                                    const struct region_entry *before,
+                                                    const struct region_entry *after,
+                                                    struct arena *arena)
 {
     json_t *is = read_record(s, after, arena);
     if (!is)

@@ -19,13 +19,13 @@
 #define RESTRICTION_DEFAULT_POLICY "confman/policy/default"
 
 /* True if writes to this key are tracked for changes that reduce access (restrictions). */
-bool acl_restrictions_are_tracked_for_key(const struct region_state *s, struct span key);
+bool acl_key_is_tracked_for_access_restrictions(const struct region_state *s, struct span key);
 /* Returns a description of how the write reduces access (a restriction), allocated in the arena.
  * Returns an empty span if it does not reduce access. */
-struct span acl_restriction_extract_from_write(const struct region_state *s,
-                                               const struct region_entry *before,
-                                               const struct region_entry *after,
-                                               struct arena *arena);
+struct span acl_describe_how_write_restricts_access(const struct region_state *s,
+                                                    const struct region_entry *before,
+                                                    const struct region_entry *after,
+                                                    struct arena *arena);
 /* A revocation is replicated as a marker key, whose suffix can hold a new password hash or a JSON
  * description of tightened Vault settings. Returns true if `key_suffix`, from a marker for the
  * entry `e`, holds tightened settings. */

@@ -42,7 +42,8 @@ static bool merges_at(const char *key, const struct merge *m)
     struct region_entry before = entry_of(key, m->before, &arena),
                         after = entry_of(key, m->after, &arena);
     struct region_entry e = entry_of(key, m->other, &arena);
-    struct span restriction = acl_restriction_extract_from_write(&state, &before, &after, &arena);
+    struct span restriction =
+        acl_describe_how_write_restricts_access(&state, &before, &after, &arena);
     bool violated = violates(&e, restriction);
     bool changed = acl_restriction_apply_to_entry(&state, &e, restriction, &arena);
     bool good = span_equal(e.value, entry_of(key, m->wanted, &arena).value) &&

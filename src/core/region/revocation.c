@@ -51,7 +51,7 @@ bool region_is_revocation_marker(struct span key)
     return span_starts(key, keys_prefix(KEYS_REVOCATION));
 }
 
-bool revocation_marker_is_for_regranted_access(const struct region_entry *e)
+bool revocation_entry_records_regranted_access(const struct region_entry *e)
 {
     size_t space_at = keys_prefix(KEYS_REVOCATION).len;
     return entry_is_marker(e) && e->key.len > space_at && (e->key.data[space_at] & REGRANTED);
@@ -64,8 +64,8 @@ static bool is_secret(const struct region_entry *e)
 
 static bool is_tracked(const struct region_state *s, uint8_t space, struct span key)
 {
-    return region_key_can_hold_grants(space, key) ||
-           (space == REGION_KEY && acl_restrictions_are_tracked_for_key(s, key));
+    return region_key_can_hold_access_grants(space, key) ||
+           (space == REGION_KEY && acl_key_is_tracked_for_access_restrictions(s, key));
 }
 
 static bool marker_read(const struct non_kv_item *x, struct marker *out)
@@ -121,13 +121,14 @@ static void find_markers_for(const struct region_state *s, const struct region_e
     if (e->space == REGION_USER)
         find_markers(s, REGION_USER, SPAN_NONE, NULL, out);
     arena_open_small(&arena, s->alloc);
-    struct span mount = mount_build_key_for_revocation_markers(s, e, &arena);
+    struct span mount = mount_build_revocation_key_from_uuid(s, e, &arena);
     if (mount.len)
         find_markers(s, REGION_KEY, mount, NULL, out);
     arena_close(&arena);
 }
 
-bool deletion_has_revocation_marker(const struct region_state *s, const struct region_entry *e)
+bool region_deletion_overrides_concurrent_writes(const struct region_state *s,
+                                                 const struct region_entry *e)
 {
     struct items found = { 0 };
     if (is_tracked(s, e->space, e->key))
@@ -231,10 +232,10 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
     acl_restriction_checker_clear_cache(&was);
     acl_restriction_checker_clear_cache(&is);
     m = (struct marker){ after->space, after->key, __builtin_bswap64(after->hlc),
-                         acl_restriction_extract_from_write(s, before, after, arena) };
+                         acl_describe_how_write_restricts_access(s, before, after, arena) };
     if (m.replacement.len)
         add_marker(s, &m);
-    m.key = mount_build_key_for_revocation_markers(s, after, arena);
+    m.key = mount_build_revocation_key_from_uuid(s, after, arena);
     if (m.replacement.len && m.key.len && !mount_write_is_remount(before, after))
         add_marker(s, &m);
 }
@@ -250,9 +251,9 @@ static void add_parent_marker(struct region_state *s, struct revocation_parent p
     s->markers.items[0] = name;
 }
 
-void revocation_prepare_markers_for_local_write(struct region_state *s,
-                                                const struct region_entry *before,
-                                                const struct region_entry *after)
+void revocation_track_access_removed_by_local_write(struct region_state *s,
+                                                    const struct region_entry *before,
+                                                    const struct region_entry *after)
 {
     struct arena arena;
     struct revocation_parent mount;
@@ -260,14 +261,15 @@ void revocation_prepare_markers_for_local_write(struct region_state *s,
         !is_tracked(s, after->space, after->key))
         return;
     arena_open_small(&arena, s->alloc);
-    grants_for_each_change(before, after, s->cascade_rules, &arena, on_grant_changed,
-                           &(struct change){ s, after });
+    grants_for_each_added_or_revoked(before, after, s->cascade_rules, &arena, on_grant_changed,
+                                     &(struct change){ s, after });
     if (s->vault_rules)
         note_restrictions(s, before, after, &arena);
     if (s->cascade_rules && is_secret(after) && before->there == THERE_VALUE &&
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
-                                        grant_id_for_secret_settings(before, &arena), SPAN_NONE });
+                                        grant_id_from_hash_of_secret_settings(before, &arena),
+                                        SPAN_NONE });
     if (s->cascade_rules && revocation_find_mount_disabled_by_write(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
@@ -293,8 +295,9 @@ void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
             bytes += e.key.len;
             if (bytes > MARKER_BYTES_MAX && all.n + n > 0)
                 break;
-            non_kv_item_add(s, AUTH_GROUP, &e, region_entry_make_kv_stamp(s, AUTH_GROUP, &e));
-            VEC_PUSH(&all, s->alloc, region_op_from_entry(&e));
+            non_kv_item_add(s, AUTH_GROUP, &e,
+                            region_entry_pack_timestamp_and_record_id(s, AUTH_GROUP, &e));
+            VEC_PUSH(&all, s->alloc, region_build_replication_op_for_entry(&e));
         }
         for (; n > 0; n--)
             VEC_PUSH(&all, s->alloc, *ops++);
@@ -327,7 +330,7 @@ static bool was_regranted(const struct region_state *s, const struct region_entr
  * region. If it includes `e` but not the revocation, we applied `e` first. Writes are applied in
  * causal order, so the region that wrote `e` cannot have seen the revocation. */
 static bool was_unseen(const struct region_state *s, const struct region_entry *e,
-                       const struct region_entry *marker, const struct region_vector *before)
+                       const struct region_entry *marker, const struct version_vector *before)
 {
     if (e->hlc < marker->hlc)
         return true;
@@ -335,8 +338,8 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
         return false;
     if (before && entry_is_in_vector(e, before) && !entry_is_in_vector(marker, before))
         return true;
-    return region_count_home_moves_before_entry(s, e) <
-               region_count_home_moves_before_entry(s, marker) ||
+    return region_get_home_region_generation_of_entry(s, e) <
+               region_get_home_region_generation_of_entry(s, marker) ||
            !entry_is_in_vector(marker,
                                region_writer_last_known_version_vector(s, AUTH_GROUP, e->origin));
 }
@@ -352,7 +355,7 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
  * forgotten the revocation, and would not know to send one. */
 static bool applies(const struct region_state *s, const struct region_entry *e,
                     const struct region_entry *marker, uint64_t grant,
-                    const struct region_vector *before)
+                    const struct version_vector *before)
 {
     return was_unseen(s, e, marker, before) ||
            (e->origin != marker->origin &&
@@ -382,7 +385,7 @@ static void find_parent_markers(const struct region_state *s, const struct regio
  * Only the replication record of `e` shows what the writing region knew. If anti-entropy copied `e`
  * ahead of that record, `e` is checked when the record arrives. */
 static bool is_orphan(const struct region_state *s, const struct region_entry *e,
-                      const struct region_vector *before, struct region_entry *cause)
+                      const struct version_vector *before, struct region_entry *cause)
 {
     struct items markers = { 0 };
     bool orphan = false;
@@ -397,7 +400,7 @@ static bool is_orphan(const struct region_state *s, const struct region_entry *e
     return orphan;
 }
 
-bool revocation_of_parent_will_delete_winning_entry(const struct region_state *s,
+bool revocation_cascade_will_delete_conflict_winner(const struct region_state *s,
                                                     const struct region_entry *losing_deletion,
                                                     const struct region_entry *winner)
 {
@@ -430,17 +433,17 @@ static void reserve_policy_name(struct region_state *s, const struct region_entr
                               .author = deletion->author };
     struct kv_counts counts = { 0 };
     if (kv_get(s->kv, e.key, 0)) {
-        struct region_entry old = region_entry_find(s, REGION_KEY, e.key);
+        struct region_entry old = region_find_replicated_entry_by_key(s, REGION_KEY, e.key);
         if (!s->vault_rules || (!old.fate && span_equal(old.value, last_text)))
             return;
         counts = (struct kv_counts){ old.count, old.version };
     }
-    counts = kv_counts_next(counts, regions_get_key_failover_epoch(s->table, e.key));
+    counts = kv_counts_next(counts, regions_get_key_version_range_index(s->table, e.key));
     e.count = counts.number;
     e.version = counts.version;
     region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), &e);
-    region_entry_store(s, AUTH_GROUP, &e);
-    struct region_op op = region_op_from_entry(&e);
+    region_store_replicated_entry(s, AUTH_GROUP, &e);
+    struct region_op op = region_build_replication_op_for_entry(&e);
     region_write_replication_record(s, AUTH_GROUP, e.hlc, &op, 1,
                                     &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
 }
@@ -454,7 +457,7 @@ static void overwrite(struct region_state *s, const struct region_entry *lost,
     struct region_write_info about = { cause->time_ms, cause->author, SPAN_NONE };
     struct kv_counts counts = { lost->count, lost->version };
     if (lost->space == REGION_KEY)
-        counts = kv_counts_next(counts, regions_get_key_failover_epoch(s->table, lost->key));
+        counts = kv_counts_next(counts, regions_get_key_version_range_index(s->table, lost->key));
     next->count = counts.number;
     next->version = counts.version;
     next->time_ms = cause->time_ms;
@@ -463,9 +466,9 @@ static void overwrite(struct region_state *s, const struct region_entry *lost,
         keys_find_reserved_prefix(lost->key) == KEYS_POLICY)
         reserve_policy_name(s, next, lost->value);
     region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), next);
-    revocation_prepare_markers_for_local_write(s, lost, next);
-    region_entry_store(s, AUTH_GROUP, next);
-    struct region_op op = region_op_from_entry(next);
+    revocation_track_access_removed_by_local_write(s, lost, next);
+    region_store_replicated_entry(s, AUTH_GROUP, next);
+    struct region_op op = region_build_replication_op_for_entry(next);
     region_write_auth_replication_record(s, next->hlc, &op, 1, &about);
 }
 
@@ -477,7 +480,7 @@ static bool is_removed_secret(const struct region_state *s, const struct region_
 {
     return s->cascade_rules && revoked->n && is_secret(e) &&
            !region_entry_grants_any_access(e, arena) &&
-           map_get(revoked, grant_id_for_secret_settings(e, arena));
+           map_get(revoked, grant_id_from_hash_of_secret_settings(e, arena));
 }
 
 /* Removes revoked access from the user, role or key `e`. Each revocation is recorded in a
@@ -487,7 +490,7 @@ static bool is_removed_secret(const struct region_state *s, const struct region_
  * Markers that were discarded when their region was expelled are normally ignored until they are
  * replicated again. Set `foresee` to apply them already. */
 static bool remove_revoked(const struct region_state *s, struct region_entry *e,
-                           const struct region_vector *before, bool foresee, struct arena *arena,
+                           const struct version_vector *before, bool foresee, struct arena *arena,
                            struct region_entry *cause)
 {
     struct items markers = { 0 };
@@ -531,8 +534,8 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
     return changed || restricted;
 }
 
-bool secret_has_revocation_marker_by_same_region(const struct region_state *s,
-                                                 const struct region_entry *e)
+bool secret_has_revocation_from_region_that_wrote_it(const struct region_state *s,
+                                                     const struct region_entry *e)
 {
     struct items markers = { 0 };
     bool marked = false;
@@ -566,9 +569,9 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-bool revocation_will_reapply_losing_secret_write(const struct region_state *s,
-                                                 const struct region_entry *loser,
-                                                 const struct region_entry *winner)
+bool revocations_cover_all_of_losing_secret_write(const struct region_state *s,
+                                                  const struct region_entry *loser,
+                                                  const struct region_entry *winner)
 {
     struct region_entry result = *winner, cause = { 0 };
     struct arena arena;
@@ -577,19 +580,19 @@ bool revocation_will_reapply_losing_secret_write(const struct region_state *s,
     arena_open_small(&arena, s->alloc);
     bool kept = remove_revoked(s, &result, NULL, true, &arena, &cause) &&
                 (loser->there == THERE_VALUE
-                     ? secret_entry_is_superset_of_conflict_loser(&result, loser, &arena)
+                     ? secret_includes_everything_in_losing_write(&result, loser, &arena)
                      : result.there == THERE_DELETED);
     arena_close(&arena);
     return kept;
 }
 
 static void enforce_on_children(struct region_state *s, struct revocation_parent p,
-                                const struct region_vector *before);
+                                const struct version_vector *before);
 
 static struct region_entry find_entry_in_force(const struct region_state *s, uint8_t space,
                                                struct span key)
 {
-    struct region_entry e = region_entry_find(s, space, key);
+    struct region_entry e = region_find_replicated_entry_by_key(s, space, key);
     if (s->failover_rules && !e.there && space == REGION_KEY &&
         span_is(key, RESTRICTION_DEFAULT_POLICY))
         return (struct region_entry){ .key = key,
@@ -599,7 +602,7 @@ static struct region_entry find_entry_in_force(const struct region_state *s, uin
 }
 
 static void enforce_on_entry(struct region_state *s, uint8_t space, struct span key,
-                             const struct region_vector *before)
+                             const struct version_vector *before)
 {
     struct region_entry e = find_entry_in_force(s, space, key), next = e, cause = { 0 };
     struct arena arena;
@@ -630,7 +633,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
         overwrite(s, &e, &next, &cause);
         if (e.origin &&
             (!is_secret(&e) || (orphan && region_entry_grants_any_access(&lost, &arena))))
-            conflict_add_revoked_write(s, &lost, &next, cause.origin);
+            conflict_save_write_undone_by_revocation(s, &lost, &next, cause.origin);
     }
     if (space == REGION_KEY && next.there == THERE_DELETED)
         enforce_on_children(s, deleted, NULL);
@@ -638,7 +641,7 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
 }
 
 static void enforce_on_children(struct region_state *s, struct revocation_parent p,
-                                const struct region_vector *before)
+                                const struct version_vector *before)
 {
     struct revocation_children children = { 0 };
     struct arena arena;
@@ -677,12 +680,12 @@ static void enforce_on_built_in_mount(struct region_state *s, struct span key, s
 }
 
 static void enforce_on_mount(struct region_state *s, struct span key,
-                             const struct region_vector *before)
+                             const struct version_vector *before)
 {
     struct revocation_children records = { 0 };
     struct arena arena;
     arena_open_small(&arena, s->alloc);
-    mount_list_keys_for_revocation_marker(s, key, &arena, &records);
+    mount_list_records_matching_revocation_key(s, key, &arena, &records);
     for (size_t i = 0; i < records.keys.n; i++)
         enforce_on_entry(s, REGION_KEY, records.keys.items[i], before);
     if (!records.keys.n)
@@ -695,7 +698,7 @@ static void enforce_on_mount(struct region_state *s, struct span key,
  * applies to. The pointers collected in `users` stay valid while users are rewritten, because
  * removed items are not freed until the next command. */
 static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
-                           const struct region_vector *before)
+                           const struct version_vector *before)
 {
     struct items users = { 0 };
     struct marker m;
@@ -731,7 +734,7 @@ static bool has_grant(const struct region_state *s, struct acl_restriction_check
 {
     return is_restriction(s, m)
                ? acl_restriction_is_violated_by_entry(s, c, m->replacement)
-               : region_entry_has_grant(c->entry, m->grant, s->cascade_rules, s->alloc);
+               : region_entry_contains_access_grant(c->entry, m->grant, s->cascade_rules, s->alloc);
 }
 
 /* Detects that another region's write `e` deliberately gives revoked access back: `e` grants the
@@ -743,7 +746,7 @@ static bool has_grant(const struct region_state *s, struct acl_restriction_check
  * region had seen. */
 static void note_received_grants(struct region_state *s, const struct region_entry *e)
 {
-    const struct region_vector *seen =
+    const struct version_vector *seen =
         region_writer_last_known_version_vector(s, AUTH_GROUP, e->origin);
     struct items markers = { 0 };
     struct marker m;
@@ -757,7 +760,8 @@ static void note_received_grants(struct region_state *s, const struct region_ent
         struct marker again = { e->space | REGRANTED, e->key, m.grant, SPAN_NONE };
         marker = (struct region_entry){ .key = marker_name(s, &again, e->origin),
                                         .time_ms = e->time_ms };
-        non_kv_item_add(s, AUTH_GROUP, &marker, region_entry_make_kv_stamp(s, AUTH_GROUP, e));
+        non_kv_item_add(s, AUTH_GROUP, &marker,
+                        region_entry_pack_timestamp_and_record_id(s, AUTH_GROUP, e));
     }
     acl_restriction_checker_clear_cache(&check);
     VEC_CLOSE(&markers.list, s->alloc);
@@ -773,17 +777,17 @@ static void note_received_grants(struct region_state *s, const struct region_ent
 static void enforce_new_markers(struct region_state *s, uint64_t origin,
                                 const struct region_record *r)
 {
-    struct region_vector before = { 0 };
+    struct version_vector before = { 0 };
     if (s->cascade_rules &&
-        r->number > region_find_writer_state(s, AUTH_GROUP, origin)->ahead.number) {
-        region_vector_copy(&before, s->alloc, &s->groups[AUTH_GROUP].applied);
-        region_vector_set(&before, s->alloc, origin, r->number - 1);
+        r->number > region_find_writer_replication_state(s, AUTH_GROUP, origin)->ahead.number) {
+        version_vector_copy(&before, s->alloc, &s->groups[AUTH_GROUP].applied);
+        version_vector_set(&before, s->alloc, origin, r->number - 1);
     }
     for (const struct region_op *op = r->ops; op < r->ops + r->n_ops; op++)
         if (op->kind == REGION_OP_DELETE && region_is_revocation_marker(op->put.key))
             enforce_marker(s, non_kv_item_find(s, REGION_KEY, op->put.key),
                            before.n ? &before : NULL);
-    region_vector_close(&before, s->alloc);
+    version_vector_close(&before, s->alloc);
 }
 
 void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_t writer_id,
@@ -800,7 +804,7 @@ void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_
         bool tracked = is_tracked(s, space, key);
         if (!tracked && !(home && s->cascade_rules && keys_is_reserved(key)))
             continue;
-        struct region_entry e = region_entry_find(s, space, key);
+        struct region_entry e = region_find_replicated_entry_by_key(s, space, key);
         if (tracked && !r->ahead && e.origin == writer_id && e.number == r->number)
             note_received_grants(s, &e);
         if (home)
@@ -817,9 +821,9 @@ void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_
  * A revocation in such a record is not repeated if it disables a Vault mount or tightens a Vault
  * setting. The other regions may since have enabled the mount again or relaxed the setting.
  * Repeating the revocation would undo that, and delete the mount's new data. */
-bool revocation_marker_will_be_resent(const struct region_state *s, struct span marker)
+bool revocation_was_discarded_but_will_be_resent(const struct region_state *s, struct span marker)
 {
-    struct region_entry e = region_entry_find(s, REGION_KEY, marker);
+    struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, marker);
     struct marker m;
     if (e.fate != FATE_REVIEW)
         return false;
@@ -840,12 +844,12 @@ static void reissue_markers(struct region_state *s, const struct items *markers)
 {
     for (size_t i = 0; i < markers->list.n; i++) {
         struct region_entry e = region_entry_from_non_kv_item(s, markers->list.items[i]);
-        if (!revocation_marker_will_be_resent(s, e.key))
+        if (!revocation_was_discarded_but_will_be_resent(s, e.key))
             continue;
         VEC_PUSH(&s->markers, s->alloc, e.key);
         struct non_kv_item *const *x = &markers->list.items[i];
         if (s->failover_rules && i + 1 < markers->list.n && x[1]->stamp.dot == x[0]->stamp.dot &&
-            revocation_marker_will_be_resent(s, span_of(x[1]->bytes, x[1]->key_len)))
+            revocation_was_discarded_but_will_be_resent(s, span_of(x[1]->bytes, x[1]->key_len)))
             continue;
         region_write_auth_replication_record(
             s, region_next_hlc(s), NULL, 0,
@@ -854,7 +858,7 @@ static void reissue_markers(struct region_state *s, const struct items *markers)
 }
 
 void revocation_remove_all_revoked_grants(struct region_state *s,
-                                          const struct region_vector *before)
+                                          const struct version_vector *before)
 {
     struct items markers = { 0 };
     if (!region_self_is_in_replication_group(s, AUTH_GROUP) ||

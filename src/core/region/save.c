@@ -31,12 +31,12 @@ struct region_snapshot *region_state_save(struct region_state *s, struct buf *ou
         buf_varint(out, row->fate ? row->cut : row->forgotten);
         buf_varint(out, row->ahead.number);
         buf_u64(out, row->ahead.chain);
-        region_vector_encode(&row->seen, out);
+        version_vector_encode(&row->seen, out);
     }
     for (const struct group *g = s->groups + 1; g <= s->groups + REGION_GROUPS_MAX; g++) {
-        region_vector_encode(&g->applied, out);
-        region_vector_encode(&g->stable, out);
-        region_vector_encode(&g->theirs, out);
+        version_vector_encode(&g->applied, out);
+        version_vector_encode(&g->stable, out);
+        version_vector_encode(&g->theirs, out);
         buf_u8(out, g->unswept);
         buf_u8(out, g->voids);
         buf_varint(out, g->comparison);
@@ -74,11 +74,11 @@ bool region_snapshot_save_non_kv_items_step(struct region_snapshot *snapshot, si
 
 /* ---- loading ---- */
 
-static void load_vector(struct region_state *s, struct decoder *in, struct region_vector *out)
+static void load_vector(struct region_state *s, struct decoder *in, struct version_vector *out)
 {
-    struct region_vector v;
-    region_vector_read_from_decoder(in, &v);
-    region_vector_copy(out, s->alloc, &v);
+    struct version_vector v;
+    version_vector_read_from_decoder(in, &v);
+    version_vector_copy(out, s->alloc, &v);
 }
 
 static void load_row(struct region_state *s, struct decoder *in)
@@ -91,7 +91,8 @@ static void load_row(struct region_state *s, struct decoder *in)
     row.ahead.number = decoder_read_varint(in);
     row.ahead.chain = decoder_read_u64(in);
     load_vector(s, in, &row.seen);
-    in->bad = in->bad || !row.group || region_find_writer_state(s, row.group, row.origin);
+    in->bad =
+        in->bad || !row.group || region_find_writer_replication_state(s, row.group, row.origin);
     if (!row.fate)
         VEC_PUSH(&s->groups[row.group].rows, s->alloc, (uint32_t)s->rows.n);
     VEC_PUSH(&s->rows, s->alloc, row);
@@ -161,7 +162,7 @@ enum err region_load_entries(struct region_state *s, struct span *bytes)
         const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &e);
         non_kv_item_add(s, rule && rule->since ? rule->group : s->rows.items[row].group, &e,
                         (struct kv_stamp){ e.hlc, e.number << ROW_BITS | row });
-        non_kv_item_count_if_retained_tombstone(s, non_kv_item_find(s, e.space, e.key));
+        region_tally_tombstone_kept_for_removed_region(s, non_kv_item_find(s, e.space, e.key));
     }
     *bytes = in.rest;
     return ERR_OK;

@@ -20,7 +20,7 @@ struct anti_entropy_server {
 
     struct region_snapshot *pin; /* NULL if no comparison is open */
     struct arena arena;
-    struct region_vector theirs;
+    struct version_vector theirs;
     bool repair;
     int64_t opened_ms, asked_ms;
     unsigned bits;
@@ -81,7 +81,7 @@ static bool handle_chain(struct anti_entropy_server *x, struct decoder *in)
     uint64_t origin = decoder_read_u64(in), number = decoder_read_varint(in), chain;
     if (!decoder_consumed_all_input(in) || !peer_may_read(x, group))
         return false;
-    sync_lookup_chain_hash(x->sync, group, origin, number, &chain);
+    sync_lookup_replication_log_checksum(x->sync, group, origin, number, &chain);
     buf_u64(&x->body, chain);
     return true;
 }
@@ -112,7 +112,7 @@ static bool handle_open(struct anti_entropy_server *x, struct decoder *in)
     x->repair = decoder_read_byte(in, 1);
     bool trusted = decoder_read_byte(in, 1);
     if (in->bad || !peer_may_read(x, group) ||
-        !(sync_can_serve_catch_up(s, group) || (trusted && !s->table->renewing)))
+        !(sync_can_be_source_for_lagging_region(s, group) || (trusted && !s->table->renewing)))
         return false;
     CHECK(!x->pin);
     x->pin = region_snapshot_open(s, group);
@@ -125,11 +125,11 @@ static bool handle_open(struct anti_entropy_server *x, struct decoder *in)
     if (!trusted && !theirs.applied.n && would_serve_partial_copy(x, group))
         return false;
     x->theirs = theirs.applied;
-    uint64_t fork = sync_find_diverged_writer(x->sync, group, &theirs);
+    uint64_t fork = sync_find_writer_whose_log_diverged(x->sync, group, &theirs);
     if (fork) {
         x->kind = MESSAGE_FORKED;
         buf_u64(&x->body, fork);
-        buf_u64(&x->body, region_get_applied_chain_hash(s, group, fork));
+        buf_u64(&x->body, region_get_checksum_of_applied_log(s, group, fork));
     } else {
         region_encode_group_replication_positions(s, group, true, &x->body);
     }
@@ -284,8 +284,8 @@ static bool conflict_missing(struct anti_entropy_server *x, const struct region_
     arena_open_small(&arena, x->sync->alloc);
     bool missing = region_conflict_decode(e->value, &arena, &c) == ERR_OK &&
                    c.group == x->pin->group &&
-                   (c.lost.number > region_vector_get(&x->theirs, c.lost.origin) ||
-                    c.won.number > region_vector_get(&x->theirs, c.won.origin));
+                   (c.lost.number > version_vector_get(&x->theirs, c.lost.origin) ||
+                    c.won.number > version_vector_get(&x->theirs, c.won.origin));
     arena_close(&arena);
     return missing;
 }

@@ -32,13 +32,13 @@ void region_state_close(struct region_state *s)
     }
     non_kv_items_free(s);
     for (size_t i = 0; i < s->rows.n; i++) {
-        region_vector_close(&s->rows.items[i].seen, s->alloc);
-        region_drop_chain_hashes_up_to(s, &s->rows.items[i], UINT64_MAX);
+        version_vector_close(&s->rows.items[i].seen, s->alloc);
+        region_drop_log_checksums_up_to_record(s, &s->rows.items[i], UINT64_MAX);
     }
     for (struct group *g = s->groups; g <= s->groups + REGION_GROUPS_MAX; g++) {
-        region_vector_close(&g->applied, s->alloc);
-        region_vector_close(&g->stable, s->alloc);
-        region_vector_close(&g->theirs, s->alloc);
+        version_vector_close(&g->applied, s->alloc);
+        version_vector_close(&g->stable, s->alloc);
+        version_vector_close(&g->theirs, s->alloc);
         VEC_CLOSE(&g->rows, s->alloc);
         buf_close(&g->heads);
     }
@@ -94,7 +94,7 @@ void region_enable_failover_features(struct region_state *s, bool enabled)
     s->failover_rules = enabled;
 }
 
-void region_enable_durable_failover_epochs(struct region_state *s, bool enabled)
+void region_enable_key_version_reuse_prevention(struct region_state *s, bool enabled)
 {
     s->era_rules = enabled;
 }
@@ -109,12 +109,12 @@ void region_enable_clock_correction(struct region_state *s, bool enabled)
     s->clock_rules = enabled;
 }
 
-void region_enable_durable_denylists(struct region_state *s, bool enabled)
+void region_enable_keeping_credentials_revoked(struct region_state *s, bool enabled)
 {
     s->denylist_rules = enabled;
 }
 
-void region_enable_repeated_restore_handling(struct region_state *s, bool enabled)
+void region_enable_recovery_from_multiple_restores(struct region_state *s, bool enabled)
 {
     s->table->restore_rules = enabled;
 }
@@ -148,8 +148,8 @@ void region_begin_store_txn_if_needed(struct region_state *s, int64_t time_ms, s
 
 /* ---- streams and version vectors ---- */
 
-struct writer_state *region_find_writer_state(const struct region_state *s, uint32_t group,
-                                              uint64_t writer_id)
+struct writer_state *region_find_writer_replication_state(const struct region_state *s,
+                                                          uint32_t group, uint64_t writer_id)
 {
     if (!s || group > REGION_GROUPS_MAX)
         return NULL;
@@ -160,9 +160,10 @@ struct writer_state *region_find_writer_state(const struct region_state *s, uint
     return NULL;
 }
 
-uint32_t region_find_or_add_writer_state(struct region_state *s, uint32_t group, uint64_t writer_id)
+uint32_t region_find_or_add_writer_replication_state(struct region_state *s, uint32_t group,
+                                                     uint64_t writer_id)
 {
-    const struct writer_state *row = region_find_writer_state(s, group, writer_id);
+    const struct writer_state *row = region_find_writer_replication_state(s, group, writer_id);
     if (row)
         return (uint32_t)(row - s->rows.items);
     /* The array cannot be full. It gains a row for each id under which a region writes, and each
@@ -192,8 +193,8 @@ static void drop_hashes(struct region_state *s, struct hash_run *run, uint64_t l
  * many, the oldest and the newest are kept, and those in the middle are dropped. Only the hash at
  * each peer's position is needed. A peer that has long been cut off is near the oldest record, and
  * the others are near the newest. */
-void region_save_chain_hash(struct region_state *s, struct writer_state *writer,
-                            uint64_t record_number)
+void region_save_log_checksum_at_record(struct region_state *s, struct writer_state *writer,
+                                        uint64_t record_number)
 {
     bool full = writer->newest.hashes.n || writer->oldest.hashes.n >= OWN_HASHES_MAX;
     struct hash_run *run = full ? &writer->newest : &writer->oldest;
@@ -205,7 +206,8 @@ void region_save_chain_hash(struct region_state *s, struct writer_state *writer,
         VEC_PUSH(&run->hashes, s->alloc, writer->chain);
 }
 
-uint64_t region_find_chain_hash(const struct writer_state *writer, uint64_t record_number)
+uint64_t region_find_log_checksum_at_record(const struct writer_state *writer,
+                                            uint64_t record_number)
 {
     const struct hash_run *run = writer->newest.hashes.n && record_number >= writer->newest.first
                                      ? &writer->newest
@@ -214,8 +216,8 @@ uint64_t region_find_chain_hash(const struct writer_state *writer, uint64_t reco
     return kept ? run->hashes.items[record_number - run->first] : 0;
 }
 
-void region_drop_chain_hashes_up_to(struct region_state *s, struct writer_state *writer,
-                                    uint64_t last_record_number)
+void region_drop_log_checksums_up_to_record(struct region_state *s, struct writer_state *writer,
+                                            uint64_t last_record_number)
 {
     drop_hashes(s, &writer->oldest, last_record_number);
     drop_hashes(s, &writer->newest, last_record_number);
@@ -231,11 +233,11 @@ bool region_self_is_in_replication_group(const struct region_state *s, uint32_t 
 }
 
 bool region_has_applied_version_vector(const struct region_state *s, uint32_t group,
-                                       const struct region_vector *v)
+                                       const struct version_vector *v)
 {
     for (size_t i = 0; i < v->n; i++)
-        if (region_vector_get(&s->groups[group].applied, v->items[i].origin) <
-            region_last_record_required_by_dependency(s, group, v->items[i]))
+        if (version_vector_get(&s->groups[group].applied, v->items[i].origin) <
+            region_log_position_needed_by_causal_dependency(s, group, v->items[i]))
             return false;
     return true;
 }
@@ -246,7 +248,7 @@ bool region_is_replication_paused(const struct region_state *s, uint32_t group)
            regions_local_region_is_joining_group(s->table, group);
 }
 
-bool region_can_apply_records(const struct region_state *s, uint32_t group)
+bool region_may_apply_writes_from_other_regions(const struct region_state *s, uint32_t group)
 {
     if (s->clock_rules && s->table->renewing == REGION_END_RESTAMPED && !s->table->reissuing)
         return !s->groups[group].comparison &&
@@ -255,46 +257,46 @@ bool region_can_apply_records(const struct region_state *s, uint32_t group)
 }
 
 void region_advance_fully_replicated_positions(struct region_state *s, uint32_t group,
-                                               const struct region_vector *v)
+                                               const struct version_vector *v)
 {
     struct group *g = &s->groups[group];
     for (size_t i = 0; i < v->n; i++) {
         struct region_record_id dot = v->items[i];
-        if (dot.number <= region_vector_get(&g->stable, dot.origin))
+        if (dot.number <= version_vector_get(&g->stable, dot.origin))
             continue;
-        region_vector_set(&g->stable, s->alloc, dot.origin, dot.number);
-        struct writer_state *row = region_find_writer_state(s, group, dot.origin);
+        version_vector_set(&g->stable, s->alloc, dot.origin, dot.number);
+        struct writer_state *row = region_find_writer_replication_state(s, group, dot.origin);
         if (row)
-            region_drop_chain_hashes_up_to(s, row, dot.number);
+            region_drop_log_checksums_up_to_record(s, row, dot.number);
     }
     g->unswept = true;
 }
 
-bool region_has_partial_anti_entropy_data(const struct region_state *s, uint32_t group)
+bool region_has_data_from_unfinished_anti_entropy(const struct region_state *s, uint32_t group)
 {
     const struct group *g = &s->groups[group];
     for (size_t i = 0; i < g->rows.n; i++) {
         const struct writer_state *row = &s->rows.items[g->rows.items[i]];
-        if (row->ahead.number > region_vector_get(&g->applied, row->origin))
+        if (row->ahead.number > version_vector_get(&g->applied, row->origin))
             return true;
     }
     return false;
 }
 
-void region_vector_copy(struct region_vector *to, struct alloc *alloc,
-                        const struct region_vector *from)
+void version_vector_copy(struct version_vector *to, struct alloc *alloc,
+                         const struct version_vector *from)
 {
     CHECK(to != from);
     to->n = 0;
     for (size_t i = 0; i < from->n; i++)
-        region_vector_set(to, alloc, from->items[i].origin, from->items[i].number);
+        version_vector_set(to, alloc, from->items[i].origin, from->items[i].number);
 }
 
-void region_vector_read_from_decoder(struct decoder *in, struct region_vector *out)
+void version_vector_read_from_decoder(struct decoder *in, struct version_vector *out)
 {
-    in->bad = in->bad || !region_vector_decode(&in->rest, in->arena, out);
+    in->bad = in->bad || !version_vector_decode(&in->rest, in->arena, out);
     if (in->bad)
-        *out = (struct region_vector){ 0 };
+        *out = (struct version_vector){ 0 };
 }
 
 /* ---- request ids ---- */
@@ -400,37 +402,37 @@ bool region_write_may_have_been_discarded(const struct region_state *s, const ui
 
 /* ---- accessors ---- */
 
-static const struct region_vector empty;
+static const struct version_vector empty;
 
-const struct region_vector *region_applied_version_vector(const struct region_state *s,
-                                                          uint32_t group)
+const struct version_vector *region_applied_version_vector(const struct region_state *s,
+                                                           uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX ? &s->groups[group].applied : &empty;
 }
 
-struct region_vector region_client_visible_version_vector(const struct region_state *s,
-                                                          uint32_t group, struct arena *arena)
+struct version_vector region_client_visible_version_vector(const struct region_state *s,
+                                                           uint32_t group, struct arena *arena)
 {
-    const struct region_vector *applied = region_applied_version_vector(s, group);
-    if (applied == &empty || !region_has_partial_anti_entropy_data(s, group))
+    const struct version_vector *applied = region_applied_version_vector(s, group);
+    if (applied == &empty || !region_has_data_from_unfinished_anti_entropy(s, group))
         return *applied;
     const struct group *g = &s->groups[group];
-    struct region_vector v = { 0 };
-    region_vector_copy(&v, s->alloc, applied);
+    struct version_vector v = { 0 };
+    version_vector_copy(&v, s->alloc, applied);
     for (size_t i = 0; i < g->rows.n; i++) {
         const struct writer_state *row = &s->rows.items[g->rows.items[i]];
-        if (row->ahead.number > region_vector_get(&v, row->origin))
-            region_vector_set(&v, s->alloc, row->origin, row->ahead.number);
+        if (row->ahead.number > version_vector_get(&v, row->origin))
+            version_vector_set(&v, s->alloc, row->origin, row->ahead.number);
     }
-    struct region_vector out = { .items = ARENA_ARRAY(arena, struct region_record_id, v.n),
-                                 .n = v.n };
+    struct version_vector out = { .items = ARENA_ARRAY(arena, struct region_record_id, v.n),
+                                  .n = v.n };
     memcpy(out.items, v.items, v.n * sizeof(*v.items));
-    region_vector_close(&v, s->alloc);
+    version_vector_close(&v, s->alloc);
     return out;
 }
 
-const struct region_vector *region_get_fully_replicated_positions(const struct region_state *s,
-                                                                  uint32_t group)
+const struct version_vector *region_get_fully_replicated_positions(const struct region_state *s,
+                                                                   uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX ? &s->groups[group].stable : &empty;
 }
@@ -459,18 +461,18 @@ enum err region_require_complete_config_replica(const struct region_state *s)
     return region_key_awaits_initial_sync(s, REGION_OWN_RULE) ? ERR_REGION_JOINING : ERR_OK;
 }
 
-uint64_t region_get_applied_chain_hash(const struct region_state *s, uint32_t group,
-                                       uint64_t writer_id)
+uint64_t region_get_checksum_of_applied_log(const struct region_state *s, uint32_t group,
+                                            uint64_t writer_id)
 {
-    const struct writer_state *row = region_find_writer_state(s, group, writer_id);
+    const struct writer_state *row = region_find_writer_replication_state(s, group, writer_id);
     return row ? row->chain : 0;
 }
 
-const struct region_vector *region_writer_last_known_version_vector(const struct region_state *s,
-                                                                    uint32_t group,
-                                                                    uint64_t writer_id)
+const struct version_vector *region_writer_last_known_version_vector(const struct region_state *s,
+                                                                     uint32_t group,
+                                                                     uint64_t writer_id)
 {
-    const struct writer_state *row = region_find_writer_state(s, group, writer_id);
+    const struct writer_state *row = region_find_writer_replication_state(s, group, writer_id);
     return row ? &row->seen : &empty;
 }
 
@@ -521,24 +523,26 @@ bool region_is_catching_up(const struct region_state *s, uint32_t group)
 {
     return s && group <= REGION_GROUPS_MAX &&
            (region_is_replication_paused(s, group) ||
-            region_has_partial_anti_entropy_data(s, group));
+            region_has_data_from_unfinished_anti_entropy(s, group));
 }
 
-uint64_t region_last_record_required_by_dependency(const struct region_state *s, uint32_t group,
-                                                   struct region_record_id dep)
+uint64_t region_log_position_needed_by_causal_dependency(const struct region_state *s,
+                                                         uint32_t group,
+                                                         struct region_record_id dep)
 {
     const struct region_retired_writer *e =
         s ? region_find_retired_writer_id(state_table(s), group, dep.origin) : NULL;
     return e && e->last < dep.number ? e->last : dep.number;
 }
 
-uint64_t region_count_lost_records(const struct region_state *s, uint32_t group,
-                                   const struct region_vector *v)
+uint64_t region_count_log_records_that_will_never_apply(const struct region_state *s,
+                                                        uint32_t group,
+                                                        const struct version_vector *v)
 {
     uint64_t lost = 0;
     for (size_t i = 0; i < v->n; i++)
-        lost +=
-            v->items[i].number - region_last_record_required_by_dependency(s, group, v->items[i]);
+        lost += v->items[i].number -
+                region_log_position_needed_by_causal_dependency(s, group, v->items[i]);
     return lost;
 }
 

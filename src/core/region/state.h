@@ -80,7 +80,7 @@ void region_enable_failover_features(struct region_state *s, bool enabled);
  *   rule, so that no number is used twice.
  * - A lowered TTL of a Vault mount applies even if a second home region has moved the mount to
  *   another path (mount_marker.h). */
-void region_enable_durable_failover_epochs(struct region_state *s, bool enabled);
+void region_enable_key_version_reuse_prevention(struct region_state *s, bool enabled);
 /* Enables the rules of cluster version 21. Call it before each command that may write shared keys.
  *
  * - When a secret is stored as a conflict, the data of its destroyed versions is erased.
@@ -97,7 +97,7 @@ void region_enable_clock_correction(struct region_state *s, bool enabled);
 
 /* From cluster version 22 on, tokens and certificates stay revoked when the record that revoked
  * them is discarded (denylist.c). Call before each region_execute_command. */
-void region_enable_durable_denylists(struct region_state *s, bool enabled);
+void region_enable_keeping_credentials_revoked(struct region_state *s, bool enabled);
 
 /* Enables the rules of cluster version 23. Call it before each region command.
  *
@@ -106,7 +106,7 @@ void region_enable_durable_denylists(struct region_state *s, bool enabled);
  *   that has the keys can take over.
  * - The progress of a timestamp correction (restamp.c) is kept in the replicated state, so that a
  *   new leader can continue it. */
-void region_enable_repeated_restore_handling(struct region_state *s, bool enabled);
+void region_enable_recovery_from_multiple_restores(struct region_state *s, bool enabled);
 
 /* Enables a rule of cluster version 24. A region whose clock was ahead gives its writes corrected
  * timestamps (restamp.c). With this rule, it cancels the correction if it cannot first catch up
@@ -178,7 +178,7 @@ struct region_write_info {
     struct span author, request;
 };
 /* Starts a write to the group's shared keys. Call after kv_begin. */
-void region_begin_shared_key_write(struct region_state *s, uint32_t group);
+void region_begin_write_to_replicated_keys(struct region_state *s, uint32_t group);
 /* Call after kv_end. Writes a replication record if any of the changed keys is shared with other
  * regions. */
 void region_end_write_and_replicate(struct region_state *s, const struct kv_change *changes,

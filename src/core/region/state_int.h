@@ -61,7 +61,7 @@ struct writer_state {
      * send again. The field then holds a sequence number up to which other regions may already have
      * them. Those records are stored as conflicts instead, because repeating a write could bring
      * back a deleted key. */
-    struct region_vector seen;
+    struct version_vector seen;
     struct history_position
         ahead;    /* anti-entropy has copied data up to this record, which may not be applied yet */
     uint64_t cut; /* if records were discarded (`fate` is not 0), the last one that was kept */
@@ -102,7 +102,7 @@ struct non_kv_item {
 };
 
 struct group {
-    struct region_vector applied, stable;
+    struct version_vector applied, stable;
     /* this group's writers, as indexes into region_state.rows; omits discarded histories */
     VEC(uint32_t) rows;
     struct non_kv_item *first, *last;
@@ -113,7 +113,7 @@ struct group {
     /* State of the running anti-entropy comparison with another region. */
     uint64_t comparison, entries;
     struct buf heads;
-    struct region_vector theirs;
+    struct version_vector theirs;
 };
 
 struct request_memo {
@@ -159,10 +159,10 @@ struct region_state {
     bool vault_rules;      /* see region_enable_vault_conflict_handling */
     bool rewind_rules;     /* see region_enable_disk_rollback_handling */
     bool failover_rules;   /* see region_enable_failover_features */
-    bool era_rules;        /* see region_enable_durable_failover_epochs */
+    bool era_rules;        /* see region_enable_key_version_reuse_prevention */
     bool conflict_rules;   /* see region_enable_trimming_of_stored_conflicts */
     bool clock_rules;      /* see region_enable_clock_correction */
-    bool denylist_rules;   /* see region_enable_durable_denylists */
+    bool denylist_rules;   /* see region_enable_keeping_credentials_revoked */
     bool cancels_restamps; /* see region_make_clock_correction_cancelable */
     bool archive_rules;    /* see region_enable_saving_deleted_transit_keys */
     bool rejoin_rules;     /* see region_enable_rejoin_after_forced_failover */
@@ -188,49 +188,50 @@ struct region_state {
 /* ---- state.c ---- */
 
 /* Returns the replication state of the writer `writer_id` in the group, or NULL. */
-struct writer_state *region_find_writer_state(const struct region_state *s, uint32_t group,
-                                              uint64_t writer_id);
+struct writer_state *region_find_writer_replication_state(const struct region_state *s,
+                                                          uint32_t group, uint64_t writer_id);
 /* Returns the index of the writer's replication state in s->rows, adding a row if needed. */
-uint32_t region_find_or_add_writer_state(struct region_state *s, uint32_t group,
-                                         uint64_t writer_id);
+uint32_t region_find_or_add_writer_replication_state(struct region_state *s, uint32_t group,
+                                                     uint64_t writer_id);
 /* Saves the current cumulative hash (writer->chain) as the hash for this region's record
  * `record_number`, so that it can later be compared with other regions' copies. */
-void region_save_chain_hash(struct region_state *s, struct writer_state *writer,
-                            uint64_t record_number);
+void region_save_log_checksum_at_record(struct region_state *s, struct writer_state *writer,
+                                        uint64_t record_number);
 /* Returns the cumulative hash of the writer's replication records up to `record_number`, or 0 if
  * that hash is not stored. */
-uint64_t region_find_chain_hash(const struct writer_state *writer, uint64_t record_number);
+uint64_t region_find_log_checksum_at_record(const struct writer_state *writer,
+                                            uint64_t record_number);
 /* Drops the stored cumulative hashes for the writer's replication records up to
  * `last_record_number`. */
-void region_drop_chain_hashes_up_to(struct region_state *s, struct writer_state *writer,
-                                    uint64_t last_record_number);
+void region_drop_log_checksums_up_to_record(struct region_state *s, struct writer_state *writer,
+                                            uint64_t last_record_number);
 /* True if this region is a member of the replication group. */
 bool region_self_is_in_replication_group(const struct region_state *s, uint32_t group);
 /* True if this region has applied all records in the version vector v, except those that are
  * permanently lost. */
 bool region_has_applied_version_vector(const struct region_state *s, uint32_t group,
-                                       const struct region_vector *v);
+                                       const struct version_vector *v);
 /* True if normal replication of the group is paused. That is so while this region joins the group,
  * copies its data by anti-entropy, or switches to a new id for its replication records. */
 bool region_is_replication_paused(const struct region_state *s, uint32_t group);
 /* True if this region may now apply other regions' records in this replication group. That is so
  * unless replication is paused. A pause to correct timestamps from a wrong clock (restamp.c) still
  * allows it while the correction is being prepared. */
-bool region_can_apply_records(const struct region_state *s, uint32_t group);
+bool region_may_apply_writes_from_other_regions(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied some writes from another region, but the replication records that
  * made those writes do not count as applied here yet. */
-bool region_has_partial_anti_entropy_data(const struct region_state *s, uint32_t group);
+bool region_has_data_from_unfinished_anti_entropy(const struct region_state *s, uint32_t group);
 void region_advance_fully_replicated_positions(struct region_state *s, uint32_t group,
-                                               const struct region_vector *v);
+                                               const struct version_vector *v);
 /* Begins a store transaction, unless this command already has one. */
 void region_begin_store_txn_if_needed(struct region_state *s, int64_t time_ms, struct span author);
 void region_remember_request_id(struct region_state *s, struct span id, int64_t revision,
                                 int64_t at_ms);
 void region_expire_request_ids(struct region_state *s, int64_t before_ms);
-void region_vector_copy(struct region_vector *to, struct alloc *alloc,
-                        const struct region_vector *from);
-void region_vector_read_from_decoder(struct decoder *in,
-                                     struct region_vector *out); /* allocates in in->arena */
+void version_vector_copy(struct version_vector *to, struct alloc *alloc,
+                         const struct version_vector *from);
+void version_vector_read_from_decoder(struct decoder *in,
+                                      struct version_vector *out); /* allocates in in->arena */
 
 static inline const struct region_table *state_table(const struct region_state *s)
 {
@@ -259,9 +260,9 @@ struct region_entry {
     struct span value;
 };
 
-static inline bool entry_is_in_vector(const struct region_entry *e, const struct region_vector *v)
+static inline bool entry_is_in_vector(const struct region_entry *e, const struct version_vector *v)
 {
-    return e->number <= region_vector_get(v, e->origin);
+    return e->number <= version_vector_get(v, e->origin);
 }
 
 static inline bool entry_is_user_or_role(const struct region_entry *e)
@@ -287,18 +288,21 @@ struct region_entry region_entry_from_kv_version(const struct region_state *s,
 /* Converts a stored tombstone, user, role or CRDT part to an entry. */
 struct region_entry region_entry_from_non_kv_item(const struct region_state *s,
                                                   const struct non_kv_item *item);
-struct region_entry region_entry_find(const struct region_state *s, uint8_t space, struct span key);
+struct region_entry region_find_replicated_entry_by_key(const struct region_state *s, uint8_t space,
+                                                        struct span key);
 /* Returns the id of the entry's replication group, or 0 if its key is local to this region. */
-uint32_t region_entry_group_id(const struct region_state *s, const struct region_entry *e);
-uint64_t region_count_home_moves_before_entry(const struct region_state *s,
-                                              const struct region_entry *e);
+uint32_t region_entry_replication_group_id(const struct region_state *s,
+                                           const struct region_entry *e);
+uint64_t region_get_home_region_generation_of_entry(const struct region_state *s,
+                                                    const struct region_entry *e);
 int region_entry_compare_write_order(const struct region_state *s, const struct region_entry *a,
                                      const struct region_entry *b);
-struct kv_stamp region_entry_make_kv_stamp(struct region_state *s, uint32_t group,
-                                           const struct region_entry *e);
+struct kv_stamp region_entry_pack_timestamp_and_record_id(struct region_state *s, uint32_t group,
+                                                          const struct region_entry *e);
 /* Stores the value or tombstone `e` under e->key. If e->there is THERE_NOTHING, removes whatever is
  * stored there instead. */
-void region_entry_store(struct region_state *s, uint32_t group, const struct region_entry *e);
+void region_store_replicated_entry(struct region_state *s, uint32_t group,
+                                   const struct region_entry *e);
 
 /* ---- extra.c: replicated items outside the key-value store ---- */
 
@@ -325,21 +329,22 @@ void region_purge_fully_replicated_tombstones(struct region_state *s, uint32_t g
 /* Call this for each item that is loaded from a checkpoint. It adds the item to the counter s->held
  * if the item is a tombstone that all current regions have. Such a tombstone is kept only in case a
  * removed region returns. */
-void non_kv_item_count_if_retained_tombstone(struct region_state *s, struct non_kv_item *item);
+void region_tally_tombstone_kept_for_removed_region(struct region_state *s,
+                                                    struct non_kv_item *item);
 
 /* ---- hidden.c: entries that a comparison has overwritten ahead of the version vector ---- */
 
 /* Saves the entry `local`, so that it can be restored if anti-entropy is aborted. Call before
  * anti-entropy replaces it with `remote`. */
-void anti_entropy_undo_log_add_entry(struct region_state *s, uint32_t group,
-                                     const struct region_entry *local,
-                                     const struct region_entry *remote);
+void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_t group,
+                                                 const struct region_entry *local,
+                                                 const struct region_entry *remote);
 /* Saves `loser`, a write from another region that lost to our stored entry `local`, in case `local`
  * is undone. That can happen if `local` was copied by an unfinished anti-entropy run: aborting the
  * run removes it, and `loser` should then win. A newer saved value is not replaced. */
-void anti_entropy_undo_log_add_losing_write(struct region_state *s, uint32_t group,
-                                            const struct region_entry *local,
-                                            const struct region_entry *loser);
+void anti_entropy_back_up_write_that_lost_conflict(struct region_state *s, uint32_t group,
+                                                   const struct region_entry *local,
+                                                   const struct region_entry *loser);
 /* Call this when another region's write `loser` loses to our entry `local`. `local` may have won
  * only because our clock was ahead. If its timestamp can still be corrected (restamp.c), this saves
  * `loser`, which might then win after all. */
@@ -351,9 +356,9 @@ bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t 
                                          const struct region_entry *e);
 /* `local` is a key's current entry in this region. Sets *out to the entry that it overwrote or won
  * a conflict against. Returns false if no usable copy of that entry was saved (hidden.c). */
-bool region_find_saved_overwritten_entry(const struct region_state *s,
-                                         const struct region_entry *local,
-                                         struct region_entry *out);
+bool region_find_backup_of_overwritten_entry(const struct region_state *s,
+                                             const struct region_entry *local,
+                                             struct region_entry *out);
 
 /* ---- pin.c: a snapshot of one group, unaffected by later writes ---- */
 
@@ -404,8 +409,9 @@ bool conflict_encode_entry(const struct region_state *s, uint32_t group,
 /* Stores the write `loser` as a conflict, because it still granted access that was concurrently
  * revoked. `winner` is the home region's write that removed the access, and `revoker` is the writer
  * id of the region that revoked it. */
-void conflict_add_revoked_write(struct region_state *s, const struct region_entry *loser,
-                                const struct region_entry *winner, uint64_t revoker);
+void conflict_save_write_undone_by_revocation(struct region_state *s,
+                                              const struct region_entry *loser,
+                                              const struct region_entry *winner, uint64_t revoker);
 /* Deletes the stored conflict that holds the losing write `loser`, if there is one. */
 void conflict_remove(struct region_state *s, const struct region_entry *loser);
 /* Stores a conflict that was received from another region. */
@@ -424,11 +430,11 @@ bool keyring_preserve_keys_of_losing_write(struct region_state *s, const struct 
  *
  * Call this only after the whole transaction is applied. An ordinary deletion writes the list and
  * removes the copies in one transaction, and must leave no conflict. */
-void keyring_add_conflict_if_archive_deleted(struct region_state *s, struct span key);
+void keyring_save_deleted_archived_key_as_conflict(struct region_state *s, struct span key);
 /* Anti-entropy may copy archived versions of a Vault transit key that another region has deleted.
  * The deletion makes them unusable, so this saves them as conflicts. Call it when the anti-entropy
  * run ends, before the version vector advances. */
-void keyring_add_conflicts_for_deleted_archives(struct region_state *s);
+void keyring_save_deleted_archived_keys_as_conflicts(struct region_state *s);
 /* True if `e` holds archived versions of a transit key, which must be saved in a conflict if a
  * concurrent deletion removes them. */
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
@@ -437,9 +443,9 @@ bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
  * transit key while two regions may both be acting as the home region. The second home region may
  * have encrypted data with those versions. Call this when `incoming` overwrites `local` and would
  * not otherwise cause a conflict. */
-void keyring_save_destroyed_keys_as_conflict(struct region_state *s,
-                                             const struct region_entry *local,
-                                             const struct region_entry *incoming);
+void keyring_back_up_keys_destroyed_in_split_brain(struct region_state *s,
+                                                   const struct region_entry *local,
+                                                   const struct region_entry *incoming);
 
 /* ---- write.c ---- */
 
@@ -448,7 +454,7 @@ uint64_t region_next_hlc(const struct region_state *s);
  * region will write. */
 void region_set_entry_timestamp_and_record_id(const struct region_state *s, uint32_t group,
                                               uint64_t hlc, struct region_entry *e);
-struct region_op region_op_from_entry(const struct region_entry *e);
+struct region_op region_build_replication_op_for_entry(const struct region_entry *e);
 struct region_record_stamp region_write_replication_record(struct region_state *s, uint32_t group,
                                                            uint64_t hlc,
                                                            const struct region_op *ops, size_t n,
@@ -483,14 +489,14 @@ struct region_op region_build_forced_failover_op(const struct regions *r, struct
  *
  * Call this while applying the Raft command that lets this region write as the prefix's home
  * region. It does nothing in any other region. */
-void failover_epoch_bump_after_data_loss(struct region_state *s,
-                                         const struct region_prefix_rule *rule,
-                                         struct span earlier_home, int64_t now_ms);
+void key_version_range_skip_past_lost_writes(struct region_state *s,
+                                             const struct region_prefix_rule *rule,
+                                             struct span earlier_home, int64_t now_ms);
 /* `e` is a write that is being replicated again because this region made it after a disk rollback.
  * Gives it a version number from a new range (era.h), because a lost write may have used its old
  * number. Does nothing unless this region is the key's home. */
-void region_bump_entry_version_after_divergence(struct region_state *s, struct region_entry *e,
-                                                int64_t now_ms);
+void region_assign_unused_key_version_after_fork(struct region_state *s, struct region_entry *e,
+                                                 int64_t now_ms);
 /* True if a write to e's key that arrives now may have been made while two regions both acted as
  * its home. */
 bool region_write_may_be_split_brain(const struct region_state *s, const struct region_entry *e);
@@ -502,19 +508,20 @@ struct saved_failover_epoch {
     struct span prefix; /* the key prefix whose sharing changes; empty if no state was saved */
     uint64_t takeovers;
 };
-struct saved_failover_epoch failover_epoch_save_before_rule_change(const struct region_state *s,
-                                                                   struct arena *arena);
-void failover_epoch_carry_over_after_rule_change(struct region_state *s,
-                                                 struct saved_failover_epoch saved, int64_t now_ms);
+struct saved_failover_epoch
+key_version_range_save_before_sharing_change(const struct region_state *s, struct arena *arena);
+void key_version_range_restore_after_sharing_change(struct region_state *s,
+                                                    struct saved_failover_epoch saved,
+                                                    int64_t now_ms);
 /* Moves this home region to a range of key version numbers (era.h) above all versions that the
  * prefix's keys already have from earlier replication settings. */
-void failover_epoch_raise_above_existing_versions(struct region_state *s,
-                                                  const struct region_prefix_rule *rule,
-                                                  int64_t now_ms);
-/* Calls failover_epoch_raise_above_existing_versions for each prefix that this region is about to
+void key_version_range_skip_past_used_versions(struct region_state *s,
+                                               const struct region_prefix_rule *rule,
+                                               int64_t now_ms);
+/* Calls key_version_range_skip_past_used_versions for each prefix that this region is about to
  * start replicating as the home region. New writes then get higher version numbers than the
  * prefix's existing keys. */
-void failover_epoch_bump_for_new_prefixes(struct region_state *s, int64_t now_ms);
+void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
 
@@ -525,35 +532,35 @@ struct span revocation_marker_get_deleted_user_name(const struct region_state *s
 /* True if `e` is a marker which says that revoked access was deliberately granted again. Each
  * region can create this marker by itself from the writes that it receives, so it is normal for the
  * regions' copies to have different timestamps. */
-bool revocation_marker_is_for_regranted_access(const struct region_entry *e);
+bool revocation_entry_records_regranted_access(const struct region_entry *e);
 /* Finds the access that a local write has revoked, such as a role removed from a user. For each
  * item, queues a marker for the other regions, so that a concurrent write cannot undo the
  * revocation (revocation.c). */
-void revocation_prepare_markers_for_local_write(struct region_state *s,
-                                                const struct region_entry *before,
-                                                const struct region_entry *after);
+void revocation_track_access_removed_by_local_write(struct region_state *s,
+                                                    const struct region_entry *before,
+                                                    const struct region_entry *after);
 /* Writes `ops` as a replication record of the group that holds users and roles (AUTH_GROUP). Adds
  * the markers that tell other regions which access the write revoked. Call
- * revocation_prepare_markers_for_local_write first to compute them. */
+ * revocation_track_access_removed_by_local_write first to compute them. */
 void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
                                           const struct region_op *ops, size_t n,
                                           const struct region_write_info *write_info);
 /* True if a deletion takes effect although it lost a conflict to the write `winner`. That happens
  * if the deleting region also deleted the Vault mount or AppRole that contains the key. The home
  * region will then delete `winner` too. */
-bool revocation_of_parent_will_delete_winning_entry(const struct region_state *s,
+bool revocation_cascade_will_delete_conflict_winner(const struct region_state *s,
                                                     const struct region_entry *losing_deletion,
                                                     const struct region_entry *winner);
 /* `loser` and `winner` are concurrent writes to one secret. Returns true if nothing of `loser` is
  * lost, because it only made revocations, such as destroying a version. Revocations are replicated
  * separately, and will be applied to `winner` too. */
-bool revocation_will_reapply_losing_secret_write(const struct region_state *s,
-                                                 const struct region_entry *loser,
-                                                 const struct region_entry *winner);
+bool revocations_cover_all_of_losing_secret_write(const struct region_state *s,
+                                                  const struct region_entry *loser,
+                                                  const struct region_entry *winner);
 /* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
  * that secret, for example by destroying a version. */
-bool secret_has_revocation_marker_by_same_region(const struct region_state *s,
-                                                 const struct region_entry *e);
+bool secret_has_revocation_from_region_that_wrote_it(const struct region_state *s,
+                                                     const struct region_entry *e);
 
 /* Call before storing the secret `loser` as a conflict. Erases the versions that another home
  * region has destroyed, so that the conflict does not preserve their data. */
@@ -561,11 +568,12 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
                                                 struct region_entry *loser, struct arena *arena);
 /* True if the deletion `e` was also replicated as a revocation of access (revocation.c). It then
  * takes effect even if it loses to another region's concurrent write. */
-bool deletion_has_revocation_marker(const struct region_state *s, const struct region_entry *e);
+bool region_deletion_overrides_concurrent_writes(const struct region_state *s,
+                                                 const struct region_entry *e);
 /* A revocation is replicated as the tombstone of a special key, `marker`. Returns true if the
  * replication record that carried it was discarded, but revocation_remove_all_revoked_grants will
  * send it again. */
-bool revocation_marker_will_be_resent(const struct region_state *s, struct span marker);
+bool revocation_was_discarded_but_will_be_resent(const struct region_state *s, struct span marker);
 /* Call this after applying another region's replication record `r`. If one region revoked access,
  * such as a user's role, a concurrent write may have preserved it. In the home region, this removes
  * such access from the entries that `r` affects. */
@@ -576,7 +584,7 @@ void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_
  * were discarded. If an anti-entropy run has just ended, `before` is this region's version vector
  * from before that run; otherwise it is NULL. */
 void revocation_remove_all_revoked_grants(struct region_state *s,
-                                          const struct region_vector *before);
+                                          const struct version_vector *before);
 
 /* ---- denylist.c: revoked tokens and certificates ---- */
 
@@ -603,14 +611,14 @@ void region_apply_home_change_op(struct region_state *s, const struct region_op 
 struct head {
     uint64_t origin;
     struct history_position applied, ahead;
-    struct region_vector seen;
+    struct version_vector seen;
 };
 /* A region's replication position for every writer in a group. */
 struct replication_positions {
     uint64_t epoch, last_hlc;
     struct head *items;
     size_t n;
-    struct region_vector applied, stable;
+    struct version_vector applied, stable;
     struct span homes;
 };
 void region_encode_group_replication_positions(const struct region_state *s, uint32_t group,
@@ -628,11 +636,11 @@ bool anti_entropy_entry_needs_repair(const struct region_state *s,
 /* Finds the value to put back when another region's write is discarded: the one that
  * `discarded_write` overwrote here. Returns false if there is none. A write is discarded in this
  * way if anti-entropy copied it, and its source region was lost before the run completed. */
-bool anti_entropy_find_entry_to_restore(const struct region_state *s,
-                                        const struct region_entry *discarded_write,
-                                        struct region_entry *overwritten_out);
-bool anti_entropy_must_discard_entry(const struct region_state *s, uint32_t group,
-                                     const struct region_entry *local);
+bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
+                                                    const struct region_entry *discarded_write,
+                                                    struct region_entry *overwritten_out);
+bool anti_entropy_must_replace_local_entry(const struct region_state *s, uint32_t group,
+                                           const struct region_entry *local);
 enum err anti_entropy_apply_repair_command(struct region_state *s, const struct region_command *c);
 
 /* ---- origin.c ---- */
@@ -647,17 +655,18 @@ struct state_before_table_change {
     bool restored; /* this region was restored from a backup, and has written nothing since */
 };
 /* Call when a new version of the region table takes effect. */
-void region_update_streams_on_table_change(struct region_state *s,
-                                           struct state_before_table_change before);
+void region_reconfigure_replication_for_new_table(struct region_state *s,
+                                                  struct state_before_table_change before);
 void region_pause_or_rewind_on_diverged_history(struct region_state *s,
                                                 const struct region_command *c, int64_t now_ms);
-void region_encode_final_positions_of_old_writer(
+void region_encode_log_ends_of_retired_writer_id(
     const struct region_state *s, const struct writer_final_position *last_record_by_group,
     struct buf *out);
 enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
                                         int64_t now_ms, struct arena *arena);
-void region_resume_shared_writes(struct region_state *s);
-void region_purge_shared_keys(struct region_state *s, int64_t now_ms, struct arena *arena);
+void region_resume_writes_to_replicated_keys(struct region_state *s);
+void region_delete_local_copy_of_replicated_keys(struct region_state *s, int64_t now_ms,
+                                                 struct arena *arena);
 bool region_has_replicated_data(const struct region_state *s);
 
 /* ---- reshare.c ---- */
@@ -668,21 +677,23 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
                                                                const struct region_entry *e);
 /* True if e, received in a record of this group, was written before its prefix's sharing rule was
  * last replaced. */
-bool region_entry_predates_current_prefix_rule(const struct region_state *s, uint32_t group,
-                                               const struct region_entry *e);
+bool region_entry_predates_prefix_sharing_change(const struct region_state *s, uint32_t group,
+                                                 const struct region_entry *e);
 /* True if `e` was replicated before the last change to how its key prefix is shared. Every region
  * that shared the prefix then had `e`, because such a change waits until they all have the same
  * writes. */
-bool region_entry_was_replicated_under_old_rule(const struct region_state *s,
-                                                const struct region_entry *e);
+bool region_entry_replicated_before_sharing_change(const struct region_state *s,
+                                                   const struct region_entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */
-void region_save_late_write_as_conflict(struct region_state *s, const struct region_entry *late);
+void region_save_write_under_old_sharing_as_conflict(struct region_state *s,
+                                                     const struct region_entry *late);
 /* Call after sharing rules were replaced. Moves CRDT parts to their new replication group, and
  * drops the items that are no longer needed. */
-void region_move_crdt_parts_to_new_group(struct region_state *s);
-void region_delete_leftover_key_after_rule_change(struct region_state *s, uint8_t space,
-                                                  struct span key, bool outdated, int64_t now_ms);
+void region_move_crdts_to_new_replication_group(struct region_state *s);
+void region_delete_leftover_key_after_sharing_change(struct region_state *s, uint8_t space,
+                                                     struct span key, bool outdated,
+                                                     int64_t now_ms);
 
 /* ---- verdict.c ---- */
 

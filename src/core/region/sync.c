@@ -28,7 +28,7 @@ void region_sync_set_leader(struct region_sync *sync, bool leads)
     sync->exchange.waits = false;
     anti_entropy_close(sync);
     region_stop_rereplicating_entries(sync);
-    region_stop_cleanup_after_rule_change(sync);
+    region_stop_key_cleanup_after_sharing_change(sync);
     sync->bisection.version = 0;
     sync->restamp = (struct restamp){ 0 };
     sync->pending = 0;
@@ -44,7 +44,7 @@ void region_sync_close(struct region_sync *sync)
         return;
     region_sync_set_leader(sync, false);
     sync_peers_close(sync);
-    region_vector_close(&sync->frozen, sync->alloc);
+    version_vector_close(&sync->frozen, sync->alloc);
     buf_close(&sync->bytes);
     buf_close(&sync->exchange.question);
     buf_close(&sync->exchange.answer);
@@ -89,7 +89,7 @@ void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint6
     buf_varint(out, serial);
 }
 
-void sync_start_or_end_exchange_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null)
+void sync_reset_rpc_session_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null)
 {
     struct exchange *x = &sync->exchange;
     x->peer = peer_or_null;
@@ -102,7 +102,7 @@ void sync_start_or_end_exchange_with_peer(struct region_sync *sync, struct sync_
     buf_shrink(&x->answer, 0);
 }
 
-struct buf *sync_begin_request(struct region_sync *sync, enum message_kind kind)
+struct buf *sync_begin_request_to_peer(struct region_sync *sync, enum message_kind kind)
 {
     struct exchange *x = &sync->exchange;
     x->asked = (uint8_t)kind;
@@ -214,13 +214,13 @@ static bool final_records_are_lost(const struct region_sync *y, const struct reg
                                    const struct region_retired_writer *e)
 {
     if (!region_self_is_in_replication_group(s, e->group) ||
-        region_vector_get(region_applied_version_vector(s, e->group), e->origin) >= e->last)
+        version_vector_get(region_applied_version_vector(s, e->group), e->origin) >= e->last)
         return false;
     for (size_t i = 0; i < y->peers.n; i++) {
         const struct sync_peer *p = y->peers.items[i];
         if (region_is_in_replication_group(state_table(s), name_of(&p->name), e->group) &&
             (!sync_peer_has_same_region_table(y, p, e->group) ||
-             region_vector_get(&p->groups[e->group].heads.applied, e->origin) >= e->last))
+             version_vector_get(&p->groups[e->group].heads.applied, e->origin) >= e->last))
             return false;
     }
     return true;
@@ -244,13 +244,13 @@ static void each_second(struct region_sync *y, const struct region_state *s)
             sync_propose_region_table_change(
                 y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
     for (size_t i = 0; i < t->n_groups; i++)
-        sync_propose_fully_replicated_positions(y, t->groups[i].id);
-    region_activate_rule_change_if_ready(y);
+        sync_propose_positions_applied_by_all_regions(y, t->groups[i].id);
+    region_activate_prefix_sharing_change_if_ready(y);
 }
 
 static void step_while_removed(struct region_sync *y, const struct region_state *s)
 {
-    region_stop_cleanup_after_rule_change(y);
+    region_stop_key_cleanup_after_sharing_change(y);
     anti_entropy_close(y);
     region_stop_rereplicating_entries(y);
     if (regions_local_region_removal_reason(s->table) == REGION_END_LEFT &&
@@ -287,7 +287,7 @@ bool region_sync_run_leader_tasks(struct region_sync *sync, int64_t now_ms, int6
     if (sync->comparison && !sync->pending)
         more = anti_entropy_client_continue_comparison(sync) || more;
     if (!sync->pending)
-        more = region_continue_cleanup_after_rule_change(sync) || more;
+        more = region_continue_key_cleanup_after_sharing_change(sync) || more;
     if (now_ms >= sync->stable_ms)
         each_second(sync, s);
     return more;

@@ -86,8 +86,8 @@ enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span 
 /* Records how fresh the last heartbeat of region `region` is: it shows that region's state at
  * `peer_state_as_of_ms` or later. Call right after region_sync_on_heartbeat, if the transit time is
  * known. */
-void region_sync_set_time_of_peer_state(struct region_sync *sync, struct span region,
-                                        int64_t peer_state_as_of_ms);
+void region_sync_set_peer_heartbeat_freshness(struct region_sync *sync, struct span region,
+                                              int64_t peer_state_as_of_ms);
 void region_sync_set_rtt(struct region_sync *sync, struct span region, int64_t rtt_ms);
 /* Call when the connection that carries our requests to the region has closed. */
 void region_sync_on_disconnect(struct region_sync *sync, struct span region);
@@ -106,8 +106,8 @@ bool region_sync_may_accept_records_from(const struct region_sync *sync, struct 
  * Call when the region cannot send the next records, because it no longer has them or its history
  * differs from ours.
  */
-void region_sync_mark_peer_records_unavailable(struct region_sync *sync, struct span region,
-                                               uint32_t group);
+void region_sync_mark_peer_unable_to_stream_log(struct region_sync *sync, struct span region,
+                                                uint32_t group);
 
 /* Returns a bit mask of the replication groups in which our data may have diverged from other
  * regions' data. Call it before proposing the message `gossip` as REGION_DO_GOSSIP.
@@ -120,7 +120,8 @@ uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *syn
 /* After a split brain, adopting the region table in `gossip` discards the writes that our side has
  * made since the split. Returns true if those writes include deletions or revocations whose
  * tombstones we have already dropped. Adopting the table would undo them without any report. */
-bool region_sync_gossip_would_undo_deletes(const struct region_sync *sync, struct span gossip);
+bool region_new_table_would_resurrect_deleted_data(const struct region_sync *sync,
+                                                   struct span gossip);
 
 /* ---- operator requests ---- */
 

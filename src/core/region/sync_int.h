@@ -57,11 +57,11 @@ struct peer_group {
      * can be dropped. `counted` is the one in use. A newer one stays encoded in `waiting` until
      * this region has applied all of its records too. */
     struct buf waiting;
-    struct region_vector counted;
+    struct version_vector counted;
     uint64_t counted_epoch;
     /* The number of the last replication record that the peer region reports having written, for
      * each id that it has written under. */
-    struct region_vector wrote;
+    struct version_vector wrote;
     /* The peer region's writer id while it may be sending the existing keys of a newly replicated
      * prefix, and 0 otherwise. Its latest replication records may then hold only copies of old
      * data, so losing them need not mean losing client writes. */
@@ -118,7 +118,7 @@ struct bisection {
  * entries that were not replicated again under the new settings (reshare.c). */
 struct sweep {
     struct region_snapshot *pin;
-    uint64_t version; /* regions_get_change_count when the scan began */
+    uint64_t version; /* regions_get_gossip_sequence_number when the scan began */
     uint32_t done;    /* bit (id - 1) is set once that replication group has nothing to delete */
     bool found;       /* the current pass has found an entry to delete */
 };
@@ -166,7 +166,7 @@ struct region_sync {
     struct sweep sweep;
     /* A version vector of the writes that all regions must have applied before a pending change to
      * the sharing of a key prefix (region_table.target) takes effect. */
-    struct region_vector frozen;
+    struct version_vector frozen;
     uint64_t frozen_epoch;
     struct region_sync_status status;
 };
@@ -179,9 +179,9 @@ struct buf *sync_get_scratch_buffer(struct region_sync *sync); /* clears and ret
 void sync_propose_region_table_change(struct region_sync *sync, struct region_change c);
 /* Starts a new sequence of requests and replies with the region `peer_or_null`, dropping the
  * current one. NULL only ends the current one. */
-void sync_start_or_end_exchange_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null);
+void sync_reset_rpc_session_with_peer(struct region_sync *sync, struct sync_peer *peer_or_null);
 /* Begins a request and returns the buffer for its body. sync_send_request_to_peer sends it. */
-struct buf *sync_begin_request(struct region_sync *sync, enum message_kind kind);
+struct buf *sync_begin_request_to_peer(struct region_sync *sync, enum message_kind kind);
 void sync_send_request_to_peer(struct region_sync *sync);
 void sync_write_message_header(struct buf *out, uint8_t kind, uint64_t id, uint64_t serial);
 
@@ -191,7 +191,7 @@ struct sync_peer *sync_peer_find(const struct region_sync *sync, struct span nam
 void sync_add_peers_from_table(struct region_sync *sync);
 void sync_peers_close(struct region_sync *sync);
 /* True if no shared prefix uses the replication group, and no pending rule is about to use it. */
-bool sync_group_is_unused(const struct region_table *t, uint32_t group);
+bool sync_replication_group_has_no_prefixes(const struct region_table *t, uint32_t group);
 /* True if the peer is in the replication group, and its recent heartbeat had our version of the
  * region table. */
 bool sync_peer_has_same_region_table(const struct region_sync *sync, const struct sync_peer *p,
@@ -203,23 +203,24 @@ bool sync_caught_up_with_peer(const struct region_sync *sync, const struct sync_
                               uint32_t group, int64_t since_ms);
 /* Looks up the cumulative hash of a writer's records up to `record_number`. Returns false if
  * unknown. */
-bool sync_lookup_chain_hash(const struct region_sync *sync, uint32_t group, uint64_t writer_id,
-                            uint64_t record_number, uint64_t *out);
+bool sync_lookup_replication_log_checksum(const struct region_sync *sync, uint32_t group,
+                                          uint64_t writer_id, uint64_t record_number,
+                                          uint64_t *out);
 /*
  * True if the local cumulative hash of the writer's records up to tail.number differs from
  * tail.chain. False if either hash is unknown.
  */
-bool sync_chain_hash_differs_from_local(const struct region_sync *sync, uint32_t group,
-                                        uint64_t writer_id, struct history_position tail);
+bool sync_peer_log_checksum_differs_from_local(const struct region_sync *sync, uint32_t group,
+                                               uint64_t writer_id, struct history_position tail);
 /* Returns the id of a writer whose transactions differ between a peer region and this region, or 0.
  * It compares the cumulative hashes in the peer's `positions` with ours. If several writers differ,
  * this region's own id is preferred. That id is also returned if we no longer have the hash needed
  * to check our own writes. */
-uint64_t sync_find_diverged_writer(const struct region_sync *sync, uint32_t group,
-                                   const struct replication_positions *positions);
+uint64_t sync_find_writer_whose_log_diverged(const struct region_sync *sync, uint32_t group,
+                                             const struct replication_positions *positions);
 /* True if another region can catch up by copying this region's data for the replication group. */
-bool sync_can_serve_catch_up(const struct region_state *s, uint32_t group);
-void sync_propose_fully_replicated_positions(struct region_sync *sync, uint32_t group);
+bool sync_can_be_source_for_lagging_region(const struct region_state *s, uint32_t group);
+void sync_propose_positions_applied_by_all_regions(struct region_sync *sync, uint32_t group);
 
 /* ---- restamp.c ---- */
 
@@ -234,8 +235,9 @@ enum restamp_step
 clock_correction_decide_next_step(struct region_sync *sync,
                                   const struct writer_final_position *last_record_by_group,
                                   uint64_t *valid_hlc);
-void clock_correction_queue_write(struct region_sync *sync, const struct region_entry *e);
-bool clock_correction_propose_queued_writes(
+void clock_correction_queue_write_for_new_timestamp(struct region_sync *sync,
+                                                    const struct region_entry *e);
+bool clock_correction_propose_new_write_timestamps(
     struct region_sync *sync); /* returns false if no writes were queued */
 void clock_correction_clear_write_queue(struct region_sync *sync);
 
@@ -245,9 +247,9 @@ bool region_detect_diverged_history(struct region_sync *sync); /* true if it pro
 bool region_continue_switch_to_new_writer_id(struct region_sync *sync);
 bool region_continue_rereplicating_entries(struct region_sync *sync);
 void region_stop_rereplicating_entries(struct region_sync *sync);
-void region_activate_rule_change_if_ready(struct region_sync *sync);
-bool region_continue_cleanup_after_rule_change(struct region_sync *sync);
-void region_stop_cleanup_after_rule_change(struct region_sync *sync);
+void region_activate_prefix_sharing_change_if_ready(struct region_sync *sync);
+bool region_continue_key_cleanup_after_sharing_change(struct region_sync *sync);
+void region_stop_key_cleanup_after_sharing_change(struct region_sync *sync);
 void anti_entropy_start_if_needed(struct region_sync *sync);
 
 /* ---- verify.c ---- */
@@ -263,22 +265,23 @@ struct fork_check {
     uint64_t source_serial; /* serial number of the last request to the source region */
     /* The write histories that may have diverged, because no other region could confirm our hash of
      * them. Maps each one's writer id to the number of the last record that we have. */
-    struct region_vector unverified;
+    struct version_vector unverified;
 };
 /* Continues to check that the anti-entropy source has the same history of each writer as we do.
  * Call it only while no request is waiting for a reply. Returns true once all writers have been
  * checked. */
-bool fork_check_continue_comparing_histories(struct region_sync *sync, struct fork_check *check);
+bool anti_entropy_continue_log_divergence_check(struct region_sync *sync, struct fork_check *check);
 /* Directs further anti-entropy requests back to the region that we are copying data from. To check
  * whether its replication records differ from ours, we may have been querying a third region: the
  * one that wrote them. */
-void fork_check_switch_back_to_source_region(struct region_sync *sync,
-                                             const struct fork_check *check);
+void anti_entropy_direct_requests_back_to_source(struct region_sync *sync,
+                                                 const struct fork_check *check);
 /* True if anti-entropy could not verify that we and the peer region have the same history for the
  * region that wrote our entry `e`. Equal sequence numbers may then stand for different records. So
  * the peer may never have had `e`, even if its version vector covers it. */
-bool fork_check_is_entry_unverified(const struct region_sync *sync, const struct fork_check *check,
-                                    const struct region_entry *e);
+bool anti_entropy_entry_is_from_unverified_log(const struct region_sync *sync,
+                                               const struct fork_check *check,
+                                               const struct region_entry *e);
 
 /* ---- compare.c ---- */
 

@@ -204,7 +204,7 @@ enum writer_retirement_reason regions_local_region_removal_reason(const struct r
 enum writer_retirement_reason regions_get_reason_for_new_writer_id(const struct regions *r);
 /* True if this region is listed first in the replication group. The first region does the tasks
  * that must run in only one region. */
-bool regions_local_region_is_first_in_group(const struct regions *r, uint32_t group);
+bool regions_self_is_replication_group_coordinator(const struct regions *r, uint32_t group);
 bool regions_local_region_is_drained(const struct regions *r);
 /* True once every region has confirmed that all its members support cluster version 12. Only then
  * may a region write something that an older release would misread. The result never becomes false
@@ -221,8 +221,8 @@ uint32_t regions_get_missing_acks_for_proposed_table(const struct regions *r);
  * replication group, in both the current and the proposed region table. `out` gets the id under
  * which each region writes, at most 2 * REGIONS_MAX in all. A region that has not reported its id
  * yet is listed as 0, and has no records. */
-size_t regions_list_writers_that_need_tombstones(const struct regions *r, uint32_t group,
-                                                 uint64_t *out);
+size_t regions_list_writers_that_must_ack_deletes(const struct regions *r, uint32_t group,
+                                                  uint64_t *out);
 /* True if this region may accept transaction `number` from the writer `writer_id`. When a region is
  * removed or restored, the regions agree on the last valid transaction of its writer id, and refuse
  * any later one. While they are still agreeing, a region that has acknowledged the proposal refuses
@@ -259,10 +259,10 @@ struct region_record_stamp { /* a timestamp that orders two changes of a home re
 
 /* These apply a home handover (REGION_OP_HAND) or takeover (REGION_OP_HOME) from any region's
  * record. They return ERR_CORRUPT if the operation's body is malformed. */
-enum err regions_apply_home_handover(struct regions *r, struct span body,
-                                     struct region_record_stamp stamp) MUST_CHECK;
-enum err regions_apply_home_takeover(struct regions *r, struct span body,
-                                     struct region_record_stamp stamp) MUST_CHECK;
+enum err regions_apply_home_region_handover(struct regions *r, struct span body,
+                                            struct region_record_stamp stamp) MUST_CHECK;
+enum err regions_apply_home_region_takeover(struct regions *r, struct span body,
+                                            struct region_record_stamp stamp) MUST_CHECK;
 /* The ways in which the leader or an operator moves a prefix's home region. Stored in the log:
  * never renumber. */
 enum region_move_kind {
@@ -290,11 +290,12 @@ enum err regions_prepare_home_move(const struct regions *r, const struct region_
  * false. REGION_MOVE_TAKE says that this region takes over as the home of a prefix that was handed
  * to it. REGION_MOVE_OPEN lets other regions write a newly shared prefix; the caller must delay it
  * until all existing keys below the prefix have been replicated. */
-bool regions_find_home_move_to_propose(const struct regions *r, struct region_home_move *out);
+bool regions_find_next_step_of_home_region_move(const struct regions *r,
+                                                struct region_home_move *out);
 /* Returns the number of times that the key's home region had moved when the given record was
  * written, as far as the record's writer knew. */
-uint64_t regions_count_home_moves_before_record(const struct regions *r, struct span key,
-                                                uint64_t writer_id, uint64_t record_number);
+uint64_t regions_get_home_region_generation_at_record(const struct regions *r, struct span key,
+                                                      uint64_t writer_id, uint64_t record_number);
 
 /* The state of a prefix's home, for status output. */
 struct region_home_status {
@@ -405,10 +406,11 @@ enum err regions_dry_run_prefix_rule_change(const struct regions *r, const struc
                                             struct arena *arena) MUST_CHECK;
 
 /* Encodes the gossip message for region `to`, with the current and the proposed table. Send it when
- * a connection opens, when regions_get_change_count changes, and every few seconds while a proposal
- * is pending. */
+ * a connection opens, when regions_get_gossip_sequence_number changes, and every few seconds while
+ * a proposal is pending. */
 void regions_gossip_encode(const struct regions *r, struct span to, struct buf *out);
-uint64_t regions_get_change_count(const struct regions *r); /* increases with each state change */
+uint64_t
+regions_get_gossip_sequence_number(const struct regions *r); /* increases with each state change */
 /* Sets *changes_state if applying the gossip message would change anything; only then does it need
  * a log command. r may be NULL. Errors: ERR_CORRUPT, ERR_FORMAT, ERR_REGION_FOREIGN (another
  * federation, or addressed to another region), ERR_REGION_SPLIT (two tables with the same epoch;

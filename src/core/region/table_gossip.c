@@ -323,7 +323,7 @@ enum err regions_gossip_validate(const struct regions *r, struct span word, stru
 
 static void drop_next(struct regions *r)
 {
-    region_owned_table_free(&r->next);
+    region_table_free_deep_copy(&r->next);
     r->lasts.n = r->reports.n = 0;
     r->confirmed = 0;
     if (!r->now.table.epoch)
@@ -392,7 +392,7 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
         r->refused_why = why;
         return;
     }
-    region_owned_table_copy_from(&r->next, r->alloc, &w->next);
+    region_table_replace_with_deep_copy(&r->next, r->alloc, &w->next);
     r->refused = 0;
     r->proposer = w->proposer;
     r->serial = w->serial;
@@ -549,7 +549,7 @@ enum err regions_gossip_apply(struct regions *r, struct span word, struct arena 
 void region_table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
                           const struct regions_callbacks *around)
 {
-    region_owned_table_copy_from(&r->next, r->alloc, t);
+    region_table_replace_with_deep_copy(&r->next, r->alloc, t);
     r->version++;
     r->proposer = r->origin;
     r->serial = r->version;

@@ -177,8 +177,8 @@ bool region_proposed_table_replicates_key(const struct regions *r, struct span k
     return rule && key_policy(rule, key, &own) != REGION_LOCAL;
 }
 
-uint64_t regions_count_home_moves_before_record(const struct regions *r, struct span key,
-                                                uint64_t writer_id, uint64_t record_number)
+uint64_t regions_get_home_region_generation_at_record(const struct regions *r, struct span key,
+                                                      uint64_t writer_id, uint64_t record_number)
 {
     const struct region_prefix_rule *rule =
         r && r->turns.n ? region_find_prefix_rule_for_key(r, key) : NULL;
@@ -246,8 +246,8 @@ void region_update_prefix_home_if_newer(struct regions *r, struct span prefix,
     r->version++;
 }
 
-bool region_prefix_home_is_in_group(const struct regions *r, const struct prefix_home *home,
-                                    uint32_t group)
+bool region_prefix_is_in_replication_group(const struct regions *r, const struct prefix_home *home,
+                                           uint32_t group)
 {
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(r, home_prefix(home));
     return !group || (rule && rule->group == group);
@@ -260,19 +260,19 @@ void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint
     for (size_t i = 0; i < r->homes.n; i++) {
         struct prefix_home *h = &r->homes.items[i];
         if (h->mark.origin == writer_id && h->mark.number > record_number &&
-            region_prefix_home_is_in_group(r, h, group))
+            region_prefix_is_in_replication_group(r, h, group))
             *h = (struct prefix_home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
     }
     for (size_t i = 0; i < r->turns.n; i++) {
         struct home_generation t = r->turns.items[i];
         if (t.origin != writer_id || t.number <= record_number ||
-            !region_prefix_home_is_in_group(r, &r->homes.items[t.home], group))
+            !region_prefix_is_in_replication_group(r, &r->homes.items[t.home], group))
             r->turns.items[kept++] = t;
     }
     r->turns.n = kept;
 }
 
-void region_clear_homes_of_changed_prefixes(struct regions *r, const struct region_table *t)
+void region_clear_home_regions_of_changed_prefixes(struct regions *r, const struct region_table *t)
 {
     for (size_t i = 0; i < r->homes.n; i++) {
         struct prefix_home *h = &r->homes.items[i];
@@ -289,8 +289,8 @@ void region_clear_homes_of_changed_prefixes(struct regions *r, const struct regi
     }
 }
 
-bool region_home_move_is_stale(const struct regions *r, struct span body, uint32_t group,
-                               uint64_t hlc)
+bool region_home_move_predates_sharing_change(const struct regions *r, struct span body,
+                                              uint32_t group, uint64_t hlc)
 {
     struct span prefix;
     if (!r->now.table.cut || !span_sized(&body, REGION_PREFIX_MAX, &prefix))
@@ -316,14 +316,14 @@ static enum err apply_home_op(struct regions *r, struct span body, struct region
     return ERR_OK;
 }
 
-enum err regions_apply_home_handover(struct regions *r, struct span body,
-                                     struct region_record_stamp stamp)
+enum err regions_apply_home_region_handover(struct regions *r, struct span body,
+                                            struct region_record_stamp stamp)
 {
     return apply_home_op(r, body, stamp, true);
 }
 
-enum err regions_apply_home_takeover(struct regions *r, struct span body,
-                                     struct region_record_stamp stamp)
+enum err regions_apply_home_region_takeover(struct regions *r, struct span body,
+                                            struct region_record_stamp stamp)
 {
     return apply_home_op(r, body, stamp, false);
 }
@@ -399,7 +399,8 @@ enum err regions_prepare_home_move(const struct regions *r, const struct region_
     return ERR_OK;
 }
 
-bool regions_find_home_move_to_propose(const struct regions *r, struct region_home_move *out)
+bool regions_find_next_step_of_home_region_move(const struct regions *r,
+                                                struct region_home_move *out)
 {
     const struct region_table *t = regions_current_table(r);
     for (size_t i = 0; t && i < t->n_rules; i++) {

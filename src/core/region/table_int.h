@@ -11,9 +11,9 @@ struct region_owned_table {
 };
 /* Copies `source` into `destination`, and frees the table that `destination` held before. `source`
  * may point to that old table. */
-void region_owned_table_copy_from(struct region_owned_table *destination, struct alloc *alloc,
-                                  const struct region_table *source);
-void region_owned_table_free(struct region_owned_table *table);
+void region_table_replace_with_deep_copy(struct region_owned_table *destination,
+                                         struct alloc *alloc, const struct region_table *source);
+void region_table_free_deep_copy(struct region_owned_table *table);
 
 struct region_name {
     uint8_t len, bytes[REGION_NAME_MAX];
@@ -90,7 +90,7 @@ struct regions {
     uint64_t proof; /* fingerprint of the seal key */
     uint32_t auth_groups; /* bit (id - 1) is set if a peer in that group has authentication on */
     /* True if the cluster version supports recovery from repeated restores
-     * (region_enable_repeated_restore_handling). Not saved in checkpoints. */
+     * (region_enable_recovery_from_multiple_restores). Not saved in checkpoints. */
     bool restore_rules;
     /* Progress in giving new timestamps to writes that were made while the clock was ahead
      * (restamp.c). These are the new and the original timestamp of the last corrected write.
@@ -151,8 +151,8 @@ uint64_t region_generate_writer_id(const struct regions *r, int64_t now_ms);
 bool writer_ids_are_of_same_region(uint64_t a, uint64_t b);
 /* Pauses writes to shared keys until this region has a new origin (writer id), for the reason
  * `why`. */
-void region_table_pause_shared_writes(struct regions *r, enum writer_retirement_reason why,
-                                      int64_t now_ms);
+void region_pause_writes_to_replicated_keys(struct regions *r, enum writer_retirement_reason why,
+                                            int64_t now_ms);
 bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r);
 /* Switches this region to a new id for numbering its transactions, by activating the region table
  * that all regions have acknowledged. last_record_by_group[g] says which transactions under the
@@ -175,8 +175,8 @@ bool region_table_adds_replica_without_data(const struct regions *r,
 /* True if the change `c` only adds regions to a replication group that some prefix has moved out
  * of. Membership in a prefix's previous group suggests that a region has the prefix's keys, but the
  * added regions would not have them. */
-bool region_change_only_adds_to_reused_group(const struct region_table *t,
-                                             const struct region_change *c);
+bool region_change_only_grows_former_group_of_prefix(const struct region_table *t,
+                                                     const struct region_change *c);
 
 /* ---- home regions of prefixes ---- */
 
@@ -193,21 +193,22 @@ void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint
                                          uint64_t record_number);
 /* Forgets the home region, and its past moves, of each key prefix that the new region table `t`
  * stops sharing or shares under a different rule. */
-void region_clear_homes_of_changed_prefixes(struct regions *r, const struct region_table *t);
+void region_clear_home_regions_of_changed_prefixes(struct regions *r, const struct region_table *t);
 /* `body` is a replicated operation that gives a prefix a new home region. Returns true if it is
  * outdated, because the rule for sharing that prefix between regions has been replaced since it was
  * written. */
-bool region_home_move_is_stale(const struct regions *r, struct span body, uint32_t group,
-                               uint64_t hlc);
+bool region_home_move_predates_sharing_change(const struct regions *r, struct span body,
+                                              uint32_t group, uint64_t hlc);
 /* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */
-void region_encode_prefix_homes(const struct regions *r, uint32_t group, struct buf *out);
-/* Decodes the output of region_encode_prefix_homes, and adopts each prefix's home region if it is
- * newer than the one in `r`. If `r` is NULL, only validates the input. */
-void region_decode_and_merge_prefix_homes(struct regions *r, struct decoder *in);
+void region_encode_home_region_assignments(const struct regions *r, uint32_t group,
+                                           struct buf *out);
+/* Decodes the output of region_encode_home_region_assignments, and adopts each prefix's home region
+ * if it is newer than the one in `r`. If `r` is NULL, only validates the input. */
+void region_decode_and_merge_home_region_assignments(struct regions *r, struct decoder *in);
 void region_update_prefix_home_if_newer(struct regions *r, struct span prefix,
                                         const struct prefix_home *home);
-bool region_prefix_home_is_in_group(const struct regions *r, const struct prefix_home *home,
-                                    uint32_t group);
+bool region_prefix_is_in_replication_group(const struct regions *r, const struct prefix_home *home,
+                                           uint32_t group);
 /* True if the key would be replicated between regions once the pending change to the region table
  * takes effect. Sets *shared_by_this_region if this region started the sharing of the key's prefix,
  * and the prefix does not hold CRDT values. */

@@ -20,11 +20,11 @@ static void save_table(struct buf *out, const struct region_owned_table *c)
 
 /* Encodes two lists: the current home region of each prefix, then the history of which region
  * became its home when. A byte 1 precedes each item, and a byte 0 ends each list. */
-void region_encode_prefix_homes(const struct regions *r, uint32_t group, struct buf *out)
+void region_encode_home_region_assignments(const struct regions *r, uint32_t group, struct buf *out)
 {
     for (size_t i = 0; i < r->homes.n; i++) {
         const struct prefix_home *h = &r->homes.items[i];
-        if (!region_prefix_home_is_in_group(r, h, group))
+        if (!region_prefix_is_in_replication_group(r, h, group))
             continue;
         buf_u8(out, 1);
         buf_sized(out, home_prefix(h));
@@ -39,7 +39,7 @@ void region_encode_prefix_homes(const struct regions *r, uint32_t group, struct 
     buf_u8(out, 0);
     for (size_t i = 0; i < r->turns.n; i++) {
         const struct home_generation *t = &r->turns.items[i];
-        if (!region_prefix_home_is_in_group(r, &r->homes.items[t->home], group))
+        if (!region_prefix_is_in_replication_group(r, &r->homes.items[t->home], group))
             continue;
         buf_u8(out, 1);
         buf_sized(out, home_prefix(&r->homes.items[t->home]));
@@ -64,7 +64,7 @@ static void save_status(const struct regions *r, struct buf *out)
         buf_varint(out, r->reports.items[i].tail.number);
         buf_u64(out, r->reports.items[i].tail.chain);
     }
-    region_encode_prefix_homes(r, 0, out);
+    region_encode_home_region_assignments(r, 0, out);
 }
 
 void regions_save(const struct regions *r, struct buf *out)
@@ -140,7 +140,7 @@ static enum err load_table(struct regions *r, struct span *s, struct region_owne
     arena_open(&arena, r->alloc);
     enum err err = region_table_decode(bytes, &arena, &t);
     if (err == ERR_OK)
-        region_owned_table_copy_from(out, r->alloc, &t);
+        region_table_replace_with_deep_copy(out, r->alloc, &t);
     arena_close(&arena);
     return err;
 }
@@ -178,7 +178,7 @@ static bool load_joining(struct regions *r, struct span *s)
     return true;
 }
 
-void region_decode_and_merge_prefix_homes(struct regions *r, struct decoder *in)
+void region_decode_and_merge_home_region_assignments(struct regions *r, struct decoder *in)
 {
     while (decoder_read_byte(in, 1)) {
         struct span prefix = decoder_read_length_prefixed(in, REGION_PREFIX_MAX);
@@ -222,7 +222,7 @@ static bool load_status(struct regions *r, struct span *s)
         in.bad = in.bad || report.place >= r->next.table.n_regions;
         VEC_PUSH(&r->reports, r->alloc, report);
     }
-    region_decode_and_merge_prefix_homes(r, &in);
+    region_decode_and_merge_home_region_assignments(r, &in);
     r->version = version;
     *s = in.rest;
     return !in.bad;

@@ -5,15 +5,15 @@
 
 /* ---- copies ---- */
 
-void region_owned_table_free(struct region_owned_table *table)
+void region_table_free_deep_copy(struct region_owned_table *table)
 {
     if (table->table.epoch)
         arena_close(&table->arena);
     table->table = (struct region_table){ 0 };
 }
 
-void region_owned_table_copy_from(struct region_owned_table *destination, struct alloc *alloc,
-                                  const struct region_table *source)
+void region_table_replace_with_deep_copy(struct region_owned_table *destination,
+                                         struct alloc *alloc, const struct region_table *source)
 {
     struct region_owned_table old = *destination;
     struct buf bytes;
@@ -23,7 +23,7 @@ void region_owned_table_copy_from(struct region_owned_table *destination, struct
     enum err err = region_table_decode(buf_all(&bytes), &destination->arena, &destination->table);
     CHECK(err == ERR_OK); /* the code that built the table has already validated it */
     buf_close(&bytes);
-    region_owned_table_free(&old);
+    region_table_free_deep_copy(&old);
 }
 
 void region_name_set(struct region_name *n, struct span name)
@@ -47,9 +47,9 @@ void regions_close(struct regions *r)
 {
     if (!r)
         return;
-    region_owned_table_free(&r->now);
-    region_owned_table_free(&r->next);
-    region_owned_table_free(&r->former);
+    region_table_free_deep_copy(&r->now);
+    region_table_free_deep_copy(&r->next);
+    region_table_free_deep_copy(&r->former);
     VEC_CLOSE(&r->reports, r->alloc);
     for (size_t i = 0; i < r->homes.n; i++)
         mem_free(r->alloc, r->homes.items[i].prefix, r->homes.items[i].prefix_len);
@@ -82,7 +82,7 @@ uint64_t regions_local_writer_id(const struct regions *r)
     return r ? r->origin : 0;
 }
 
-uint64_t regions_get_change_count(const struct regions *r)
+uint64_t regions_get_gossip_sequence_number(const struct regions *r)
 {
     return r ? r->version : 0;
 }
@@ -103,7 +103,7 @@ enum writer_retirement_reason regions_get_reason_for_new_writer_id(const struct 
     return r ? r->renewing : REGION_END_NONE;
 }
 
-bool regions_local_region_is_first_in_group(const struct regions *r, uint32_t group)
+bool regions_self_is_replication_group_coordinator(const struct regions *r, uint32_t group)
 {
     const struct region_group *g = r ? region_group_find(&r->now.table, group) : NULL;
     return g && g->regions &&
@@ -144,8 +144,8 @@ static size_t add_group(const struct region_table *t, uint32_t group, uint64_t *
     return n;
 }
 
-size_t regions_list_writers_that_need_tombstones(const struct regions *r, uint32_t group,
-                                                 uint64_t *out)
+size_t regions_list_writers_that_must_ack_deletes(const struct regions *r, uint32_t group,
+                                                  uint64_t *out)
 {
     size_t n = r ? add_group(&r->now.table, group, out, 0) : 0;
     return r ? add_group(&r->next.table, group, out, n) : 0;
@@ -236,8 +236,8 @@ bool writer_ids_are_of_same_region(uint64_t a, uint64_t b)
  * Also raises r->version, the sequence number of our gossip messages, to at least the current time.
  * After a disk rollback, other regions may remember a higher number, and would ignore our messages
  * as outdated. */
-void region_table_pause_shared_writes(struct regions *r, enum writer_retirement_reason why,
-                                      int64_t now_ms)
+void region_pause_writes_to_replicated_keys(struct regions *r, enum writer_retirement_reason why,
+                                            int64_t now_ms)
 {
     r->renewing = (uint8_t)why;
     r->reissuing = false;
@@ -249,16 +249,16 @@ static void follow_origin(struct regions *r, const struct region_table *t, int64
     int at = region_find_index_by_name(t, name_of(&r->self));
     bool was_in = region_find_index_by_name(&r->now.table, name_of(&r->self)) >= 0;
     if (at < 0 && was_in)
-        region_owned_table_copy_from(&r->former, r->alloc, &r->now.table);
+        region_table_replace_with_deep_copy(&r->former, r->alloc, &r->now.table);
     if (at < 0 && (was_in || region_find_retired_writer_id(t, 0, r->origin))) {
         r->origin = region_generate_writer_id(r, now_ms);
         r->drained = false;
-        region_table_pause_shared_writes(r, REGION_END_NONE, now_ms);
+        region_pause_writes_to_replicated_keys(r, REGION_END_NONE, now_ms);
     } else if (at >= 0 && t->regions[at].origin != r->origin) {
         /* The table lists a newer writer id for this region than the one that we have stored, so
          * our disk was rolled back. Stop writing shared keys. */
         r->origin = t->regions[at].origin;
-        region_table_pause_shared_writes(r, REGION_END_FORKED, now_ms);
+        region_pause_writes_to_replicated_keys(r, REGION_END_FORKED, now_ms);
     }
 }
 
@@ -276,10 +276,10 @@ void region_table_activate(struct regions *r, const struct region_table *t, int6
             region_table_mark_group_needs_catch_up(r, id);
     }
     if (t->cut != was->cut)
-        region_clear_homes_of_changed_prefixes(r, t);
+        region_clear_home_regions_of_changed_prefixes(r, t);
     follow_origin(r, t, now_ms);
-    region_owned_table_copy_from(&r->now, r->alloc, t);
-    region_owned_table_free(&r->next);
+    region_table_replace_with_deep_copy(&r->now, r->alloc, t);
+    region_table_free_deep_copy(&r->next);
     r->lasts.n = r->reports.n = 0;
     r->confirmed = 0;
     r->version++;

@@ -87,11 +87,11 @@ static enum err receive_gossip(int to, struct span word)
 {
     struct regions_callbacks a = context_of(&clusters[to]);
     bool news;
-    uint64_t version = regions_get_change_count(clusters[to].regions);
+    uint64_t version = regions_get_gossip_sequence_number(clusters[to].regions);
     enum err err = regions_gossip_validate(clusters[to].regions, word, &arena, &news);
     if (err == ERR_OK && news)
         err = regions_gossip_apply(clusters[to].regions, word, &arena, &a);
-    CHECK((regions_get_change_count(clusters[to].regions) != version) == news);
+    CHECK((regions_get_gossip_sequence_number(clusters[to].regions) != version) == news);
     return err;
 }
 
@@ -193,7 +193,7 @@ TEST(region_table_withdrawn)
     EXPECT(add(0, "ap") == ERR_OK && send_gossip(0, 1, "us") == ERR_OK);
     EXPECT(regions_proposed_table(clusters[1].regions) && add(1, "af") == ERR_REGION_PENDING);
     uint64_t counted[2 * REGIONS_MAX];
-    EXPECT(regions_list_writers_that_need_tombstones(clusters[1].regions, 1, counted) == 3 &&
+    EXPECT(regions_list_writers_that_must_ack_deletes(clusters[1].regions, 1, counted) == 3 &&
            counted[2] == 0);
     EXPECT(apply_change(1, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }) ==
            ERR_REGION_PENDING);
@@ -245,8 +245,8 @@ static enum err move(int at, uint8_t kind, const char *to, struct region_record_
     buf_open(&b, &heap);
     enum err err = regions_prepare_home_move(clusters[at].regions, &m, &home, &group, &b);
     for (int i = 0; i < n && err == ERR_OK; i++)
-        err = home ? regions_apply_home_takeover(clusters[i].regions, buf_all(&b), mark)
-                   : regions_apply_home_handover(clusters[i].regions, buf_all(&b), mark);
+        err = home ? regions_apply_home_region_takeover(clusters[i].regions, buf_all(&b), mark)
+                   : regions_apply_home_region_handover(clusters[i].regions, buf_all(&b), mark);
     buf_close(&b);
     return err;
 }
@@ -262,23 +262,23 @@ TEST(region_home_moves)
     setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
-    EXPECT(regions_find_home_move_to_propose(clusters[0].regions, &due) &&
+    EXPECT(regions_find_next_step_of_home_region_move(clusters[0].regions, &due) &&
            due.kind == REGION_MOVE_OPEN);
     EXPECT(move(0, REGION_MOVE_OPEN, "", (struct region_record_stamp){ 1, 100, 1 }, 2) == ERR_OK);
-    EXPECT(!regions_find_home_move_to_propose(clusters[0].regions, &due));
+    EXPECT(!regions_find_next_step_of_home_region_move(clusters[0].regions, &due));
     regions_mark_local_region_joined(clusters[1].regions, 1);
     EXPECT(move(1, REGION_MOVE_HAND, "us", (struct region_record_stamp){ 0 }, 2) ==
            ERR_REGION_ELSEWHERE);
     EXPECT(move(0, REGION_MOVE_HAND, "us", (struct region_record_stamp){ 2, 100, 2 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_MOVING && write_access(1) == REGION_MOVING);
-    EXPECT(!regions_find_home_move_to_propose(clusters[0].regions, &due) &&
-           regions_find_home_move_to_propose(clusters[1].regions, &due));
+    EXPECT(!regions_find_next_step_of_home_region_move(clusters[0].regions, &due) &&
+           regions_find_next_step_of_home_region_move(clusters[1].regions, &due));
     EXPECT(due.kind == REGION_MOVE_TAKE);
     EXPECT(move(1, REGION_MOVE_TAKE, "", (struct region_record_stamp){ 3, 90, 1 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_WRITABLE);
     struct span key = SPAN("confman/config/a/b");
-    EXPECT(regions_count_home_moves_before_record(clusters[0].regions, key, 90, 1) == 1);
-    EXPECT(regions_count_home_moves_before_record(clusters[0].regions, key, 100, 99) == 0);
+    EXPECT(regions_get_home_region_generation_at_record(clusters[0].regions, key, 90, 1) == 1);
+    EXPECT(regions_get_home_region_generation_at_record(clusters[0].regions, key, 100, 99) == 0);
     EXPECT(teardown());
 }
 

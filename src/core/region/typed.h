@@ -56,16 +56,18 @@ struct crdt {
 
 /* ---- typed_part.c ---- */
 
-bool crdt_part_from_entry(const struct region_entry *e, struct span *key, struct crdt_part *out);
+bool crdt_deserialize_state_component(const struct region_entry *e, struct span *key,
+                                      struct crdt_part *out);
 /* Encodes one component of the CRDT value at `key`, such as a set element, as an entry that can be
  * replicated. The result's key and value point into s->scratch. */
-struct region_entry crdt_part_to_entry(struct region_state *s, struct span key,
-                                       const struct crdt_part *p);
-struct crdt *crdt_load_parts(const struct region_state *s, struct span key, struct arena *arena);
+struct region_entry crdt_serialize_state_component(struct region_state *s, struct span key,
+                                                   const struct crdt_part *p);
+struct crdt *crdt_load_state_of_key(const struct region_state *s, struct span key,
+                                    struct arena *arena);
 /* Finds or adds one component of a CRDT value, such as a set element or one writer's counter total,
  * and marks it as changed. The tag, text, id and writer id of `name` identify the component. The
  * pointer is valid until another component is added. */
-struct crdt_part *crdt_part_upsert(struct crdt *crdt, struct crdt_part name);
+struct crdt_part *crdt_find_or_add_component_for_update(struct crdt *crdt, struct crdt_part name);
 
 /* ---- typed_view.c ---- */
 
@@ -75,7 +77,7 @@ bool crdt_parse_integer(struct span text, int64_t *out);
 int64_t crdt_get_region_share_of_bounded_counter(const struct crdt *crdt, struct span region);
 /* For a key with the merge policy first-writer, max or min, returns the stored write that
  * determines its value: the earliest, the highest or the lowest. Returns NULL if there is none. */
-const struct crdt_part *crdt_find_winning_part(const struct crdt *crdt);
+const struct crdt_part *crdt_find_min_max_or_first_write_winner(const struct crdt *crdt);
 struct span crdt_format_concurrent_value_id(const struct crdt *crdt, const struct crdt_part *p);
 /* Computes a CRDT key's value from all regions' contributions, for example by summing a counter's
  * totals. Stores the value and its type in `out`. Returns false if the key does not exist. */
@@ -84,19 +86,19 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, 
  * function makes sure that it is computed only once when a command changes many of them. Call it
  * before storing an entry of `next_key`, and with an empty span at the end of the command. If the
  * previous call named a different key, that key's value is now computed and stored. */
-void crdt_flush_merged_value_of_previous_key(struct region_state *s, struct span next_key);
+void crdt_flush_pending_value_if_key_differs(struct region_state *s, struct span next_key);
 /* A CRDT value is stored as several internal entries, such as one counter total per region. This
  * rewrites `loser`, such an entry that lost a conflict, as a client operation like {"add": 5},
  * which users can read and redo from the conflict list. Returns false if there is nothing to
  * report. Set `may_exist_elsewhere` if other regions may still have the entry although `winner` is
  * empty. */
-bool crdt_rewrite_lost_update_as_client_op(struct region_state *s, struct region_entry *loser,
-                                           const struct region_entry *winner,
-                                           bool may_exist_elsewhere);
+bool crdt_format_losing_update_for_conflict_list(struct region_state *s, struct region_entry *loser,
+                                                 const struct region_entry *winner,
+                                                 bool may_exist_elsewhere);
 
 /* ---- typed_write.c ---- */
 
 /* A CRDT value is merged from separately replicated parts, such as each region's total in a
  * counter. Returns the parts that the current command changed when it wrote the new value `v`. */
-const struct crdt *crdt_get_changed_parts(struct region_state *s, const struct kv_version *v,
-                                          struct arena *arena);
+const struct crdt *crdt_get_state_delta_of_write(struct region_state *s, const struct kv_version *v,
+                                                 struct arena *arena);

@@ -110,7 +110,7 @@ static bool write_list(const struct crdt *t, struct jsonw *w)
     return last != NULL;
 }
 
-const struct crdt_part *crdt_find_winning_part(const struct crdt *crdt)
+const struct crdt_part *crdt_find_min_max_or_first_write_winner(const struct crdt *crdt)
 {
     const struct crdt_part *best = NULL;
     for (size_t i = 0; i < crdt->n; i++) {
@@ -124,7 +124,7 @@ const struct crdt_part *crdt_find_winning_part(const struct crdt *crdt)
 
 bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, struct kv_put *out)
 {
-    const struct crdt_part *best = crdt_find_winning_part(crdt);
+    const struct crdt_part *best = crdt_find_min_max_or_first_write_winner(crdt);
     int64_t number = best ? best->amount : 0;
     bool exists = crdt->type == REGION_TYPE_COUNTER ? sum_counter(crdt, &number) : best != NULL;
     struct jsonw w;
@@ -151,7 +151,8 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, 
 static struct region_entry value_entry(struct region_state *s, const struct crdt *t,
                                        const struct crdt_part *p)
 {
-    struct region_entry e = region_entry_find(s, REGION_PART, crdt_part_to_entry(s, t->key, p).key);
+    struct region_entry e = region_find_replicated_entry_by_key(
+        s, REGION_PART, crdt_serialize_state_component(s, t->key, p).key);
     e.space = REGION_KEY;
     e.key = t->key;
     e.value = p->value;
@@ -170,7 +171,7 @@ static void record_losing_writers(struct region_state *s, const struct crdt *t)
     }
 }
 
-void crdt_flush_merged_value_of_previous_key(struct region_state *s, struct span next_key)
+void crdt_flush_pending_value_if_key_differs(struct region_state *s, struct span next_key)
 {
     struct kv_put put = { .key = s->stale };
     struct kv_delete_result gone;
@@ -179,7 +180,7 @@ void crdt_flush_merged_value_of_previous_key(struct region_state *s, struct span
     s->stale = next_key;
     if (!put.key.len || span_equal(put.key, next_key))
         return;
-    const struct crdt *t = crdt_load_parts(s, put.key, &s->out);
+    const struct crdt *t = crdt_load_state_of_key(s, put.key, &s->out);
     const struct kv_version *was = kv_get(s->kv, put.key, 0);
     if (!crdt_compute_merged_value(s, t, &put))
         err = kv_delete(s->kv, &(struct kv_delete){ .key = put.key }, &s->out, &gone);
@@ -224,7 +225,7 @@ static void write_lost_operation(const struct crdt_part *p, struct span writer, 
 static bool was_replaced(struct region_state *s, struct span key, const struct crdt_part *gone,
                          const struct region_entry *lost)
 {
-    const struct crdt *t = crdt_load_parts(s, key, &s->out);
+    const struct crdt *t = crdt_load_state_of_key(s, key, &s->out);
     for (size_t i = 0; i < t->n; i++)
         if (t->parts[i].origin == lost->origin && t->parts[i].id >= lost->hlc &&
             span_equal(t->parts[i].text, gone->text))
@@ -238,7 +239,7 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
 static bool continues_winner(const struct region_state *s, const struct region_entry *lost,
                              const struct region_entry *won)
 {
-    uint32_t group = region_entry_group_id(s, lost);
+    uint32_t group = region_entry_replication_group_id(s, lost);
     /* A region that has left the replication group cannot compute the lost amount, because it does
      * not know which additions to the counter the other regions kept. */
     if (s->failover_rules && lost->fate == FATE_REVIEW &&
@@ -253,14 +254,15 @@ static bool continues_winner(const struct region_state *s, const struct region_e
     return won->origin == lost->origin;
 }
 
-bool crdt_rewrite_lost_update_as_client_op(struct region_state *s, struct region_entry *loser,
-                                           const struct region_entry *winner,
-                                           bool may_exist_elsewhere)
+bool crdt_format_losing_update_for_conflict_list(struct region_state *s, struct region_entry *loser,
+                                                 const struct region_entry *winner,
+                                                 bool may_exist_elsewhere)
 {
     struct crdt_part p, kept;
     struct span key;
     struct jsonw w;
-    if (!crdt_part_from_entry(winner, &key, &kept) || !crdt_part_from_entry(loser, &key, &p) ||
+    if (!crdt_deserialize_state_component(winner, &key, &kept) ||
+        !crdt_deserialize_state_component(loser, &key, &p) ||
         (p.tag == TAG_TRANSFER && !s->recovery_rules) || (p.tag == TAG_EXISTS && !p.gone))
         return false;
     if (p.gone && ((kept.gone && !may_exist_elsewhere) || was_replaced(s, key, &p, loser)))

@@ -46,7 +46,7 @@ static enum err plan_count(struct operation *o)
     struct crdt_part total = { .tag = TAG_TOTAL,
                                .origin = o->fresh.origin,
                                .region = o->fresh.region };
-    return add_to_part(crdt_part_upsert(o->t, total), amount);
+    return add_to_part(crdt_find_or_add_component_for_update(o->t, total), amount);
 }
 
 static enum err transfer_share(struct operation *o, struct span from, struct span to,
@@ -63,7 +63,7 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
                               .origin = o->fresh.origin,
                               .region = to,
                               .value = from };
-    return add_to_part(crdt_part_upsert(o->t, gift), amount);
+    return add_to_part(crdt_find_or_add_component_for_update(o->t, gift), amount);
 }
 
 /* A bounded counter's value is divided among the regions of a replication group. Returns true if
@@ -74,12 +74,12 @@ static bool may_reclaim(const struct region_state *s, uint32_t group, struct spa
 {
     const struct region_table *t = state_table(s);
     for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
-        if (e->group == group && region_vector_get(&s->groups[group].applied, e->origin) < e->last)
+        if (e->group == group && version_vector_get(&s->groups[group].applied, e->origin) < e->last)
             return false;
     bool gone = s->failover_rules ? !region_is_in_replication_group(t, from, group)
                                   : region_find_index_by_name(t, from) < 0;
     return gone && !regions_proposed_table(s->table) &&
-           regions_local_region_is_first_in_group(s->table, group);
+           regions_self_is_replication_group_coordinator(s->table, group);
 }
 
 static enum err plan_bounded(struct operation *o)
@@ -151,11 +151,11 @@ static enum err plan_set(struct operation *o)
             drop(&t->parts[i]);
     o->fresh.tag = TAG_EXISTS;
     if (!t->n || t->parts[0].tag != TAG_EXISTS)
-        crdt_part_upsert(t, o->fresh);
+        crdt_find_or_add_component_for_update(t, o->fresh);
     o->fresh.tag = TAG_MEMBER;
     for (uint32_t i = 0; add && i < add->n; i++) {
         o->fresh.text = add->items[i].text;
-        crdt_part_upsert(t, o->fresh);
+        crdt_find_or_add_component_for_update(t, o->fresh);
     }
     return add && count_elements(t) > REGION_SET_MAX ? ERR_REGION_VALUE_LIMIT : ERR_OK;
 }
@@ -178,7 +178,7 @@ static enum err plan_siblings(struct operation *o)
     buf_reset(&o->s->scratch);
     jdoc_write(value, &o->s->scratch);
     o->fresh.value = arena_copy(o->t->arena, buf_all(&o->s->scratch));
-    crdt_part_upsert(o->t, o->fresh);
+    crdt_find_or_add_component_for_update(o->t, o->fresh);
     return o->fresh.value.len > REGION_SIBLING_MAX ? ERR_REGION_VALUE_LIMIT : ERR_OK;
 }
 
@@ -186,11 +186,11 @@ static enum err plan_max_or_min(struct operation *o)
 {
     if (!amount_of(o->body, &o->fresh.amount))
         return ERR_REGION_TYPE;
-    crdt_part_upsert(o->t, o->fresh);
-    int64_t best = crdt_find_winning_part(o->t)->amount;
+    crdt_find_or_add_component_for_update(o->t, o->fresh);
+    int64_t best = crdt_find_min_max_or_first_write_winner(o->t)->amount;
     for (size_t i = 0; i < o->t->n; i++)
         drop(&o->t->parts[i]);
-    crdt_part_upsert(o->t, o->fresh)->amount = best;
+    crdt_find_or_add_component_for_update(o->t, o->fresh)->amount = best;
     return ERR_OK;
 }
 
@@ -210,7 +210,7 @@ static enum err plan_parts(struct region_state *s, struct crdt *t, struct span t
     struct jdoc_fault fault;
     struct jdoc *body;
     if (t->type == REGION_TYPE_FIRST) {
-        crdt_part_upsert(t, o.fresh)->value = text;
+        crdt_find_or_add_component_for_update(t, o.fresh)->value = text;
         return t->n > 1 ? ERR_REGION_TAKEN : ERR_OK;
     }
     if (jdoc_read(text, t->arena, &body, &fault) != ERR_OK ||
@@ -227,7 +227,7 @@ enum err region_rewrite_crdt_put_as_merged_value(struct region_state *s, struct 
 {
     if (!region_get_crdt_type_of_key(s->table, put->key))
         return ERR_OK;
-    struct crdt *t = crdt_load_parts(s, put->key, arena);
+    struct crdt *t = crdt_load_state_of_key(s, put->key, arena);
     enum err err = put->ignore_value ? ERR_REGION_TYPE : plan_parts(s, t, put->value);
     if (err)
         return err;
@@ -269,21 +269,21 @@ enum err region_rewrite_txn_crdt_ops_as_puts(struct region_state *s, struct kv_t
 /* Returns the CRDT value for the write `v`, with the changed components marked, such as set
  * elements or per-writer counter totals. If `v` deletes the key, a counter is reset. For other
  * types, every component that this region knows of is deleted. */
-const struct crdt *crdt_get_changed_parts(struct region_state *s, const struct kv_version *v,
-                                          struct arena *arena)
+const struct crdt *crdt_get_state_delta_of_write(struct region_state *s, const struct kv_version *v,
+                                                 struct arena *arena)
 {
     for (const struct crdt *t = s->plans; t && !v->tombstone; t = t->next)
         if (span_equal(t->key, kv_key(v)))
             return t;
     CHECK(v->tombstone);
-    struct crdt *t = crdt_load_parts(s, kv_key(v), arena);
+    struct crdt *t = crdt_load_state_of_key(s, kv_key(v), arena);
     for (size_t i = 0; i < t->n; i++) {
         struct crdt_part p = t->parts[i];
         if (t->type != REGION_TYPE_COUNTER)
             drop(&t->parts[i]);
         if (t->type != REGION_TYPE_COUNTER || p.tag != TAG_TOTAL)
             continue;
-        struct crdt_part *reset = crdt_part_upsert(
+        struct crdt_part *reset = crdt_find_or_add_component_for_update(
             t, (struct crdt_part){ .tag = TAG_RESET, .id = p.origin, .origin = s->table->origin });
         reset->serial = p.serial;
         reset->amount = p.amount;

@@ -4,7 +4,7 @@
 #include "core/region/codec.h"
 
 /* Returns the index of the first item whose origin is at least `origin`. */
-static size_t find(const struct region_vector *v, uint64_t origin)
+static size_t find(const struct version_vector *v, uint64_t origin)
 {
     size_t low = 0, high = v->n;
     while (low < high) {
@@ -17,14 +17,14 @@ static size_t find(const struct region_vector *v, uint64_t origin)
     return low;
 }
 
-uint64_t region_vector_get(const struct region_vector *v, uint64_t writer_id)
+uint64_t version_vector_get(const struct version_vector *v, uint64_t writer_id)
 {
     size_t i = find(v, writer_id);
     return i < v->n && v->items[i].origin == writer_id ? v->items[i].number : 0;
 }
 
-void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t writer_id,
-                       uint64_t number)
+void version_vector_set(struct version_vector *v, struct alloc *alloc, uint64_t writer_id,
+                        uint64_t number)
 {
     CHECK(v->cap || !v->n);
     size_t i = find(v, writer_id);
@@ -39,14 +39,14 @@ void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t wr
         v->items[i] = (struct region_record_id){ writer_id, number };
 }
 
-void region_vector_close(struct region_vector *v, struct alloc *alloc)
+void version_vector_close(struct version_vector *v, struct alloc *alloc)
 {
     if (v->cap)
         VEC_CLOSE(v, alloc);
-    *v = (struct region_vector){ 0 };
+    *v = (struct version_vector){ 0 };
 }
 
-bool region_vector_dominates(const struct region_vector *a, const struct region_vector *b)
+bool version_vector_dominates(const struct version_vector *a, const struct version_vector *b)
 {
     size_t at = 0;
     for (size_t i = 0; i < b->n; i++) {
@@ -59,7 +59,7 @@ bool region_vector_dominates(const struct region_vector *a, const struct region_
     return true;
 }
 
-void region_vector_encode(const struct region_vector *v, struct buf *out)
+void version_vector_encode(const struct version_vector *v, struct buf *out)
 {
     buf_varint(out, v->n);
     for (size_t i = 0; i < v->n; i++) {
@@ -68,11 +68,11 @@ void region_vector_encode(const struct region_vector *v, struct buf *out)
     }
 }
 
-bool region_vector_decode(struct span *in, struct arena *arena, struct region_vector *out)
+bool version_vector_decode(struct span *in, struct arena *arena, struct version_vector *out)
 {
     enum { DOT_MIN = 9 };
     uint64_t n;
-    *out = (struct region_vector){ 0 };
+    *out = (struct version_vector){ 0 };
     if (!region_read_varint(in, &n) || n > REGION_VECTOR_MAX || n > in->len / DOT_MIN)
         return false;
     out->items = ARENA_ARRAY(arena, struct region_record_id, n);

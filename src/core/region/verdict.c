@@ -86,7 +86,7 @@ static void check_put(struct check *j, const struct kv_put *put)
 static void check_key_deletion(struct check *j, struct span key)
 {
     uint8_t type = region_get_crdt_type_of_key(j->state->table, key);
-    size_t parts = type ? region_count_crdt_parts(j->state, key) : 0;
+    size_t parts = type ? crdt_count_state_components_of_key(j->state, key) : 0;
     j->out->ops += parts;
     j->out->bytes += parts * (PART_OVERHEAD_BYTES + key.len);
     j->out->deletions += check_key(j, key, false);

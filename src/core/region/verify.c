@@ -18,12 +18,12 @@ static bool is_stable(const struct region_sync *y, const struct fork_check *v,
                       struct region_record_id dot)
 {
     bool stable =
-        dot.number <= region_vector_get(&v->theirs.stable, dot.origin) ||
-        dot.number <= region_vector_get(region_get_fully_replicated_positions(*y->state, v->group),
-                                        dot.origin);
+        dot.number <= version_vector_get(&v->theirs.stable, dot.origin) ||
+        dot.number <= version_vector_get(region_get_fully_replicated_positions(*y->state, v->group),
+                                         dot.origin);
     for (size_t i = 0; !stable && i < y->peers.n; i++) {
         const struct peer_group *g = &y->peers.items[i]->groups[v->group];
-        stable = g->told && dot.number <= region_vector_get(&g->heads.stable, dot.origin);
+        stable = g->told && dot.number <= version_vector_get(&g->heads.stable, dot.origin);
     }
     return stable;
 }
@@ -34,15 +34,15 @@ static void ask_for_hash(struct region_sync *y, struct fork_check *v, struct syn
     v->attempts++;
     v->source_serial = y->exchange.serial + (p == v->source);
     y->exchange.peer = p;
-    struct buf *q = sync_begin_request(y, MESSAGE_CHAIN);
+    struct buf *q = sync_begin_request_to_peer(y, MESSAGE_CHAIN);
     buf_u8(q, (uint8_t)v->group);
     buf_u64(q, dot.origin);
     buf_varint(q, dot.number);
     sync_send_request_to_peer(y);
 }
 
-void fork_check_switch_back_to_source_region(struct region_sync *sync,
-                                             const struct fork_check *check)
+void anti_entropy_direct_requests_back_to_source(struct region_sync *sync,
+                                                 const struct fork_check *check)
 {
     struct exchange *x = &sync->exchange;
     if (!check->source || !x->peer || x->peer == check->source)
@@ -59,9 +59,9 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
 {
     const struct region_state *s = *y->state;
     struct region_record_id last = {
-        h->origin, region_vector_get(region_applied_version_vector(s, v->group), h->origin)
+        h->origin, version_vector_get(region_applied_version_vector(s, v->group), h->origin)
     };
-    uint64_t chain = region_get_applied_chain_hash(s, v->group, h->origin);
+    uint64_t chain = region_get_checksum_of_applied_log(s, v->group, h->origin);
     /* The check is finished if the hash in the reply matches ours. It is unnecessary if the region
      * that we copy from is not ahead of us, or if all regions have confirmed our last transaction
      * from this writer. It is also unnecessary if our hash is 0, which means that we have already
@@ -82,16 +82,16 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
         if (reachable || y->now_ms < v->deadline_ms)
             return false;
     }
-    region_vector_set(&v->unverified, y->alloc, last.origin, last.number);
+    version_vector_set(&v->unverified, y->alloc, last.origin, last.number);
     return true;
 }
 
-bool fork_check_continue_comparing_histories(struct region_sync *sync, struct fork_check *check)
+bool anti_entropy_continue_log_divergence_check(struct region_sync *sync, struct fork_check *check)
 {
     struct exchange *x = &sync->exchange;
     uint64_t answer = x->answered == MESSAGE_CHAIN ? decoder_read_u64(&x->in) : 0;
     x->asked = x->answered = 0;
-    fork_check_switch_back_to_source_region(sync, check);
+    anti_entropy_direct_requests_back_to_source(sync, check);
     for (; check->next < check->theirs.n; check->next++) {
         if (!verify_stream(sync, check, &check->theirs.items[check->next], answer))
             return false;
@@ -101,8 +101,9 @@ bool fork_check_continue_comparing_histories(struct region_sync *sync, struct fo
     return true;
 }
 
-bool fork_check_is_entry_unverified(const struct region_sync *sync, const struct fork_check *check,
-                                    const struct region_entry *e)
+bool anti_entropy_entry_is_from_unverified_log(const struct region_sync *sync,
+                                               const struct fork_check *check,
+                                               const struct region_entry *e)
 {
     return entry_is_valid(e) && entry_is_in_vector(e, &check->unverified) &&
            !is_stable(sync, check, (struct region_record_id){ e->origin, e->number });

@@ -19,23 +19,23 @@ void region_set_entry_timestamp_and_record_id(const struct region_state *s, uint
 {
     e->hlc = hlc;
     e->origin = s->table->origin;
-    e->number = region_vector_get(&s->groups[group].applied, e->origin) + 1;
+    e->number = version_vector_get(&s->groups[group].applied, e->origin) + 1;
 }
 
 void region_advance_applied_position(struct region_state *s, uint32_t group, uint64_t writer_id,
                                      const struct region_record *r, struct span bytes)
 {
-    uint32_t index = region_find_or_add_writer_state(s, group, writer_id);
+    uint32_t index = region_find_or_add_writer_replication_state(s, group, writer_id);
     struct writer_state *row = &s->rows.items[index];
     struct region_applied_record written = { group, writer_id, r->number, row->chain,
                                              arena_copy(&s->out, bytes) };
     VEC_PUSH(&s->written, s->alloc, written);
-    row->chain = region_extend_chain_hash(row->chain, bytes);
+    row->chain = region_add_record_to_log_checksum(row->chain, bytes);
     if (s->rewind_rules && writer_id == s->table->origin)
-        region_save_chain_hash(s, row, r->number);
+        region_save_log_checksum_at_record(s, row, r->number);
     for (size_t i = 0; i < r->deps.n; i++)
-        region_vector_set(&row->seen, s->alloc, r->deps.items[i].origin, r->deps.items[i].number);
-    region_vector_set(&s->groups[group].applied, s->alloc, writer_id, r->number);
+        version_vector_set(&row->seen, s->alloc, r->deps.items[i].origin, r->deps.items[i].number);
+    version_vector_set(&s->groups[group].applied, s->alloc, writer_id, r->number);
     if (r->hlc > s->last_hlc)
         s->last_hlc = r->hlc;
 }
@@ -44,18 +44,18 @@ void region_advance_applied_position(struct region_state *s, uint32_t group, uin
  * records whose writes our clients may have read. Those are the records that we have applied, and
  * any later ones whose writes anti-entropy has already copied here. `deps` gets only the positions
  * that changed since our previous record. */
-static void find_deps(struct region_state *s, uint32_t group, struct region_vector *deps)
+static void find_deps(struct region_state *s, uint32_t group, struct version_vector *deps)
 {
     const struct group *g = &s->groups[group];
-    const struct region_vector *seen =
+    const struct version_vector *seen =
         region_writer_last_known_version_vector(s, group, s->table->origin);
     for (size_t i = 0; i < g->rows.n; i++) {
         const struct writer_state *row = &s->rows.items[g->rows.items[i]];
-        uint64_t number = region_vector_get(&g->applied, row->origin);
+        uint64_t number = version_vector_get(&g->applied, row->origin);
         if (row->ahead.number > number)
             number = row->ahead.number;
-        if (row->origin != s->table->origin && number != region_vector_get(seen, row->origin))
-            region_vector_set(deps, s->alloc, row->origin, number);
+        if (row->origin != s->table->origin && number != version_vector_get(seen, row->origin))
+            version_vector_set(deps, s->alloc, row->origin, number);
     }
 }
 
@@ -75,17 +75,17 @@ struct region_record_stamp region_write_replication_record(struct region_state *
                                .ops = ops,
                                .n_ops = n };
     find_deps(s, group, &r.deps);
-    r.ahead = region_has_partial_anti_entropy_data(s, group);
+    r.ahead = region_has_data_from_unfinished_anti_entropy(s, group);
     r.applied = s->groups[group].applied;
     buf_reset(&s->scratch);
     region_record_encode(&r, &s->scratch);
     region_advance_applied_position(s, group, dot.origin, &r, buf_all(&s->scratch));
-    region_vector_close(&r.deps, s->alloc);
+    version_vector_close(&r.deps, s->alloc);
     region_remember_request_id(s, about->request, kv_revision(s->kv), about->time_ms);
     return (struct region_record_stamp){ hlc, dot.origin, dot.number };
 }
 
-struct region_op region_op_from_entry(const struct region_entry *e)
+struct region_op region_build_replication_op_for_entry(const struct region_entry *e)
 {
     if (e->space == REGION_PART)
         return (struct region_op){ .kind = REGION_OP_PART, .auth = { e->key, e->value } };
@@ -104,16 +104,16 @@ static const struct kv_stamp *stamp_key(void *context, struct span key, int64_t 
     const struct region_state *s = context;
     if (!region_get_replication_group_of_key(s->table, key))
         return NULL;
-    *era = regions_get_key_failover_epoch(s->table, key);
+    *era = regions_get_key_version_range_index(s->table, key);
     return &s->stamp;
 }
 
-void region_begin_shared_key_write(struct region_state *s, uint32_t group)
+void region_begin_write_to_replicated_keys(struct region_state *s, uint32_t group)
 {
     struct region_entry dot;
     region_set_entry_timestamp_and_record_id(s, group, region_next_hlc(s), &dot);
     s->writing = group;
-    s->stamp = region_entry_make_kv_stamp(s, group, &dot);
+    s->stamp = region_entry_pack_timestamp_and_record_id(s, group, &dot);
     kv_stamp_with(s->kv, stamp_key, s);
 }
 
@@ -127,13 +127,13 @@ static void store_changed_parts(struct region_state *s, const struct crdt *t,
     for (size_t i = 0; i < t->n; i++) {
         if (!t->parts[i].changed)
             continue;
-        struct region_entry e = crdt_part_to_entry(s, t->key, &t->parts[i]);
+        struct region_entry e = crdt_serialize_state_component(s, t->key, &t->parts[i]);
         e.time_ms = about->time_ms;
         e.author = about->author;
         if (!non_kv_item_try_overwrite_in_place(s, t->parts[i].stored, &e, s->stamp))
             non_kv_item_add(s, s->writing, &e, s->stamp);
         e = region_entry_from_non_kv_item(s, s->groups[s->writing].last);
-        VEC_PUSH(&ops->list, s->alloc, region_op_from_entry(&e));
+        VEC_PUSH(&ops->list, s->alloc, region_build_replication_op_for_entry(&e));
     }
 }
 
@@ -146,16 +146,16 @@ void region_end_write_and_replicate(struct region_state *s, const struct kv_chan
         const struct kv_version *v = changes[i].now;
         bool last = i + 1 == n || kv_get(s->kv, kv_key(v), 0) == (v->tombstone ? NULL : v);
         if (last && !v->stamped && region_get_crdt_type_of_key(s->table, kv_key(v)))
-            store_changed_parts(s, crdt_get_changed_parts(s, v, arena), about, &ops);
+            store_changed_parts(s, crdt_get_state_delta_of_write(s, v, arena), about, &ops);
         if (!last || !region_get_replication_group_of_key(s->table, kv_key(v)))
             continue;
         struct region_entry e = region_entry_from_kv_version(s, v);
-        VEC_PUSH(&ops.list, s->alloc, region_op_from_entry(&e));
+        VEC_PUSH(&ops.list, s->alloc, region_build_replication_op_for_entry(&e));
         if (s->writing == AUTH_GROUP) {
             struct region_entry before = changes[i].prev
                                              ? region_entry_from_kv_version(s, changes[i].prev)
                                              : (struct region_entry){ 0 };
-            revocation_prepare_markers_for_local_write(s, &before, &e);
+            revocation_track_access_removed_by_local_write(s, &before, &e);
         }
         if (v->tombstone)
             non_kv_item_add(s, s->writing, &e, s->stamp);
@@ -173,7 +173,8 @@ void region_end_write_and_replicate(struct region_state *s, const struct kv_chan
 static void replicate_auth(struct region_state *s, enum region_space space, struct span name,
                            const struct region_write_info *about)
 {
-    struct region_entry e = region_entry_find(s, (uint8_t)space, name), before = e;
+    struct region_entry e = region_find_replicated_entry_by_key(s, (uint8_t)space, name),
+                        before = e;
     struct buf all;
     buf_open(&all, s->alloc);
     (space == REGION_USER ? auth_user_export : auth_role_export)(s->auth, name, &all);
@@ -183,9 +184,10 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
         e.time_ms = about->time_ms;
         e.author = about->author;
         region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), &e);
-        struct region_op op = region_op_from_entry(&e);
-        non_kv_item_add(s, AUTH_GROUP, &e, region_entry_make_kv_stamp(s, AUTH_GROUP, &e));
-        revocation_prepare_markers_for_local_write(s, &before, &e);
+        struct region_op op = region_build_replication_op_for_entry(&e);
+        non_kv_item_add(s, AUTH_GROUP, &e,
+                        region_entry_pack_timestamp_and_record_id(s, AUTH_GROUP, &e));
+        revocation_track_access_removed_by_local_write(s, &before, &e);
         region_write_auth_replication_record(s, e.hlc, &op, 1, about);
     }
     buf_close(&all);
@@ -209,7 +211,7 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
                                   const struct region_write_info *about)
 {
     if (space == REGION_ROLE && regions_all_confirmed_min_cluster_version(s->table) &&
-        region_entry_find(s, REGION_ROLE, name).there != THERE_VALUE)
+        region_find_replicated_entry_by_key(s, REGION_ROLE, name).there != THERE_VALUE)
         drop_former_members(s, name, about);
     replicate_auth(s, space, name, about);
 }
@@ -230,8 +232,8 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
                               int64_t now_ms)
 {
     const struct regions *r = s->table;
-    struct region_entry e = region_entry_find(s, space, key);
-    uint32_t group = region_entry_group_id(s, &e);
+    struct region_entry e = region_find_replicated_entry_by_key(s, space, key);
+    uint32_t group = region_entry_replication_group_id(s, &e);
     const struct region_prefix_rule *rule =
         region_entry_find_prefix_rule(s, &e)
             ? region_entry_find_prefix_rule(s, &e)
@@ -254,10 +256,10 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
               !clock_correction_set_entry_timestamp(s, group, &e, hlc, now_ms)))
         return;
     else if (r->renewing == REGION_END_FORKED && s->rewind_rules)
-        region_bump_entry_version_after_divergence(s, &e, now_ms);
+        region_assign_unused_key_version_after_fork(s, &e, now_ms);
     region_set_entry_timestamp_and_record_id(s, group, e.hlc, &e);
-    struct region_op op = region_op_from_entry(&e);
-    region_entry_store(s, group, &e);
+    struct region_op op = region_build_replication_op_for_entry(&e);
+    region_store_replicated_entry(s, group, &e);
     region_write_replication_record(s, group, e.hlc, &op, 1,
                                     &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
 }

@@ -290,8 +290,9 @@ static bool only_reads(const struct kv_op *ops, size_t count)
  * which priority (class). A transaction qualifies only if all its puts do, and gets the lowest
  * priority among them. Switching off flags that are already off does not count as an emergency,
  * because a client could repeat it until the reserve is used up. */
-struct request_reserve space_reserve_classify_write(const struct kv *kv, const struct request *r,
-                                                    struct arena *arena)
+struct request_reserve emergency_space_compute_write_priority(const struct kv *kv,
+                                                              const struct request *r,
+                                                              struct arena *arena)
 {
     const struct request_reserve none = { RESERVE_NONE, false };
     struct request_reserve found = { RESERVE_EMERGENCY, true };
@@ -325,7 +326,7 @@ struct request_reserve space_reserve_classify_write(const struct kv *kv, const s
     return has_reason ? found : none;
 }
 
-int64_t space_reserve_limit_bytes(enum reserve_class class)
+int64_t emergency_space_limit_for_write_priority(enum reserve_class class)
 {
     static const int64_t quarters[] = {
         [RESERVE_NONE] = 0, [RESERVE_LOGIN] = 1, [RESERVE_UPKEEP] = 3, [RESERVE_EMERGENCY] = 4
@@ -353,8 +354,8 @@ static bool withdraws_version(const struct kv_version *stored, struct span value
     return false;
 }
 
-bool writing_key_might_disable_or_revoke(const struct kv *kv, struct span key, struct span value,
-                                         struct arena *arena)
+bool writing_key_might_be_kill_switch_or_revocation(const struct kv *kv, struct span key,
+                                                    struct span value, struct arena *arena)
 {
     switch (keys_find_reserved_prefix(key)) {
     case KEYS_FLAG:

@@ -10,16 +10,17 @@ enum { RESERVE_BYTES = 16 << 20 };
 
 /* Returns the class that decides how much of a full store's reserve space the write may use, and
  * whether the write is also exempt from prefix quotas. */
-struct request_reserve space_reserve_classify_write(const struct kv *kv, const struct request *r,
-                                                    struct arena *arena);
+struct request_reserve emergency_space_compute_write_priority(const struct kv *kv,
+                                                              const struct request *r,
+                                                              struct arena *arena);
 /* Returns how much of a full store's reserve space may be in use after a write of this class.
  * Frequent writes have lower limits, so that they cannot use up the space that a kill switch or a
  * revocation needs. */
-int64_t space_reserve_limit_bytes(enum reserve_class class);
+int64_t emergency_space_limit_for_write_priority(enum reserve_class class);
 
 /* True if a put replicated from another region might switch a flag off, end a rollout, delete a
  * secret's version or revoke access. The check cannot rely on the stored value being the one that
  * the put replaces, because earlier writes of the key may still be queued. */
-bool writing_key_might_disable_or_revoke(const struct kv *kv, struct span key, struct span value,
-                                         struct arena *arena);
+bool writing_key_might_be_kill_switch_or_revocation(const struct kv *kv, struct span key,
+                                                    struct span value, struct arena *arena);
 bool deleting_key_might_revoke_access(struct span key);

@@ -225,7 +225,8 @@ static void count_left_units(const struct rollout_state *s, const struct rollout
 static void count_away(const struct rollout_state *s, const struct rollout_census *c,
                        struct rollout_counts *k)
 {
-    int64_t left[2] = { 0, 0 }, lost = rollout_count_tracked_processes(&s->roster, c, k);
+    int64_t left[2] = { 0, 0 },
+            lost = rollout_count_crashing_and_vanished_clients(&s->roster, c, k);
     count_left_units(s, c, left);
     int64_t fewer = s->units - (k->in - k->polling) - left[1];
     int64_t fewer_others = s->others - (k->units - k->in - k->others_polling) - left[0];

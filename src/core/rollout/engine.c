@@ -160,14 +160,15 @@ static bool continue_rollout(struct step_context *x)
 static bool fill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
-    int64_t bound = rollout_max_bucket_within_restart_limit(&x->r->plan, s, x->f->census, x->arena);
+    int64_t bound =
+        rollout_max_wave_size_without_mass_restarts(&x->r->plan, s, x->f->census, x->arena);
     bool writes = bound > rollout_current_wave_bound(s) || s->skip;
     if (!writes)
         return continue_rollout(x);
     s->bounds[s->n_waves - 1] =
         bound > rollout_current_wave_bound(s) ? bound : rollout_current_wave_bound(s);
     if (x->f->tracks)
-        rollout_start_tracking_wave_clients(s, x->f, x->arena);
+        rollout_start_client_crash_tracking(s, x->f, x->arena);
     struct rollout_counts k = rollout_count_client_groups(s, x->f->census);
     rollout_state_set_client_group_counts(s, &k);
     s->roster.populated = x->f->tracks && k.newest;
@@ -178,7 +179,7 @@ static bool fill_wave(struct step_context *x)
 
 static void set_goal(struct step_context *x, int64_t goal)
 {
-    int64_t stop = rollout_find_bucket_where_wave_must_pause(&x->r->plan, x->s, x->f->census);
+    int64_t stop = rollout_wave_size_at_next_observation_pause(&x->r->plan, x->s, x->f->census);
     x->s->goal = stop < goal ? stop : goal;
     x->s->final_goal = stop < goal ? goal : 0;
 }
@@ -237,7 +238,9 @@ static bool open_wave(struct step_context *x)
             s, "wave", SPAN("no connected client matches the next wave"), x->f->wall_ms);
     goal = pick_remote_canaries(x, goal);
     s->bounds[s->n_waves++] = 0;
-    set_goal(x, goal ? goal : ROLLOUT_BOUND_ALL * rollout_wave_fraction(w) / ROLLOUT_SHARE_SCALE);
+    set_goal(x, goal ? goal
+                     : ROLLOUT_BOUND_ALL * rollout_wave_target_share_of_audience(w) /
+                           ROLLOUT_SHARE_SCALE);
     s->n_approvals = 0;
     enter_phase(x, ROLLOUT_GOING, "wave", rollout_wave_name(w, x->arena));
     fill_wave(x);
@@ -278,7 +281,7 @@ static struct rollout_selection limit_refill(const struct step_context *x,
     int64_t bound = x->s->bounds[wave];
     grown.bounds[wave] = 0;
     int64_t paced =
-        rollout_max_bucket_within_restart_limit(&x->r->plan, &grown, x->f->census, x->arena);
+        rollout_max_wave_size_without_mass_restarts(&x->r->plan, &grown, x->f->census, x->arena);
     if (paced >= bound || !(old->limited >> wave & 1))
         return kept;
     if (kept.limits[wave] > paced)
@@ -411,7 +414,7 @@ bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_s
     CHECK(r->state.phase < ROLLOUT_DONE && inputs->now_ms > 0);
     *next = r->state;
     sync_with_wave(r, leader, inputs->now_ms);
-    bool changed = rollout_update_tracked_processes(
+    bool changed = rollout_update_client_crash_tracking(
         &r->plan, next, inputs, rollout_census_interval_ms(leader, inputs->now_ms), arena);
     struct rollout_counts k = rollout_count_client_groups(next, inputs->census);
     struct step_context x = { r, leader, inputs, arena, next, &k };

@@ -407,7 +407,7 @@ bool rollout_wave_targets_all_clients(const struct rollout_wave *w)
 
 /* The users of a feature flag cannot be counted, so a wave whose size is a count is treated as
  * 1%. */
-int64_t rollout_wave_fraction(const struct rollout_wave *w)
+int64_t rollout_wave_target_share_of_audience(const struct rollout_wave *w)
 {
     return w->count ? ROLLOUT_SHARE_SCALE / 100 : w->share ? w->share : ROLLOUT_SHARE_SCALE;
 }
@@ -431,7 +431,7 @@ const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena)
     if (w->count && !w->flags)
         buf_format(&b, "%lld unit%s", (long long)w->count, w->count > 1 ? "s" : "");
     else if (w->count || w->share)
-        buf_format(&b, "%g%%", (double)rollout_wave_fraction(w) / 100);
+        buf_format(&b, "%g%%", (double)rollout_wave_target_share_of_audience(w) / 100);
     if (b.len && (w->flags || w->where))
         buf_text(&b, " of ");
     if (w->flags)

@@ -34,7 +34,7 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
         .units = count_in(o, "units_then"),
         .others = count_in(o, "others_then"),
         .why = jdoc_get_text(o, "why"),
-        .roster = rollout_decode_tracked_processes(o, arena),
+        .roster = rollout_decode_client_crash_tracking(o, arena),
     };
     struct rollout_selection *selection = ARENA_NEW(arena, struct rollout_selection);
     if (rollout_decode_client_selection(o, selection) && selection->limited)
@@ -103,8 +103,8 @@ struct span rollout_build_region_report(const struct rollout *shared,
     struct rollout_state *s = &r->state;
     *r = *shared;
     s->roster = own->roster;
-    rollout_update_tracked_processes(&r->plan, s, inputs,
-                                     rollout_census_interval_ms(leader, inputs->now_ms), arena);
+    rollout_update_client_crash_tracking(&r->plan, s, inputs,
+                                         rollout_census_interval_ms(leader, inputs->now_ms), arena);
     struct rollout_counts k = rollout_count_client_groups(s, inputs->census);
     if (!is_current(own, s)) {
         if (inputs->census->silent.len && k.failed <= r->plan.errors_max)
@@ -116,7 +116,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
         rollout_state_set_client_group_counts(s, &k);
         s->units += fewer;
         if (inputs->tracks)
-            rollout_start_tracking_wave_clients(s, inputs, arena);
+            rollout_start_client_crash_tracking(s, inputs, arena);
         /* Tracking starts with the processes that are connected now, so it misses the clients that
          * have disappeared since this region's last report. If there are any, mark the list as
          * incomplete. */
@@ -152,7 +152,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
     jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
     jsonw_put_text_if_set(&w, "why", span_text(worst.why));
     rollout_write_field_if_true(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
-    rollout_encode_tracked_processes(&w, &s->roster, false);
+    rollout_encode_client_crash_tracking(&w, &s->roster, false);
     jsonw_object_end(&w);
     return arena_take(arena, &b);
 }

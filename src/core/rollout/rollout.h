@@ -427,7 +427,8 @@ void rollout_index_apply_changes(struct rollout_index *index, const struct kv *k
 const struct rollout_set *rollout_active_set(const struct rollout_index *index);
 /* Returns the rollouts that were active before the last rollout_index_apply_changes. The pointer
  * equals that of rollout_active_set if they did not change. */
-const struct rollout_set *rollout_active_set_before_last_apply(const struct rollout_index *index);
+const struct rollout_set *
+rollouts_active_before_last_index_update(const struct rollout_index *index);
 /* Returns the revision since which the set of active rollouts has not changed. */
 int64_t rollout_active_set_mod_revision(const struct rollout_index *index);
 /* Returns the rollouts that were active at a revision. The set is empty for a compacted

@@ -30,7 +30,7 @@ bool rollout_time_window_is_valid(struct span hours);
  * "where" filter gives for that label. */
 bool rollout_label_matches(const struct jdoc *want, struct span value);
 /* Returns the wave's share of users or hash buckets, out of ROLLOUT_SHARE_SCALE. */
-int64_t rollout_wave_fraction(const struct rollout_wave *w);
+int64_t rollout_wave_target_share_of_audience(const struct rollout_wave *w);
 
 /* ---- census.c ---- */
 
@@ -55,25 +55,26 @@ void rollout_state_set_client_group_counts(struct rollout_state *s,
 
 /* These two functions read and write the JSON field "roster", the list of tracked processes. For an
  * ended rollout, only the processes that restarted or disconnected are written. */
-struct rollout_tracked_processes rollout_decode_tracked_processes(const struct jdoc *parent,
-                                                                  struct arena *arena);
-void rollout_encode_tracked_processes(struct jsonw *w, const struct rollout_tracked_processes *r,
-                                      bool omit_stable_processes);
+struct rollout_tracked_processes rollout_decode_client_crash_tracking(const struct jdoc *parent,
+                                                                      struct arena *arena);
+void rollout_encode_client_crash_tracking(struct jsonw *w,
+                                          const struct rollout_tracked_processes *r,
+                                          bool omit_stable_processes);
 /* Updates the tracked processes (s->roster) from the current list of clients. elapsed_ms is the
  * time since the previous list was collected. Returns true if the roster changed. */
-bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct rollout_state *s,
-                                      const struct rollout_inputs *inputs, int64_t elapsed_ms,
-                                      struct arena *arena);
+bool rollout_update_client_crash_tracking(const struct rollout_plan *plan, struct rollout_state *s,
+                                          const struct rollout_inputs *inputs, int64_t elapsed_ms,
+                                          struct arena *arena);
 /* Starts tracking the processes that have the new values. Call it after clients were added to the
  * wave. */
-void rollout_start_tracking_wave_clients(struct rollout_state *s,
+void rollout_start_client_crash_tracking(struct rollout_state *s,
                                          const struct rollout_inputs *inputs, struct arena *arena);
 /* Adds to `counts` what is known from `r`, the client processes that the rollout watches for
  * restarts and disconnects. Returns the number of client groups in which a process has disappeared
  * without a clean shutdown. */
-int64_t rollout_count_tracked_processes(const struct rollout_tracked_processes *r,
-                                        const struct rollout_census *c,
-                                        struct rollout_counts *counts);
+int64_t rollout_count_crashing_and_vanished_clients(const struct rollout_tracked_processes *r,
+                                                    const struct rollout_census *c,
+                                                    struct rollout_counts *counts);
 
 /* ---- selection.c ---- */
 
@@ -96,16 +97,16 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 /* Returns the hash value at which the current wave must pause for observation, or ROLLOUT_BOUND_ALL
  * for no pause. This keeps an environment from skipping a wave. For example, if it had no clients
  * during the 10% wave, the 50% wave pauses once 10% of its clients have the new values. */
-int64_t rollout_find_bucket_where_wave_must_pause(const struct rollout_plan *p,
-                                                  const struct rollout_state *s,
-                                                  const struct rollout_census *c);
+int64_t rollout_wave_size_at_next_observation_pause(const struct rollout_plan *p,
+                                                    const struct rollout_state *s,
+                                                    const struct rollout_census *c);
 /* A wave gives the new values to the clients whose label hash is below a threshold. Returns the
  * highest threshold for the current wave that does not restart too many instances of one
  * application at once. */
-int64_t rollout_max_bucket_within_restart_limit(const struct rollout_plan *p,
-                                                const struct rollout_state *s,
-                                                const struct rollout_census *c,
-                                                struct arena *arena);
+int64_t rollout_max_wave_size_without_mass_restarts(const struct rollout_plan *p,
+                                                    const struct rollout_state *s,
+                                                    const struct rollout_census *c,
+                                                    struct arena *arena);
 
 /* ---- gates.c ---- */
 

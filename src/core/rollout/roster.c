@@ -34,8 +34,8 @@ static bool read_process(const struct jdoc *list, struct rollout_process *p)
     return true;
 }
 
-struct rollout_tracked_processes rollout_decode_tracked_processes(const struct jdoc *parent,
-                                                                  struct arena *arena)
+struct rollout_tracked_processes rollout_decode_client_crash_tracking(const struct jdoc *parent,
+                                                                      struct arena *arena)
 {
     const struct jdoc *o = jdoc_get(parent, "roster"),
                       *list = rollout_get_json_list_field(o, "processes");
@@ -60,8 +60,9 @@ struct rollout_tracked_processes rollout_decode_tracked_processes(const struct j
     return r;
 }
 
-void rollout_encode_tracked_processes(struct jsonw *w, const struct rollout_tracked_processes *r,
-                                      bool omit_stable_processes)
+void rollout_encode_client_crash_tracking(struct jsonw *w,
+                                          const struct rollout_tracked_processes *r,
+                                          bool omit_stable_processes)
 {
     if (!r->grown_ms)
         return;
@@ -331,9 +332,9 @@ static bool has_left_for_good(const struct rollout_process *p, const struct roll
            wall_ms - p->left_ms > (p->restarts ? ROLLOUT_CRASH_LOOP_MS : plan->away_s * 1000);
 }
 
-bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct rollout_state *s,
-                                      const struct rollout_inputs *inputs, int64_t elapsed_ms,
-                                      struct arena *arena)
+bool rollout_update_client_crash_tracking(const struct rollout_plan *plan, struct rollout_state *s,
+                                          const struct rollout_inputs *inputs, int64_t elapsed_ms,
+                                          struct arena *arena)
 {
     if (!s->roster.grown_ms)
         return false;
@@ -369,7 +370,7 @@ bool rollout_update_tracked_processes(const struct rollout_plan *plan, struct ro
  * it after more clients have been given the new values. Processes that disappeared earlier are
  * forgotten, because the rollout's health gates have since passed or were skipped. If the list
  * cannot hold all processes, those of the newest wave have priority. */
-void rollout_start_tracking_wave_clients(struct rollout_state *s,
+void rollout_start_client_crash_tracking(struct rollout_state *s,
                                          const struct rollout_inputs *inputs, struct arena *arena)
 {
     struct update u = begin_update(s, inputs, arena);
@@ -419,9 +420,9 @@ static bool is_expected_to_stay(const struct rollout_process *p)
     return !p->left_ms && (!(p->flags & ROLLOUT_JOINED_LATER) || p->flags & ROLLOUT_WAS_HEALTHY);
 }
 
-int64_t rollout_count_tracked_processes(const struct rollout_tracked_processes *r,
-                                        const struct rollout_census *c,
-                                        struct rollout_counts *counts)
+int64_t rollout_count_crashing_and_vanished_clients(const struct rollout_tracked_processes *r,
+                                                    const struct rollout_census *c,
+                                                    struct rollout_counts *counts)
 {
     int64_t lost = 0;
     for (size_t i = 0; i < r->n; i++) {

@@ -276,7 +276,8 @@ const struct rollout_set *rollout_active_set(const struct rollout_index *index)
     return index->now;
 }
 
-const struct rollout_set *rollout_active_set_before_last_apply(const struct rollout_index *index)
+const struct rollout_set *
+rollouts_active_before_last_index_update(const struct rollout_index *index)
 {
     return index->before;
 }

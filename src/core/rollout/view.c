@@ -238,7 +238,7 @@ void rollout_parse_key_environment_and_name(struct span key, struct span *enviro
  * hashed, and matches only waves that have no percentage. */
 static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w, struct buf *out)
 {
-    long long share = rollout_wave_fraction(w);
+    long long share = rollout_wave_target_share_of_audience(w);
     buf_text(out, "{\"and\":[true");
     for (uint32_t i = 0; w->where && i < w->where->n; i++) {
         const struct jdoc *want = &w->where->items[i];
@@ -276,8 +276,8 @@ const char *rollout_build_percentage_split_flag(const struct rollout_plan *p,
             buf_u8(&rule, ',');
         }
     buf_text(&rule, "false]}");
-    const char *why =
-        flagset_build_conditional_flag(old_flag, new_flag, arena_take(arena, &rule), arena, &mix);
+    const char *why = flagset_combine_old_and_new_flag_by_condition(
+        old_flag, new_flag, arena_take(arena, &rule), arena, &mix);
     *out = arena_take(arena, &mix);
     return why;
 }

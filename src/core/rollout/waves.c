@@ -213,9 +213,9 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-int64_t rollout_find_bucket_where_wave_must_pause(const struct rollout_plan *p,
-                                                  const struct rollout_state *s,
-                                                  const struct rollout_census *c)
+int64_t rollout_wave_size_at_next_observation_pause(const struct rollout_plan *p,
+                                                    const struct rollout_state *s,
+                                                    const struct rollout_census *c)
 {
     int64_t lowest = ROLLOUT_BOUND_ALL;
     for (struct rollout_census one = *c; next_environment(&one);)
@@ -259,9 +259,10 @@ static void count_once(int64_t *count, int64_t *last, const struct rollout_clien
     *last = (int64_t)x->place.bucket + 1;
 }
 
-int64_t rollout_max_bucket_within_restart_limit(const struct rollout_plan *p,
-                                                const struct rollout_state *s,
-                                                const struct rollout_census *c, struct arena *arena)
+int64_t rollout_max_wave_size_without_mass_restarts(const struct rollout_plan *p,
+                                                    const struct rollout_state *s,
+                                                    const struct rollout_census *c,
+                                                    struct arena *arena)
 {
     int64_t bound = s->goal;
     struct map programs;
@@ -474,7 +475,7 @@ static void replace_first_wave(struct wave_builder *x, int64_t next_share)
 {
     if (!x->asked->guarded || !x->asked->n_waves)
         return;
-    int64_t share = rollout_wave_fraction(x->asked->waves);
+    int64_t share = rollout_wave_target_share_of_audience(x->asked->waves);
     if (share > ROLLOUT_SHARE_SCALE / 100)
         share = ROLLOUT_SHARE_SCALE / 100;
     if (share < next_share)
@@ -496,7 +497,7 @@ static const char *add_for_flags(struct wave_builder *x)
         if (rollout_wave_targets_all_clients(w) || w->each.len || (first && w->where))
             continue;
         if (i && x->n == first)
-            replace_first_wave(x, rollout_wave_fraction(w));
+            replace_first_wave(x, rollout_wave_target_share_of_audience(w));
         add_wave(x, *w);
     }
     bool at_once = x->asked->n_waves && rollout_wave_targets_all_clients(x->asked->waves);

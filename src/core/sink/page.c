@@ -108,7 +108,7 @@ static void add_change(struct page_builder *f, const struct kv_version *v, bool 
     if (!c.flag && !span_starts(c.key, f->query->prefix))
         return;
     if (!f->query->created || kv_version(v) <= 1 ||
-        !kv_get_creation_info(f->kv, v, &c.created_ms, &creator) || c.created_ms < 0)
+        !kv_get_creation_time_and_author(f->kv, v, &c.created_ms, &creator) || c.created_ms < 0)
         c.created_ms = c.updated_ms;
     if (!alone)
         c.reason = change_log_get_message(f->kv, v);

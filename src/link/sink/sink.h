@@ -96,8 +96,8 @@ void sink_entries_close(struct sink_entries *s);
 struct sink_entry *sink_entries_find(const struct sink_entries *s, const struct feed_change *c);
 /* Records the change in the set, as the newest version of its config or flag. Returns the set's
  * entry for that config or flag. */
-struct sink_entry *sink_entries_upsert_from_change(struct sink_entries *s,
-                                                   const struct feed_change *c);
+struct sink_entry *sink_entries_record_latest_version(struct sink_entries *s,
+                                                      const struct feed_change *c);
 
 /* ---- PostgreSQL ---- */
 

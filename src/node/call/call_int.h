@@ -279,7 +279,7 @@ void call_filter_list_by_permission(struct call *call, const struct request *r, 
 /* True if this member can handle an unseal request. Unsealing needs no permission, so it does not
  * wait for the users and roles to catch up after a crash. Waiting could deadlock: catching up needs
  * a leader, which a sealed member with an expired certificate cannot reach. */
-bool call_can_unseal(const struct node *n);
+bool call_member_is_ready_for_unseal_request(const struct node *n);
 /* Retries a write whose compare failed. By now this member has applied the conflicting write, so
  * the retry is planned from newer state. The first retry usually succeeds, so it runs at once.
  * Later ones wait in a retry queue. */

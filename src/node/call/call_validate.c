@@ -89,7 +89,8 @@ static bool has_many_writers(void *context, struct span key)
 static int64_t config_era(void *context)
 {
     const struct call *call = context;
-    return regions_get_key_failover_epoch(call->node->machine.regions, keys_prefix(KEYS_CONFIG));
+    return regions_get_key_version_range_index(call->node->machine.regions,
+                                               keys_prefix(KEYS_CONFIG));
 }
 
 /* Names the caller as `permits` does, so that the two cannot disagree. */
@@ -116,7 +117,7 @@ void call_prepare_rest(struct call *call)
                                         .watchers = count_watchers,
                                         .list_state = list_state,
                                         .context = call };
-    config_fill_callbacks(call->node, world);
+    config_fill_validation_context(call->node, world);
     call->rest->world = world;
     call->rest->resolves_all = call->method != NULL;
     size_t bytes_max = call->node->state.serve->answer_bytes_max;
@@ -241,12 +242,12 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     struct config_callbacks world = { .permits = auth_enabled(n->machine.auth) ? permits : NULL,
                                       .provides = has_provider,
                                       .context = call };
-    config_fill_callbacks(n, &world);
+    config_fill_validation_context(n, &world);
     arena_open(&scratch, &n->alloc);
     enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
     if (guards_must_check_raw_kv_write(world.links, n->machine.kv, r))
         verdict = guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);
-    flag_require_env_parents_unchanged(&world, n->machine.kv, r, &fence, &scratch);
+    flag_write_require_env_inheritance_unchanged(&world, n->machine.kv, r, &fence, &scratch);
     if (fence.condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE)
         *out = copy_fence(fence, &n->turn);
     arena_close(&scratch);

@@ -188,7 +188,7 @@ static bool store_is_ready(const struct call *call, const struct request *r)
     /* Detect an unseal request. It has no request type of its own, but no other action on the seal
      * route uses REQUEST_AUTH_STATUS. */
     if (r->type == REQUEST_AUTH_STATUS && call->rest && call->rest->route == ROUTE_SEAL_ACTION)
-        return call_can_unseal(n);
+        return call_member_is_ready_for_unseal_request(n);
     if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
         return true;
     if (cluster_is_catching_up_after_join(n))

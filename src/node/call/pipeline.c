@@ -74,7 +74,7 @@ static enum err identify(struct call_request *request, struct request *who)
     return ERR_OK;
 }
 
-bool call_can_unseal(const struct node *n)
+bool call_member_is_ready_for_unseal_request(const struct node *n)
 {
     return cluster_can_serve_reads(n) ||
            (!transfer_is_loading_snapshot(n) && !cluster_lacks_required_auth(n) &&
@@ -85,7 +85,8 @@ static enum err authenticate(struct call_request *request)
 {
     struct call *call = request->call;
     struct request who = { .type = REQUEST_TXN };
-    if (!(request->unseals ? call_can_unseal(call->node) : cluster_can_serve_reads(call->node)))
+    if (!(request->unseals ? call_member_is_ready_for_unseal_request(call->node)
+                           : cluster_can_serve_reads(call->node)))
         return ERR_UNHEALTHY;
     enum err e = request->credential_error ? request->credential_error : identify(request, &who);
     if (e != ERR_OK && !request->credential_optional)

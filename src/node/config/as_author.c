@@ -32,7 +32,7 @@ struct config_callbacks config_make_author_validation_callbacks(struct change_au
                                       .permits_user = authorize_request_as_user,
                                       .provides = has_provider,
                                       .context = author };
-    config_fill_callbacks(author->node, &world);
+    config_fill_validation_context(author->node, &world);
     return world;
 }
 

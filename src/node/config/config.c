@@ -153,7 +153,7 @@ uint64_t config_hash_state_for_list_cache(const struct node *n, struct span user
     return siphash(n->state.config->list_tags.key, span_of(state, sizeof(state)), user);
 }
 
-void config_fill_callbacks(const struct node *n, struct config_callbacks *world)
+void config_fill_validation_context(const struct node *n, struct config_callbacks *world)
 {
     world->list_tags = &n->state.config->list_tags;
     world->schemas = n->state.config->schemas;

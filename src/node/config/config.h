@@ -21,9 +21,9 @@ extern const struct subsystem config_subsystem, batches_subsystem;
 struct flagsets *config_get_flag_cache(const struct node *n);
 struct rollout_index *config_get_rollout_index(const struct node *n);
 struct config_callbacks;
-/* config_fill_callbacks fills in the node's schemas, references and rollouts, against which config
- * requests are validated. The caller sets the other fields. */
-void config_fill_callbacks(const struct node *n, struct config_callbacks *callbacks);
+/* config_fill_validation_context fills in the node's schemas, references and rollouts, against
+ * which config requests are validated. The caller sets the other fields. */
+void config_fill_validation_context(const struct node *n, struct config_callbacks *callbacks);
 /* For config_callbacks.list_state. */
 uint64_t config_hash_state_for_list_cache(const struct node *n, struct span user);
 /* Returns the context for validating a config write that the leader makes on a user's behalf. It
@@ -36,10 +36,10 @@ const struct config_callbacks *config_make_user_callbacks(struct node *n, struct
 /* True if a bulk write should pause, because other clients may be active on any member. */
 bool throttle_should_pause_bulk_write(struct node *n);
 /* Keeps the current request from counting as load from other clients. */
-void throttle_exclude_call_from_load(struct node *n);
+void throttle_exclude_request_from_client_load(struct node *n);
 /* Call this after each step of a bulk write. If other clients are active, it sets the timer to ms,
  * and the next step must wait until the timer fires. */
-void throttle_pause_if_busy(struct node *n, struct loop_timer *timer, int64_t ms);
+void throttle_pause_bulk_write_if_busy(struct node *n, struct loop_timer *timer, int64_t ms);
 
 /* ---- the audit log ---- */
 

@@ -22,7 +22,7 @@ bool throttle_should_pause_bulk_write(struct node *n)
     return !replica_cluster(n)->alone || loop_now_ms(n->loop) < p->busy_ms;
 }
 
-void throttle_exclude_call_from_load(struct node *n)
+void throttle_exclude_request_from_client_load(struct node *n)
 {
     n->state.config->pace.own++;
 }
@@ -32,7 +32,7 @@ static void wake(void *context)
     node_request_loop_iteration(context);
 }
 
-void throttle_pause_if_busy(struct node *n, struct loop_timer *rest, int64_t ms)
+void throttle_pause_bulk_write_if_busy(struct node *n, struct loop_timer *rest, int64_t ms)
 {
     if (!throttle_should_pause_bulk_write(n))
         return;

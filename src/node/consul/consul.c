@@ -14,7 +14,7 @@ static void add_agent_headers(struct call *call, struct http_answer *a)
 {
     struct node *n = call->node;
     http_answer_add_header(a, CONSUL_QUORUM_HEADER,
-                           replica_leader_id(n) && !registry_is_in_provisional_write_mode(n)
+                           replica_leader_id(n) && !registry_is_accepting_writes_without_quorum(n)
                                ? SPAN("true")
                                : SPAN("false"));
     http_answer_add_header(
@@ -815,7 +815,7 @@ const struct subsystem consul_subsystem = { .name = "consul",
                                             .changed = changed,
                                             .ours_alone = true,
                                             .catalog = consul_wake_affected_queries,
-                                            .dropped = consul_cache_clear_on_state_dropped,
+                                            .dropped = consul_cache_clear_on_state_machine_dropped,
                                             .installed = installed,
                                             .iteration = turn,
                                             .tick = tick,

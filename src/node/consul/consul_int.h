@@ -156,7 +156,7 @@ bool consul_resume_blocking_queries_step(struct node *n);
  * a large list, and the query is then answered later. */
 void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c);
 void consul_cache_clear(struct node *n);
-void consul_cache_clear_on_state_dropped(struct node *n);
+void consul_cache_clear_on_state_machine_dropped(struct node *n);
 
 /* ---- consul.c ---- */
 

@@ -83,7 +83,7 @@ static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
         snprintf(g->why, sizeof(g->why), "line %zu: %s", line, why);
         return false;
     }
-    struct geo *map = g->next->map = geo_open(&g->next->heap, text, g->why);
+    struct geo *map = g->next->map = geo_routing_map_open(&g->next->heap, text, g->why);
     if (!map || (p->geo_database[0] && !read_file(g, p->geo_database, bytes)))
         return false;
     if (!geo_client_rtts_add_to_map(&g->learner, map, &g->next->heap))
@@ -99,7 +99,7 @@ static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
 static void unload(struct loaded *l)
 {
     if (l->map)
-        geo_close(l->map);
+        geo_routing_map_close(l->map);
     l->map = NULL;
 }
 

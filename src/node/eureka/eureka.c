@@ -162,8 +162,8 @@ static struct encoded encode_list(const struct encoder *e, size_t budget, struct
     struct buf *body = &x->response->body;
     buf_open(body, arena->alloc);
     buf_span(body, x->head);
-    if (!eureka_finish_list(x->call, &x->remainder, budget < x->bytes_max ? budget : x->bytes_max,
-                            body))
+    if (!eureka_encode_rest_of_application_list(
+            x->call, &x->remainder, budget < x->bytes_max ? budget : x->bytes_max, body))
         return (struct encoded){ .err = ERR_ANSWER_TOO_LARGE };
     worker_response_gzip(x->response);
     return (struct encoded){ .body = buf_all(body) };
@@ -264,7 +264,7 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                                          : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
-    state[1] ^= catalog_blocking_query_index_if_provisional(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
+    state[1] ^= catalog_consul_index_of_uncommitted_writes(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
     struct response_cache_entry *s = response_cache_find_or_create_entry(

@@ -36,7 +36,7 @@ static enum err explain_action(struct can_i_evaluation *x, const char **detail)
                                            .decided_by = "authentication",
                                            .reason = "authentication is disabled" };
     if (x->result.allowed)
-        can_i_evaluate_guards(x);
+        can_i_check_whether_guards_allow_action(x);
     if (x->result.allowed && q->kind == CAN_I_CONFIG && span_is(q->verb, "admin"))
         x->result.reason = arena_format(
             x->arena,

@@ -38,4 +38,4 @@ enum err can_i_translate_query_to_action(struct can_i_evaluation *evaluation,
 void can_i_evaluate_roles(struct can_i_evaluation *evaluation);
 /* guards.c: for an action that the roles allow, updates evaluation->result if a guard refuses the
  * action or the user would override a guard. */
-void can_i_evaluate_guards(struct can_i_evaluation *evaluation);
+void can_i_check_whether_guards_allow_action(struct can_i_evaluation *evaluation);

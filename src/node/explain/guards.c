@@ -123,7 +123,7 @@ static void check_schema(struct can_i_evaluation *x, struct span key)
     x->result.remedy = "as root, grant admin in that environment";
 }
 
-void can_i_evaluate_guards(struct can_i_evaluation *evaluation)
+void can_i_check_whether_guards_allow_action(struct can_i_evaluation *evaluation)
 {
     const struct explain_action *a = &evaluation->action;
     struct arena scratch;

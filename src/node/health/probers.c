@@ -49,7 +49,8 @@ static bool is_assigned_here(struct node *n, const struct catalog_check_timer *t
     const struct catalog *c = n->state.health->catalog;
     if (node_is_copy(n))
         return false;
-    if (registry_is_in_provisional_write_mode(n) || kv_is_standalone_version(t->instance->record))
+    if (registry_is_accepting_writes_without_quorum(n) ||
+        kv_version_is_outside_store(t->instance->record))
         return true;
     if (!is_shared(n))
         return is_ready_leader(n);
@@ -138,7 +139,7 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
         return c->second;
-    if (catalog_mass_failure_guard_try_admit_failure(
+    if (catalog_rate_limit_allow_unconfirmed_failure(
             d->guard, i, registry_clock_excluding_stalls_ms(n), loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
@@ -201,7 +202,7 @@ void probers_report_result_if_needed(struct node *n, struct catalog_probe_report
     const struct catalog_instance *i =
         registry_catalog(n) ? catalog_find_instance_by_key(d->catalog, &place) : NULL;
     struct catalog_check_timer *t = catalog_find_check_timer(i, report->at);
-    if (report->look && !registry_is_in_provisional_write_mode(n)) {
+    if (report->look && !registry_is_accepting_writes_without_quorum(n)) {
         heartbeat_extend_or_expire_ttl_after_probe(n, t, report->status);
         return;
     }

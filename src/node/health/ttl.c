@@ -157,7 +157,7 @@ static void receive_heartbeats(struct node *n, uint64_t from, struct span heartb
         if (i)
             catalog_on_heartbeat(d->catalog, i, at, ms_ago, via);
         if (i && !ms_ago)
-            registry_record_heartbeat_for_merge(n, i);
+            registry_record_heartbeat_for_no_quorum_writes(n, i);
     }
 }
 
@@ -241,7 +241,7 @@ static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
            (alone ||
-            catalog_mass_failure_guard_try_admit_failure(
+            catalog_rate_limit_allow_unconfirmed_failure(
                 d->guard, i, registry_clock_excluding_stalls_ms(n), loop_wall_ms(n->loop)));
 }
 
@@ -400,7 +400,7 @@ bool heartbeat_expire_ttl_checks_step(struct node *n)
     struct heartbeats *h = &n->state.health->heartbeats;
     registry_advance_clock_excluding_stalls(n);
     bool more = send_ages_page(n);
-    if (registry_is_in_provisional_write_mode(n))
+    if (registry_is_accepting_writes_without_quorum(n))
         probe_overdue_ports(n);
     if (!replica_is_leader(n) || !replica_is_caught_up_leader(n) || !registry_catalog(n)) {
         h->phase = HEARTBEAT_IDLE;

@@ -141,7 +141,7 @@ void subsystems_recheck_permissions(struct node *n);
 bool subsystems_try_unpin_kv_versions(
     struct node *n); /* true if no subsystem pins a version any more */
 /* Saves the current gauge values, which are reported while a checkpoint is being loaded. */
-void subsystems_save_gauges_before_state_reload(struct node *n);
+void subsystems_cache_gauges_before_checkpoint_load(struct node *n);
 void subsystems_on_state_machine_dropped(struct node *n);
 void subsystems_on_state_machine_installed(struct node *n);
 bool subsystems_run_background_step(struct node *n);

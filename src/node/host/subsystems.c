@@ -91,7 +91,7 @@ bool subsystems_try_unpin_kv_versions(struct node *n)
     return all;
 }
 
-void subsystems_save_gauges_before_state_reload(struct node *n)
+void subsystems_cache_gauges_before_checkpoint_load(struct node *n)
 {
     n->subsystems.before_load = (struct gauges){ 0 };
     subsystems_collect_gauges(n, &n->subsystems.before_load);

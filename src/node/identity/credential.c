@@ -18,7 +18,7 @@ static struct span password_fingerprint(struct node *n, struct span user, struct
     return span_of(fingerprint, TOKEN_HASH);
 }
 
-uint64_t credential_password_id(const struct node *n, struct span user)
+uint64_t credential_password_fingerprint(const struct node *n, struct span user)
 {
     struct span hash;
     bool no_password;
@@ -35,8 +35,9 @@ uint64_t credential_password_id(const struct node *n, struct span user)
 
 /* ---- recording ---- */
 
-struct bearer_origin credential_make_token_origin_from_password(struct node *n, struct span user,
-                                                                struct arena *arena)
+struct bearer_origin credential_make_token_provenance_from_password(struct node *n,
+                                                                    struct span user,
+                                                                    struct arena *arena)
 {
     return (struct bearer_origin){ .kind = BEARER_ORIGIN_PASSWORD,
                                    .password = password_fingerprint(n, user, arena) };
@@ -45,7 +46,7 @@ struct bearer_origin credential_make_token_origin_from_password(struct node *n, 
 static struct bearer_origin session_origin(struct call *call, struct span token)
 {
     struct node *n = call->node;
-    struct bearer_origin o = credential_make_token_origin_from_password(
+    struct bearer_origin o = credential_make_token_provenance_from_password(
         n, principal_name(call->caller.who), &call->arena);
     uint8_t *hash = arena_alloc(&call->arena, TOKEN_HASH);
     struct span letters;
@@ -73,7 +74,8 @@ static int64_t certificate_end_ms(struct node *n, const struct bearer_origin *o)
     return end_ms > 0 ? end_ms : BEARER_ENDED;
 }
 
-struct bearer_origin credential_make_token_origin_from_caller(struct call *call, struct span token)
+struct bearer_origin credential_make_token_provenance_from_caller(struct call *call,
+                                                                  struct span token)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;
@@ -86,7 +88,7 @@ struct bearer_origin credential_make_token_origin_from_caller(struct call *call,
         o.ends_ms = certificate_end_ms(n, &o);
         o.password = password_fingerprint(n, login_connection_user(call), &call->arena);
     } else if (c->basic) {
-        o = credential_make_token_origin_from_password(n, principal_name(c->who), &call->arena);
+        o = credential_make_token_provenance_from_password(n, principal_name(c->who), &call->arena);
     } else if (span_starts(token, SPAN(BEARER_PREFIX))) {
         o.kind = BEARER_ORIGIN_TOKEN;
         o.id = arena_copy(&call->arena, client_token_to_store_key(n, token, &index));
@@ -201,7 +203,7 @@ static int64_t vault_token_end_ms(struct node *n, struct span key)
 /* Encodes a reference to the caller's credential (a struct bearer_origin), with which the server
  * can later check whether the credential was revoked. That check works only until the reference's
  * ends_ms, because the cluster forgets or refuses an expired credential. */
-struct span credential_encode_non_secret_reference(struct call *call)
+struct span credential_encode_id_for_revocation_check(struct call *call)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;
@@ -210,7 +212,8 @@ struct span credential_encode_non_secret_reference(struct call *call)
         (!c->who && (call->from->relayed || call->from->child || !call->from->certificate.len)))
         return SPAN_NONE;
     struct bearer_token t = { .user = principal_name(c->who),
-                              .origin = credential_make_token_origin_from_caller(call, c->said) };
+                              .origin =
+                                  credential_make_token_provenance_from_caller(call, c->said) };
     if (!c->who)
         /* The caller used a client certificate. Do not tie the credential to the user's password,
          * because changing the password must not revoke it. */
@@ -224,8 +227,8 @@ struct span credential_encode_non_secret_reference(struct call *call)
     return arena_take(&call->arena, &bytes);
 }
 
-bool credential_reference_is_revoked(struct node *n, struct span user, struct span reference,
-                                     int64_t presented_at_ms)
+bool credential_id_is_revoked(struct node *n, struct span user, struct span reference,
+                              int64_t presented_at_ms)
 {
     struct bearer_token t = { .user = user };
     if (!reference.len)

@@ -246,22 +246,24 @@ int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a 
 
 /* Returns a record of the credential that has just authenticated the call, allocated in the call's
  * arena. token is the string that the caller presented. */
-struct bearer_origin credential_make_token_origin_from_caller(struct call *call, struct span token);
-struct bearer_origin credential_make_token_origin_from_password(struct node *n, struct span user,
-                                                                struct arena *arena);
+struct bearer_origin credential_make_token_provenance_from_caller(struct call *call,
+                                                                  struct span token);
+struct bearer_origin credential_make_token_provenance_from_password(struct node *n,
+                                                                    struct span user,
+                                                                    struct arena *arena);
 /* Returns the expiry time of the credential that was used to obtain the Vault token t, according to
  * the replicated state. The time is in Unix milliseconds and may be in the past; 0 means never. */
 int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t);
 /* Returns bytes that identify the call's credential but contain no secret, allocated in the call's
  * arena. They are empty if the call has no credential that this cluster could revoke. */
-struct span credential_encode_non_secret_reference(struct call *call);
+struct span credential_encode_id_for_revocation_check(struct call *call);
 /* True if the credential that `reference` identifies has been revoked, or had already expired when
  * `user` presented it at presented_at_ms (Unix milliseconds). A later expiry is not a
  * revocation. */
-bool credential_reference_is_revoked(struct node *n, struct span user, struct span reference,
-                                     int64_t presented_at_ms);
+bool credential_id_is_revoked(struct node *n, struct span user, struct span reference,
+                              int64_t presented_at_ms);
 /* While `keep` is true, the leader does not delete the revocation records of expired tokens, unless
- * there are many. credential_reference_is_revoked needs those records. */
+ * there are many. credential_id_is_revoked needs those records. */
 void revocations_keep_expired(struct node *n, bool keep);
 
 /* ---- client_token.c: Vault tokens (core/bearer) ---- */

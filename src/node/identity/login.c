@@ -173,7 +173,7 @@ static bool find_local_revision(struct node *n, const struct jwt_claims *claims,
     if (claims->password_id && *out >= l->disabled_revision && *out < l->ages.since)
         *out = l->ages.since;
     return (own || claims->password_id) &&
-           claims->password_id == credential_password_id(n, claims->user);
+           claims->password_id == credential_password_fingerprint(n, claims->user);
 }
 
 static enum err authenticate_jwt(struct call *call, struct span said, bool may_wait)
@@ -216,7 +216,7 @@ static enum err authenticate_password(struct call *call, struct span said, struc
     int64_t now = loop_now_ms(n->loop);
     login_hash_credential(n, said, hash);
     struct proof *p = token_cache_find(&n->state.identity->logins.passwords, hash, now);
-    bool use_cache = p && p->number == credential_password_id(n, principal_name(p->who));
+    bool use_cache = p && p->number == credential_password_fingerprint(n, principal_name(p->who));
     enum err e = login_throttle_basic_credential(call, user, password, &use_cache);
     login_clear_conn_cache(call->from); /* Guesses against that cache are not throttled. */
     if (e != ERR_OK)
@@ -258,7 +258,7 @@ void login_on_password_checked(struct call *call, struct span user, enum err e, 
     /* The saved credential (`said`) is empty when an API checks the password of a user that it
      * stores itself; such a result must not be cached. */
     if (e == ERR_OK && c->said.len) {
-        uint64_t id = credential_password_id(n, user);
+        uint64_t id = credential_password_fingerprint(n, user);
         login_hash_credential(n, c->said, hash);
         if (id)
             token_cache_add(&n->state.identity->logins.passwords, hash, user, id, until_ms);
@@ -437,7 +437,8 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
     if (!enabled && unary && !look)
         return;
     if (!find_credential(call, head, &said, &c->basic)) {
-        if (enabled && !url_ticket_authenticate(call, head) && !mesh_cert_is_valid(call))
+        if (enabled && !url_ticket_authenticate_flag_stream_request(call, head) &&
+            !mesh_cert_is_valid(call))
             c->err = ERR_AUTH_TOKEN;
         return;
     }

@@ -27,9 +27,9 @@ struct logins {
     /* Recently verified signed tokens. Each entry's number is the auth revision at which it was
      * valid. */
     struct tokens seen;
-    /* Verified HTTP Basic credentials. Each entry's number is the user's credential_password_id at
-     * the time of the check. An entry is valid only while the user has that ID, so no change to the
-     * users has to clear this cache. */
+    /* Verified HTTP Basic credentials. Each entry's number is the user's
+     * credential_password_fingerprint at the time of the check. An entry is valid only while the
+     * user has that ID, so no change to the users has to clear this cache. */
     struct tokens passwords;
     /* Recently verified client certificates with which Vault tokens were obtained. */
     struct tokens certificates;
@@ -148,7 +148,7 @@ void login_cancel_password_check(
 uint64_t login_issuer_id(const struct node *n);
 /* Returns an ID of the user's password that is equal in all regions, or 0 if there is no password.
  * It may be public: it derives from the stored hash, whose salt is secret. */
-uint64_t credential_password_id(const struct node *n, struct span user);
+uint64_t credential_password_fingerprint(const struct node *n, struct span user);
 
 /* Authenticates the call if the credential is cached on its connection, and then returns true. */
 bool login_authenticate_from_conn_cache(struct call *call, struct span credential);

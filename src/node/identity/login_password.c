@@ -296,7 +296,7 @@ static void start_job(struct login *l)
                  : NULL;
     l->ttl_ms = n->state.identity->logins.ttl_ms;
     l->cluster = login_issuer_id(n);
-    l->password_id = l->key ? credential_password_id(n, user_of(l)) : 0;
+    l->password_id = l->key ? credential_password_fingerprint(n, user_of(l)) : 0;
     l->err = ERR_OK;
     buf_reset(&l->token);
     if (l->kind == LOGIN_HASH)

@@ -29,7 +29,7 @@ static bool sign(struct node *n, struct span environment, struct span text, uint
 
 static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 {
-    struct bearer_origin o = credential_make_token_origin_from_caller(call, call->caller.said);
+    struct bearer_origin o = credential_make_token_provenance_from_caller(call, call->caller.said);
     struct buf bytes;
     /* Leave the credential's expiry time out of the ticket in two cases. If the ticket expires
      * first, the time is not needed. If the credential is a login session, its expiry keeps
@@ -137,7 +137,7 @@ bool url_ticket_is_revoked(struct call *call)
     return ticket.len && !origin_is_valid(call, principal_name(call->caller.who), origin, false);
 }
 
-bool url_ticket_authenticate(struct call *call, const struct http_request *head)
+bool url_ticket_authenticate_flag_stream_request(struct call *call, const struct http_request *head)
 {
     struct span ticket = SPAN_NONE, environment = SPAN_NONE;
     bool found = false, named = false;

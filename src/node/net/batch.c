@@ -32,7 +32,7 @@ void net_batch_post_to_mailbox(struct net_batches *b, struct mailbox *to)
 
 static void batch_free(struct net_batch *b)
 {
-    preparsed_list_free(&b->preparsed);
+    preparsed_request_list_free(&b->preparsed);
     arena_close(&b->arena);
     buf_close(&b->bytes);
     VEC_CLOSE(&b->records, &b->heap);
@@ -47,7 +47,7 @@ void net_batch_recycle(struct net_batches *b, struct net_batch *spent)
         batch_free(spent);
         return;
     }
-    preparsed_list_free(&spent->preparsed);
+    preparsed_request_list_free(&spent->preparsed);
     if (spent->heap.wipes)
         mem_wipe(spent->bytes.data, spent->bytes.len);
     buf_shrink(&spent->bytes, KEEP_BYTES);

@@ -9,7 +9,7 @@ enum { RECORDS_PER_TIME_CHECK = 32 }; /* events between checks of the time budge
 
 static struct net_preparsed *pop_preparsed(struct net_thread *t, struct net_batch *b)
 {
-    struct net_preparsed *p = preparsed_list_pop(&b->preparsed);
+    struct net_preparsed *p = preparsed_request_list_pop(&b->preparsed);
     CHECK(p);
     if (p->next)
         preparsed_request_prefetch_into_cpu_cache(p->next);
@@ -27,9 +27,9 @@ void net_release_preparsed_request(struct net_preparsed *p)
     net->preparsed_bytes -= p->counted;
     p->heap.wipes = p->heap.wipes || net->options.alloc->wipes;
     if (net->ended)
-        preparsed_free(p);
+        preparsed_request_free(p);
     else
-        preparsed_list_push(&p->thread->spent, p);
+        preparsed_request_list_push(&p->thread->spent, p);
 }
 
 /* ---- streams ---- */

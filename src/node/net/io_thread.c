@@ -142,7 +142,7 @@ static void on_tick(struct io_thread *f)
 {
     transports_check_timeouts(&f->on);
     pool_trim(&f->pool);
-    preparsed_list_free(&f->spares);
+    preparsed_request_list_free(&f->spares);
 }
 
 static void run_command(struct io_thread *f, const struct net_batch *b, const struct record *r)
@@ -185,7 +185,7 @@ static void run_commands(struct io_thread *f)
         f->heap.wipes = f->pool.alloc.wipes = b->heap.wipes;
         for (size_t i = 0; i < b->records.n && !f->ending; i++)
             run_command(f, b, &b->records.items[i]);
-        preparsed_list_recycle(&f->spares, &b->preparsed);
+        preparsed_request_list_recycle(&f->spares, &b->preparsed);
         CHECK(f->unheard >= b->credit);
         f->unheard -= b->credit;
         /* The core thread computes this thread's memory use by adding the published counter and
@@ -218,7 +218,7 @@ static void shut_down(struct io_thread *f)
         release_conn(f->conns);
     transports_close(&f->on);
     net_batches_close(&f->batches);
-    preparsed_list_free(&f->spares);
+    preparsed_request_list_free(&f->spares);
     arena_close(&f->scratch);
     pool_close(&f->pool);
     CHECK(f->heap.used == 0);

@@ -19,7 +19,7 @@ static bool add_preparsed(struct net_conn *local, const struct http_request *r, 
     if (!p)
         return false;
     b->copied += p->counted;
-    preparsed_list_push(&b->preparsed, p);
+    preparsed_request_list_push(&b->preparsed, p);
     return true;
 }
 

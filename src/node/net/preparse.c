@@ -14,14 +14,14 @@ struct preparsed_block {
     struct rest_call rest;
 };
 
-void preparsed_list_push(struct preparsed_list *list, struct net_preparsed *p)
+void preparsed_request_list_push(struct preparsed_list *list, struct net_preparsed *p)
 {
     p->next = NULL;
     *(list->n++ ? &list->last->next : &list->first) = p;
     list->last = p;
 }
 
-struct net_preparsed *preparsed_list_pop(struct preparsed_list *list)
+struct net_preparsed *preparsed_request_list_pop(struct preparsed_list *list)
 {
     struct net_preparsed *p = list->first;
     if (p) {
@@ -31,17 +31,17 @@ struct net_preparsed *preparsed_list_pop(struct preparsed_list *list)
     return p;
 }
 
-void preparsed_free(struct net_preparsed *p)
+void preparsed_request_free(struct net_preparsed *p)
 {
     arena_close(&p->arena);
     struct alloc heap = p->heap;
     mem_free(&heap, p, sizeof(struct preparsed_block));
 }
 
-void preparsed_list_free(struct preparsed_list *list)
+void preparsed_request_list_free(struct preparsed_list *list)
 {
     while (list->n)
-        preparsed_free(preparsed_list_pop(list));
+        preparsed_request_free(preparsed_request_list_pop(list));
 }
 
 static struct net_preparsed *preparsed_new(void)
@@ -61,7 +61,7 @@ struct net_preparsed *preparse_request(struct preparsed_list *spares, const stru
 {
     if (r->body.len > PREPARSE_BODY_MAX || !rest_can_parse_on_network_thread(r->path))
         return NULL;
-    struct net_preparsed *p = spares->n ? preparsed_list_pop(spares) : preparsed_new();
+    struct net_preparsed *p = spares->n ? preparsed_request_list_pop(spares) : preparsed_new();
     p->heap.wipes = wipes;
     /* http_request_copy needs a byte counter. Its value is ignored, because p->heap.used gives the
      * request's memory use. */
@@ -72,14 +72,14 @@ struct net_preparsed *preparse_request(struct preparsed_list *spares, const stru
     return p;
 }
 
-void preparsed_list_recycle(struct preparsed_list *spares, struct preparsed_list *spent)
+void preparsed_request_list_recycle(struct preparsed_list *spares, struct preparsed_list *spent)
 {
-    for (struct net_preparsed *p; (p = preparsed_list_pop(spent)) != NULL;) {
+    for (struct net_preparsed *p; (p = preparsed_request_list_pop(spent)) != NULL;) {
         arena_reset(&p->arena);
         if (spares->n < SPARES_MAX && p->heap.used <= KEEP_BYTES)
-            preparsed_list_push(spares, p);
+            preparsed_request_list_push(spares, p);
         else
-            preparsed_free(p);
+            preparsed_request_free(p);
     }
 }
 

@@ -12,11 +12,12 @@ struct preparsed_list {
     size_t n;
 };
 
-void preparsed_list_push(struct preparsed_list *list, struct net_preparsed *p);
+void preparsed_request_list_push(struct preparsed_list *list, struct net_preparsed *p);
 struct net_preparsed *
-preparsed_list_pop(struct preparsed_list *list); /* NULL if the list is empty */
-void preparsed_list_free(struct preparsed_list *list);
-void preparsed_list_recycle(struct preparsed_list *free_list, struct preparsed_list *finished);
+preparsed_request_list_pop(struct preparsed_list *list); /* NULL if the list is empty */
+void preparsed_request_list_free(struct preparsed_list *list);
+void preparsed_request_list_recycle(struct preparsed_list *free_list,
+                                    struct preparsed_list *finished);
 
 /* Parses a REST request on a network thread. Returns NULL if the core thread must parse it. If
  * copy_request is false, the spans in r must outlive the result. */
@@ -25,4 +26,4 @@ struct net_preparsed *preparse_request(struct preparsed_list *free_list,
                                        bool wipe_on_free);
 /* Prefetches the request into this CPU's cache, because another CPU wrote it. */
 void preparsed_request_prefetch_into_cpu_cache(const struct net_preparsed *p);
-void preparsed_free(struct net_preparsed *p);
+void preparsed_request_free(struct net_preparsed *p);

@@ -45,7 +45,7 @@ void registry_record_client_heartbeat(struct node *n, const struct catalog_insta
     struct registry *d = n->state.registry;
     n->metrics.heartbeats++;
     catalog_on_heartbeat(d->catalog, i, check_index, 0, REGISTRY_VIA_SELF);
-    registry_record_heartbeat_for_merge(n, i);
+    registry_record_heartbeat_for_no_quorum_writes(n, i);
     if (replica_cluster(n)->alone)
         return;
     catalog_encode_heartbeat(i, check_index, 0, &d->heartbeats);

@@ -77,7 +77,7 @@ void registry_purge_expired_instances_step(struct node *n)
     /* Keep the tombstones of deregistered instances while any member may still hold provisional
      * writes, which it accepted without a quorum. Without the tombstone, merging an older
      * provisional registration would bring the instance back. */
-    bool keeps_tombstones = registry_any_member_may_have_unmerged_writes(n);
+    bool keeps_tombstones = registry_any_member_may_hold_no_quorum_writes(n);
     /* Keep the revocation records of expired tokens too, while writes that were accepted without a
      * quorum may still be merged. The merge uses these records to check whether a write's token was
      * revoked before it expired. */

@@ -25,8 +25,8 @@ static struct merging *merging_of(struct node *n)
 static void end_group(struct node *n, struct span group, uint64_t newest, size_t losers)
 {
     n->metrics.provisional_dropped += losers;
-    provisional_remove_merged_writes(registry_get_mutable_provisional_writes(n), group, newest);
-    registry_notify_of_provisional_changes(n);
+    no_quorum_writes_remove_merged(registry_get_mutable_no_quorum_writes(n), group, newest);
+    registry_notify_watchers_of_no_quorum_writes(n);
 }
 
 static void on_replied(struct waiter *t, const struct reply *reply)
@@ -57,14 +57,14 @@ static void propose(struct node *n, const struct provisional_merge *m)
 }
 
 /* Authorizes a write that was accepted without a quorum again, before it is committed. This member
- * has obtained a read index since accepting the write (provisional_limit_merge_to_existing_writes).
+ * has obtained a read index since accepting the write (no_quorum_writes_set_cutoff_for_next_merge).
  * It therefore knows every revocation that was acknowledged before the write was accepted. */
 static enum err authorize(void *context, const struct provisional_access *a)
 {
     struct node *n = context;
     if (!auth_enabled(n->machine.auth))
         return ERR_OK;
-    if (credential_reference_is_revoked(n, a->author, a->credential, a->accepted_wall_ms))
+    if (credential_id_is_revoked(n, a->author, a->credential, a->accepted_wall_ms))
         return ERR_AUTH_TOKEN;
     if (account_user_is_disabled(n, a->author))
         return ERR_PERMISSION_DENIED;
@@ -88,9 +88,9 @@ static void propose_all(struct node *n)
     struct provisional_merge m;
     merging_of(n)->phase = MERGE_IDLE;
     for (bool more = true; more;) {
-        more = provisional_build_next_merge_txn(registry_get_mutable_provisional_writes(n),
-                                                &authorizer, &n->turn, &m);
-        registry_notify_of_provisional_changes(n);
+        more = no_quorum_writes_build_next_merge_txn(registry_get_mutable_no_quorum_writes(n),
+                                                     &authorizer, &n->turn, &m);
+        registry_notify_watchers_of_no_quorum_writes(n);
         if (more && m.txn.n_ops)
             propose(n, &m);
         else if (more)
@@ -105,7 +105,7 @@ static bool has_all_ages(struct node *n)
     bool healing = now - n->state.registry->partition->no_leader_ms < MERGE_WAIT_MS;
     for (size_t i = 0; i < replica_cluster(n)->n && now - since < MERGE_WAIT_MS; i++) {
         const struct partition_peer *p =
-            registry_find_peer_merge_state(n, replica_cluster(n)->members[i].id);
+            registry_find_peer_partition_recovery_state(n, replica_cluster(n)->members[i].id);
         if (p && p->answered_ms < since && (healing || peers_connected(n, p->id)))
             return false;
     }
@@ -129,7 +129,7 @@ static void on_read_index(struct waiter *t, enum err e)
     if (e != ERR_OK || !registry_catalog(m->node))
         return;
     buf_reset(&m->question);
-    provisional_begin_merge(registry_get_provisional_writes(m->node), &m->question);
+    no_quorum_writes_begin_merge_into_store(registry_get_no_quorum_writes(m->node), &m->question);
     m->since_ms = loop_lasting_ms();
     m->applied = m->node->machine.applied_index;
     if (!m->question.len)
@@ -138,7 +138,7 @@ static void on_read_index(struct waiter *t, enum err e)
     request_ages(m->node);
 }
 
-void registry_continue_merging_provisional_writes(struct node *n)
+void registry_continue_committing_no_quorum_writes(struct node *n)
 {
     static const struct waiter_ops ops = { .read = on_read_index };
     struct merging *m = merging_of(n);
@@ -149,10 +149,11 @@ void registry_continue_merging_provisional_writes(struct node *n)
         propose_all(n);
     } else if (m->phase == MERGE_AWAITS_AGES) {
         request_ages(n);
-    } else if (m->phase == MERGE_IDLE && !m->proposals && !registry_has_no_provisional_writes(n)) {
+    } else if (m->phase == MERGE_IDLE && !m->proposals &&
+               !registry_no_quorum_write_queue_is_empty(n)) {
         m->phase = MERGE_AWAITS_INDEX;
         m->waiter.ops = &ops;
-        provisional_limit_merge_to_existing_writes(registry_get_provisional_writes(n));
+        no_quorum_writes_set_cutoff_for_next_merge(registry_get_no_quorum_writes(n));
         forward_await_read_index(n, &m->waiter, 0);
     }
 }
@@ -164,10 +165,10 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     /* Tell the requesting member if we have not reached its applied index yet. Our reply may then
      * be incomplete, so it will repeat the request. */
     bool behind = n->machine.applied_index < a->applied;
-    struct provisional *writes = registry_get_provisional_writes(n);
+    struct provisional *writes = registry_get_no_quorum_writes(n);
     int64_t wall_ms = loop_wall_now_ms();
     buf_open(&ages, &n->alloc);
-    provisional_encode_write_ages_for_peer(writes, a->versions, &ages);
+    no_quorum_writes_encode_write_ages_for_peer(writes, a->versions, &ages);
     if (peers_protocol_version(n, to) >= peer_since(f.type)) {
         f.arrivals_dated = (struct peer_arrivals_dated){
             .asked_ms = a->asked_ms, .wall_ms = wall_ms, .behind = behind, .ages = buf_all(&ages)
@@ -201,10 +202,11 @@ static int64_t transit_ms(const struct peer_arrivals_dated *reply)
 static void receive_ages(struct node *n, uint64_t from, const struct peer_arrivals *a,
                          int64_t since_ms)
 {
-    struct partition_peer *p = registry_find_peer_merge_state(n, from);
+    struct partition_peer *p = registry_find_peer_partition_recovery_state(n, from);
     if (!p || (a->asked_ms && (uint64_t)loop_lasting_ms() - a->asked_ms > PARTITION_REPLY_MS))
         return;
-    provisional_record_write_ages_from_peer(registry_get_provisional_writes(n), a->ages, since_ms);
+    no_quorum_writes_record_write_ages_from_peer(registry_get_no_quorum_writes(n), a->ages,
+                                                 since_ms);
     if (a->asked_ms && !a->behind)
         p->answered_ms = (int64_t)a->asked_ms;
 }

@@ -19,28 +19,28 @@ static struct partition *state(const struct node *n)
     return n->state.registry->partition;
 }
 
-bool registry_allows_provisional_writes(const struct node *n)
+bool registry_supports_writes_without_quorum(const struct node *n)
 {
     return !replica_cluster(n)->alone && n->machine.level >= MACHINE_LEVEL_PROVISIONAL;
 }
 
-bool registry_is_in_provisional_write_mode(const struct node *n)
+bool registry_is_accepting_writes_without_quorum(const struct node *n)
 {
     int64_t since = replica_cluster(n)->leaderless_ms;
     return since && loop_now_ms(n->loop) - since >= PARTITION_WAIT_MS &&
-           registry_allows_provisional_writes(n);
+           registry_supports_writes_without_quorum(n);
 }
 
-bool registry_has_no_provisional_writes(const struct node *n)
+bool registry_no_quorum_write_queue_is_empty(const struct node *n)
 {
-    return provisional_get_stats(state(n)->entries)->groups == 0;
+    return no_quorum_writes_get_stats(state(n)->entries)->groups == 0;
 }
 
-struct provisional *registry_get_provisional_writes(struct node *n)
+struct provisional *registry_get_no_quorum_writes(struct node *n)
 {
     struct provisional_context now = { registry_catalog(n) ? n->machine.kv : NULL,
                                        loop_lasting_ms(), loop_wall_ms(n->loop) };
-    provisional_set_store_and_clocks(state(n)->entries, now);
+    no_quorum_writes_set_store_and_clocks(state(n)->entries, now);
     return state(n)->entries;
 }
 
@@ -50,30 +50,31 @@ static void arm_timer(struct node *n)
         loop_timer_set(n->loop, &state(n)->timer, loop_now_ms(n->loop) + PARTITION_TICK_MS);
 }
 
-struct provisional *registry_get_mutable_provisional_writes(struct node *n)
+struct provisional *registry_get_mutable_no_quorum_writes(struct node *n)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
     if (self)
-        provisional_set_position_of_local_member(state(n)->entries,
-                                                 (uint8_t)(self - replica_cluster(n)->members + 1));
+        no_quorum_writes_set_local_member_index(state(n)->entries,
+                                                (uint8_t)(self - replica_cluster(n)->members + 1));
     registry_advance_clock_excluding_stalls(n);
     catalog_set_replaying_log(n->state.registry->catalog, false);
     catalog_clear_blocking_query_wake_list(n->state.registry->catalog);
-    return registry_get_provisional_writes(n);
+    return registry_get_no_quorum_writes(n);
 }
 
-void registry_notify_of_provisional_changes(struct node *n)
+void registry_notify_watchers_of_no_quorum_writes(struct node *n)
 {
     const struct catalog_invalidated_query *touched;
     if (catalog_get_blocking_queries_to_wake(n->state.registry->catalog, &touched))
         subsystems_on_catalog_changed(n, n->state.registry->catalog);
-    if (!registry_has_no_provisional_writes(n))
+    if (!registry_no_quorum_write_queue_is_empty(n))
         arm_timer(n);
 }
 
 /* ---- other members ---- */
 
-struct partition_peer *registry_find_peer_merge_state(struct node *n, uint64_t member_id)
+struct partition_peer *registry_find_peer_partition_recovery_state(struct node *n,
+                                                                   uint64_t member_id)
 {
     const struct member *m = cluster_find_member(n, member_id);
     if (!m || member_id == n->header.member_id)
@@ -117,9 +118,9 @@ static void send_entries(struct node *n, uint64_t to, const struct peer_journal_
     buf_open(&entries, &n->alloc);
     f.journal.asked_ms = a->asked_ms;
     f.journal.process = state(n)->process;
-    f.journal.last = provisional_encode_pending_writes(
-        registry_get_provisional_writes(n), a->process == state(n)->process ? a->after : 0,
-        COPY_BYTES, &entries);
+    f.journal.last = no_quorum_writes_encode_pending(registry_get_no_quorum_writes(n),
+                                                     a->process == state(n)->process ? a->after : 0,
+                                                     COPY_BYTES, &entries);
     f.journal.entries = buf_all(&entries);
     if (entries.len && entries.len <= PEER_ANSWER_MAX)
         registry_send_to_peer(n, to, &f);
@@ -131,9 +132,9 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     uint64_t took_ms = (uint64_t)loop_lasting_ms() - j->asked_ms;
     if (!p || took_ms > PARTITION_REPLY_MS)
         return;
-    enum err e = provisional_load_entries(registry_get_mutable_provisional_writes(n), j->entries,
-                                          (int64_t)took_ms / 2, false);
-    registry_notify_of_provisional_changes(n);
+    enum err e = no_quorum_writes_load_entries(registry_get_mutable_no_quorum_writes(n), j->entries,
+                                               (int64_t)took_ms / 2, false);
+    registry_notify_watchers_of_no_quorum_writes(n);
     /* Only log a failure to copy the peer's provisional writes. They are not lost, because the
      * member that accepted them still has them. */
     if (e != ERR_OK)
@@ -151,7 +152,7 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
  * sent it after the partition ended, all delayed frames have already arrived. */
 static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
 {
-    return !registry_has_no_provisional_writes(n) &&
+    return !registry_no_quorum_write_queue_is_empty(n) &&
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
@@ -165,7 +166,7 @@ static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_fr
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)
         return false;
-    const struct partition_peer *p = registry_find_peer_merge_state(n, from);
+    const struct partition_peer *p = registry_find_peer_partition_recovery_state(n, from);
     struct span ages = f->arrivals.ages, question = buf_all(&state(n)->merging.question);
     uint64_t version, asked;
     if (!p || !may_be_delayed(n, p->answered_ms) || !span_u64(&ages, &version))
@@ -181,7 +182,7 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     if (f->type == PEER_JOURNAL_ASK)
         send_entries(n, from, &f->journal_ask);
     else if (f->type == PEER_JOURNAL)
-        receive_entries(n, registry_find_peer_merge_state(n, from), &f->journal);
+        receive_entries(n, registry_find_peer_partition_recovery_state(n, from), &f->journal);
     else if (!has_delayed_ages(n, from, f))
         return registry_exchange_write_ages_with_peer(n, from, f);
     return true;
@@ -197,15 +198,14 @@ static void send_ages(struct node *n)
     buf_reset(ages);
 }
 
-void registry_record_write_time_for_merge(struct node *n, const struct catalog_write *w,
-                                          const struct catalog_key_parts *key_parts,
-                                          int64_t accepted_ms, bool write_was_noop)
+void registry_timestamp_write_for_conflict_check(struct node *n, const struct catalog_write *w,
+                                                 const struct catalog_key_parts *key_parts,
+                                                 int64_t accepted_ms, bool write_was_noop)
 {
-    provisional_record_when_check_was_edited(registry_get_provisional_writes(n), w, key_parts,
-                                             accepted_ms);
-    provisional_record_when_write_was_accepted(registry_get_provisional_writes(n), w->op, key_parts,
-                                               accepted_ms,
-                                               write_was_noop ? &state(n)->ages : NULL);
+    no_quorum_writes_record_check_edit_time(registry_get_no_quorum_writes(n), w, key_parts,
+                                            accepted_ms);
+    no_quorum_writes_record_write_accept_time(registry_get_no_quorum_writes(n), w->op, key_parts,
+                                              accepted_ms, write_was_noop ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
@@ -227,17 +227,17 @@ static bool lacks_a_member(struct node *n)
  * because this member may stop before it is asked. That is never done for a passing status. If the
  * message were delayed, the status would look newer than it is and could override a later
  * failure. */
-void registry_record_ttl_update_time_for_merge(struct node *n, const struct catalog_write *w,
-                                               const struct catalog_key_parts *key_parts,
-                                               int64_t accepted_ms)
+void registry_timestamp_ttl_update_for_conflict_check(struct node *n, const struct catalog_write *w,
+                                                      const struct catalog_key_parts *key_parts,
+                                                      int64_t accepted_ms)
 {
     bool shares = w->status != CATALOG_PASSING && lacks_a_member(n);
-    provisional_record_when_ttl_check_was_updated(registry_get_provisional_writes(n), w, key_parts,
-                                                  accepted_ms, shares ? &state(n)->ages : NULL);
+    no_quorum_writes_record_ttl_update_time(registry_get_no_quorum_writes(n), w, key_parts,
+                                            accepted_ms, shares ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
-bool registry_any_member_may_have_unmerged_writes(struct node *n)
+bool registry_any_member_may_hold_no_quorum_writes(struct node *n)
 {
     struct partition *p = state(n);
     int64_t now = loop_lasting_ms();
@@ -252,16 +252,17 @@ bool registry_any_member_may_have_unmerged_writes(struct node *n)
     p->complete_term = n->header.term;
     if (!complete)
         p->complete_ms = now;
-    return registry_allows_provisional_writes(n) && now - p->complete_ms < MERGE_MS;
+    return registry_supports_writes_without_quorum(n) && now - p->complete_ms < MERGE_MS;
 }
 
 /* ---- health by this member's own probes ---- */
 
-void registry_record_heartbeat_for_merge(struct node *n, const struct catalog_instance *i)
+void registry_record_heartbeat_for_no_quorum_writes(struct node *n,
+                                                    const struct catalog_instance *i)
 {
     state(n)->good += !replica_leader_id(n);
-    if (!registry_has_no_provisional_writes(n))
-        provisional_record_instance_heartbeat(registry_get_provisional_writes(n), i);
+    if (!registry_no_quorum_write_queue_is_empty(n))
+        no_quorum_writes_record_instance_heartbeat(registry_get_no_quorum_writes(n), i);
 }
 
 bool registry_try_handle_probe_result_locally(struct node *n, const struct catalog_instance *i,
@@ -269,17 +270,17 @@ bool registry_try_handle_probe_result_locally(struct node *n, const struct catal
 {
     struct partition *p = state(n);
     bool good = report->status != CATALOG_CRITICAL,
-         uncommitted = kv_is_standalone_version(i->record);
+         uncommitted = kv_version_is_outside_store(i->record);
     if (good && !report->look && uncommitted)
-        provisional_record_instance_heartbeat(registry_get_provisional_writes(n), i);
-    if (!registry_is_in_provisional_write_mode(n))
+        no_quorum_writes_record_instance_heartbeat(registry_get_no_quorum_writes(n), i);
+    if (!registry_is_accepting_writes_without_quorum(n))
         return uncommitted;
     *(good ? &p->good : &p->bad) += 1;
     /* Trust a failed probe only while at most half of the probes fail. Beyond that, this member's
      * own network is the more likely cause. */
-    provisional_record_leaderless_probe_result(registry_get_mutable_provisional_writes(n), i,
-                                               report, p->bad <= p->good);
-    registry_notify_of_provisional_changes(n);
+    no_quorum_writes_record_probe_result(registry_get_mutable_no_quorum_writes(n), i, report,
+                                         p->bad <= p->good);
+    registry_notify_watchers_of_no_quorum_writes(n);
     return true;
 }
 
@@ -294,19 +295,20 @@ static void tick(void *context)
     struct partition *p = state(n);
     if (!registry_catalog(n) || n->state.stopping)
         return;
-    provisional_refresh_overlay(registry_get_mutable_provisional_writes(n),
-                                replica_leader_id(n) != 0);
-    registry_notify_of_provisional_changes(n);
+    no_quorum_writes_show_in_catalog(registry_get_mutable_no_quorum_writes(n),
+                                     replica_leader_id(n) != 0);
+    registry_notify_watchers_of_no_quorum_writes(n);
     p->journal.failed = false;
     registry_journal_start_disk_write(n);
     if (replica_leader_id(n)) {
         p->good = p->bad = 0;
-        registry_continue_merging_provisional_writes(n);
+        registry_continue_committing_no_quorum_writes(n);
         return;
     }
     p->no_leader_ms = loop_lasting_ms();
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        request_entries(n, registry_find_peer_merge_state(n, replica_cluster(n)->members[i].id));
+        request_entries(
+            n, registry_find_peer_partition_recovery_state(n, replica_cluster(n)->members[i].id));
     arm_timer(n);
 }
 
@@ -317,7 +319,7 @@ static void each_second(struct node *n)
         p->good = (p->good + 1) / 2;
         p->bad /= 2;
     }
-    if (!replica_leader_id(n) || !registry_has_no_provisional_writes(n) || p->journal.failed)
+    if (!replica_leader_id(n) || !registry_no_quorum_write_queue_is_empty(n) || p->journal.failed)
         arm_timer(n);
 }
 
@@ -325,29 +327,29 @@ static void each_second(struct node *n)
 
 static void changed(struct node *n, const struct machine_done *d)
 {
-    if (!registry_allows_provisional_writes(n) && registry_has_no_provisional_writes(n))
+    if (!registry_supports_writes_without_quorum(n) && registry_no_quorum_write_queue_is_empty(n))
         return;
     bool fresh = replica_is_caught_up(n) && !may_be_delayed(n, state(n)->merging.since_ms);
-    provisional_update_writes_after_commit(registry_get_provisional_writes(n), d->own, d->n_own,
-                                           fresh, &state(n)->ages);
+    no_quorum_writes_on_kv_changes_committed(registry_get_no_quorum_writes(n), d->own, d->n_own,
+                                             fresh, &state(n)->ages);
     send_ages(n);
-    if (!registry_has_no_provisional_writes(n))
+    if (!registry_no_quorum_write_queue_is_empty(n))
         arm_timer(n);
 }
 
 static void rebuild(struct node *n)
 {
-    provisional_reset_overlay_for_catalog_rebuild(state(n)->entries);
+    no_quorum_writes_prepare_for_catalog_rebuild(state(n)->entries);
 }
 
 static void measure(struct node *n, struct gauges *g)
 {
-    g->provisional_entries = (double)provisional_get_stats(state(n)->entries)->entries;
+    g->provisional_entries = (double)no_quorum_writes_get_stats(state(n)->entries)->entries;
 }
 
 static void health(struct node *n, struct buf *out)
 {
-    size_t entries = provisional_get_stats(state(n)->entries)->entries;
+    size_t entries = no_quorum_writes_get_stats(state(n)->entries)->entries;
     if (entries)
         buf_format(out, "services: %zu provisional writes wait to be merged\n", entries);
 }
@@ -358,7 +360,7 @@ static bool open(struct node *n)
 {
     struct registry *d = n->state.registry;
     struct partition *p = d->partition = mem_zero(&n->alloc, sizeof(*p));
-    p->entries = provisional_writes_open(d->catalog, loop_random());
+    p->entries = no_quorum_writes_open(d->catalog, loop_random());
     p->process = loop_random() | 1;
     p->timer = (struct loop_timer){ .callback = tick, .context = n };
     p->journal.node = p->merging.node = n;
@@ -374,7 +376,7 @@ static void close(struct node *n)
 {
     struct partition *p = state(n);
     loop_timer_clear(n->loop, &p->timer);
-    provisional_writes_close(p->entries);
+    no_quorum_writes_close(p->entries);
     buf_close(&p->journal.batch);
     buf_close(&p->merging.question);
     buf_close(&p->ages);

@@ -62,7 +62,7 @@ struct merging {
     size_t proposals; /* proposals in flight */
 };
 
-void registry_continue_merging_provisional_writes(struct node *n);
+void registry_continue_committing_no_quorum_writes(struct node *n);
 bool registry_exchange_write_ages_with_peer(struct node *n, uint64_t from,
                                             const struct peer_frame *f);
 
@@ -105,29 +105,30 @@ struct partition {
 };
 
 /* True if the cluster has other members and its version supports provisional writes. */
-bool registry_allows_provisional_writes(const struct node *n);
-struct provisional *registry_get_provisional_writes(struct node *n);
-/* Like registry_get_provisional_writes, for operations that change the catalog.
- * registry_notify_of_provisional_changes must follow. */
-struct provisional *registry_get_mutable_provisional_writes(struct node *n);
-void registry_notify_of_provisional_changes(struct node *n);
-bool registry_has_no_provisional_writes(const struct node *n);
+bool registry_supports_writes_without_quorum(const struct node *n);
+struct provisional *registry_get_no_quorum_writes(struct node *n);
+/* Like registry_get_no_quorum_writes, for operations that change the catalog.
+ * registry_notify_watchers_of_no_quorum_writes must follow. */
+struct provisional *registry_get_mutable_no_quorum_writes(struct node *n);
+void registry_notify_watchers_of_no_quorum_writes(struct node *n);
+bool registry_no_quorum_write_queue_is_empty(const struct node *n);
 /* Returns the state for peer `member_id`, or NULL if `member_id` is our own id or does not belong
  * to a member. */
-struct partition_peer *registry_find_peer_merge_state(struct node *n, uint64_t member_id);
+struct partition_peer *registry_find_peer_partition_recovery_state(struct node *n,
+                                                                   uint64_t member_id);
 void registry_send_to_peer(struct node *n, uint64_t id, const struct peer_frame *f);
 void registry_broadcast_to_peers(struct node *n, const struct peer_frame *f);
 /* Records when this member accepted a normal (not provisional) registry write. A later merge uses
  * the time to decide whether this write or a provisional one is newer. `write_was_noop` is true if
  * the write changed nothing. Such a write leaves no trace in the log, so its age is sent directly
  * to the other members. */
-void registry_record_write_time_for_merge(struct node *n, const struct catalog_write *w,
-                                          const struct catalog_key_parts *key_parts,
-                                          int64_t accepted_ms, bool write_was_noop);
-/* Like registry_record_write_time_for_merge, for a TTL check update that is not in the
+void registry_timestamp_write_for_conflict_check(struct node *n, const struct catalog_write *w,
+                                                 const struct catalog_key_parts *key_parts,
+                                                 int64_t accepted_ms, bool write_was_noop);
+/* Like registry_timestamp_write_for_conflict_check, for a TTL check update that is not in the
  * journal. */
-void registry_record_ttl_update_time_for_merge(struct node *n, const struct catalog_write *w,
-                                               const struct catalog_key_parts *key_parts,
-                                               int64_t accepted_ms);
+void registry_timestamp_ttl_update_for_conflict_check(struct node *n, const struct catalog_write *w,
+                                                      const struct catalog_key_parts *key_parts,
+                                                      int64_t accepted_ms);
 /* True if a member may still have provisional writes to merge. The leader calls it each second. */
-bool registry_any_member_may_have_unmerged_writes(struct node *n);
+bool registry_any_member_may_hold_no_quorum_writes(struct node *n);

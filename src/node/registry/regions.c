@@ -290,7 +290,7 @@ static void close_mirrors(struct node *n)
         return;
     loop_timer_clear(n->loop, &r->timer);
     for (size_t i = 0; i < r->view.n; i++)
-        catalog_mirror_close(&r->mirrors[i].of);
+        catalog_remote_region_mirror_close(&r->mirrors[i].of);
     tree_walk(&r->stale, free_stale, &n->alloc);
     tree_walk(&r->due, free_stale, &n->alloc);
     buf_close(&r->loading);
@@ -318,7 +318,7 @@ static void open_mirrors(struct node *n, const struct region_table *t, struct sp
             continue;
         struct mirror *m = &r->mirrors[r->view.n++];
         memcpy(m->name, t->regions[i].name.data, t->regions[i].name.len);
-        catalog_mirror_open(&m->of, &n->state.registry->alloc);
+        catalog_remote_region_mirror_open(&m->of, &n->state.registry->alloc);
     }
 }
 

@@ -112,8 +112,9 @@ struct catalog *registry_mutable_catalog(struct node *n);
 int64_t registry_clock_excluding_stalls_ms(const struct node *n);
 void registry_advance_clock_excluding_stalls(struct node *n);
 /* True if this member has been without a leader for so long that its writes are provisional. */
-bool registry_is_in_provisional_write_mode(const struct node *n);
-void registry_record_heartbeat_for_merge(struct node *n, const struct catalog_instance *i);
+bool registry_is_accepting_writes_without_quorum(const struct node *n);
+void registry_record_heartbeat_for_no_quorum_writes(struct node *n,
+                                                    const struct catalog_instance *i);
 /* Handles the result `report` of an active health check on instance `i`. Returns true if the caller
  * must not report the result to the leader, because this member has no quorum or the instance is
  * only provisionally registered. In that case the caller must not use the pointer `i` again. */

@@ -123,8 +123,8 @@ static void finish(struct registry_work *w, enum err e)
         struct node *n = w->call->node;
         record_heartbeat(n, &w->ask);
         if (w->ask.op == CATALOG_CHECK_UPDATE && !w->stored.stored &&
-            registry_allows_provisional_writes(n))
-            registry_record_ttl_update_time_for_merge(n, &w->ask, &w->place, w->accepted_ms);
+            registry_supports_writes_without_quorum(n))
+            registry_timestamp_ttl_update_for_conflict_check(n, &w->ask, &w->place, w->accepted_ms);
     }
     if (e != ERR_OK && e != ERR_LEADER_FAILED && w->may_take_effect)
         e = ERR_TIMEOUT;
@@ -167,21 +167,21 @@ static void add_to_journal(struct registry_work *w)
                                          .stamp = w->stamp,
                                          .extended = n->machine.level >= MACHINE_LEVEL_CALLERS,
                                          .credential =
-                                             credential_encode_non_secret_reference(w->call) };
+                                             credential_encode_id_for_revocation_check(w->call) };
     /* Record the time at which a write found no quorum. This may be the only sign of a short
      * partition, which can heal before this member notices that it has lost its leader. Skip this
      * if there is a quorum, and the write is journaled only so that it does not overtake the
      * instance's earlier uncommitted writes. */
-    if (!provisional_has_writes_for_instance(registry_get_provisional_writes(n), &w->ask) ||
+    if (!no_quorum_writes_exist_for_instance(registry_get_no_quorum_writes(n), &w->ask) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
     enum err e =
-        provisional_add_write(registry_get_mutable_provisional_writes(n), &w->ask, &origin);
-    if (e == ERR_JOURNAL_FULL && !registry_is_in_provisional_write_mode(n)) {
+        no_quorum_writes_add_write(registry_get_mutable_no_quorum_writes(n), &w->ask, &origin);
+    if (e == ERR_JOURNAL_FULL && !registry_is_accepting_writes_without_quorum(n)) {
         await_journal_room(w);
         return;
     }
-    registry_notify_of_provisional_changes(n);
+    registry_notify_watchers_of_no_quorum_writes(n);
     audit_log_sensitive_read(w->call, "provisional", names, &w->instance.key, 1, e);
     w->stored.stored = stored;
     if (e != ERR_OK) {
@@ -230,7 +230,7 @@ static bool journals_repeat(const struct registry_work *w)
     enum { LONG_TTL_MS = 60000, SHARE = 10 };
     struct node *n = w->call->node;
     const struct provisional_stats *used =
-        provisional_get_stats(registry_get_provisional_writes(n));
+        no_quorum_writes_get_stats(registry_get_no_quorum_writes(n));
     size_t at = 0;
     const struct catalog_instance *i =
         catalog_find_instance_for_write(registry_catalog(n), &w->ask, &at, &n->turn);
@@ -316,7 +316,7 @@ static void on_commit_timeout(void *context)
 
 static bool may_be_provisional(const struct registry_work *w)
 {
-    return !w->ask.strict && registry_allows_provisional_writes(w->call->node);
+    return !w->ask.strict && registry_supports_writes_without_quorum(w->call->node);
 }
 
 /* True if the write must be provisional: there is no quorum, or its instance has earlier
@@ -326,9 +326,9 @@ static bool must_be_provisional(const struct registry_work *w)
     struct node *n = w->call->node;
     return may_be_provisional(w) &&
            (w->call->provisional || w->commit.barrier_skipped ||
-            registry_is_in_provisional_write_mode(n) ||
-            (!registry_has_no_provisional_writes(n) &&
-             provisional_has_writes_for_instance(registry_get_provisional_writes(n), &w->ask)));
+            registry_is_accepting_writes_without_quorum(n) ||
+            (!registry_no_quorum_write_queue_is_empty(n) &&
+             no_quorum_writes_exist_for_instance(registry_get_no_quorum_writes(n), &w->ask)));
 }
 
 static void refused(struct call_request *request, enum err e)
@@ -350,14 +350,14 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
-    /* registry_record_write_time_for_merge must see only a registration that the client sent. One
-     * that the `revise` callback built from the stored instance may contain other checks. It may
-     * also point into the stored version that this write has just replaced. */
+    /* registry_timestamp_write_for_conflict_check must see only a registration that the client
+     * sent. One that the `revise` callback built from the stored instance may contain other checks.
+     * It may also point into the stored version that this write has just replaced. */
     if (w->revise)
         w->ask.record = NULL;
-    if (w->ask.op != CATALOG_CHECK_UPDATE && registry_allows_provisional_writes(n) &&
+    if (w->ask.op != CATALOG_CHECK_UPDATE && registry_supports_writes_without_quorum(n) &&
         registry_catalog(n) && !w->call->waiter.dry_run)
-        registry_record_write_time_for_merge(n, &w->ask, &w->place, w->accepted_ms, repeat);
+        registry_timestamp_write_for_conflict_check(n, &w->ask, &w->place, w->accepted_ms, repeat);
     finish(w, ERR_OK);
 }
 
@@ -453,7 +453,7 @@ static bool plan_output(struct registry_work *w, struct txn *out)
 static bool needs_journal(const struct registry_work *w, bool repeats_status)
 {
     bool no_quorum =
-        w->commit.barrier_skipped || registry_is_in_provisional_write_mode(w->call->node);
+        w->commit.barrier_skipped || registry_is_accepting_writes_without_quorum(w->call->node);
     return (!repeats_status || (no_quorum && journals_repeat(w))) && must_be_provisional(w);
 }
 

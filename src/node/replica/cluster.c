@@ -257,7 +257,7 @@ void cluster_propose_member_details(struct node *n)
         news = merge_report(n, &m) || news;
         membership_builder_add(&w, m.id, m.votes, &m.info);
     }
-    membership_builder_set_info_pointers(&w);
+    membership_builder_finalize_member_info(&w);
     enum err e = ERR_OK;
     if (news)
         e = cluster_propose_members(n, raft_members_digest(n->state.replica->raft), w.members, w.n,

@@ -121,7 +121,7 @@ static struct request with_reserve_class(struct node *n, const struct request *r
 {
     struct request copy = *r;
     copy.reserve = n->machine.level >= MACHINE_LEVEL_RESERVE
-                       ? store_space_classify_write_for_reserve(n, r)
+                       ? store_space_get_write_priority_when_full(n, r)
                        : (struct request_reserve){ 0 };
     return copy;
 }
@@ -163,11 +163,11 @@ static enum err propose(struct node *n, const struct request *r, struct proposal
         t->waiting++;
         p.note = t->ops->note ? t->ops->note(t, r) : NULL;
     }
-    if (p.planned && write_scheduler_queue_write_if_out_of_turn(
+    if (p.planned && cas_scheduler_delay_write_if_contended(
                          n, span_from(buf_all(&n->state.replica->commands), start), &p)) {
         n->state.replica->commands.len = start;
     } else {
-        store_space_count_write_against_reserve(n, r);
+        store_space_track_use_of_emergency_space(n, r);
         push_proposal(n, p);
     }
     n->state.replica->has_new_work = true;
@@ -247,7 +247,7 @@ static enum err add_command(struct node *n, struct span command, struct proposal
     e = check_command_size(n->state.replica, start);
     if (e != ERR_OK)
         return e;
-    store_space_count_write_against_reserve(n, &r);
+    store_space_track_use_of_emergency_space(n, &r);
     push_proposal(n, p);
     return ERR_OK;
 }
@@ -258,8 +258,8 @@ enum err proposer_add_forwarded(struct node *n, struct span command, struct prop
         return ERR_NO_LEADER;
     if (replica_is_overloaded(n, false))
         return ERR_TOO_MANY_REQUESTS;
-    return write_scheduler_queue_write_if_out_of_turn(n, command, &p) ? ERR_OK
-                                                                      : add_command(n, command, p);
+    return cas_scheduler_delay_write_if_contended(n, command, &p) ? ERR_OK
+                                                                  : add_command(n, command, p);
 }
 
 enum err proposer_add_released(struct node *n, struct span command, struct proposal p)
@@ -451,7 +451,7 @@ static void submitted_fail(struct node *n, size_t count, enum err e)
 void proposer_fail_all(struct node *n)
 {
     struct awaited *first;
-    write_scheduler_fail_all_queued_writes(n);
+    cas_scheduler_fail_all_queued_writes(n);
     large_delete_abort(n, ERR_TIMEOUT);
     submitted_fail(n, n->state.replica->submitted.n, ERR_STOPPED);
     while ((first = proposal_queue_peek(&n->state.replica->awaited)) != NULL) {
@@ -720,9 +720,9 @@ void proposer_process_pending(struct node *n)
     exclude_startup_from_leaderless_time(n);
     schedule_commit_record(n);
     leasing_retry_renewals(n);
-    write_scheduler_start_next_turn_if_due(n);
+    cas_scheduler_grant_next_retry_window_if_due(n);
     submit(n);
-    write_scheduler_announce_turn_start_or_end(n);
+    cas_scheduler_announce_retry_window_start_or_end(n);
     start_disk_write(n);
     request_fences(n);
     n->state.replica->has_new_work = false;

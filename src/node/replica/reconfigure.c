@@ -54,7 +54,7 @@ void membership_builder_add(struct membership_builder *builder, uint64_t id, uns
     builder->ends[builder->n++] = builder->infos.len;
 }
 
-void membership_builder_set_info_pointers(struct membership_builder *builder)
+void membership_builder_finalize_member_info(struct membership_builder *builder)
 {
     for (size_t i = 0, start = 0; i < builder->n; start = builder->ends[i++])
         builder->members[i].info = span_of(builder->infos.data + start, builder->ends[i] - start);
@@ -381,7 +381,7 @@ static enum err try_change(struct node *n, struct reconfigure *x)
                                &n->state.replica->cluster.members[i].info);
     enum err e =
         type == REQUEST_MEMBER_ADD ? build_with_added(n, x, &w) : build_with_changed(n, x, &w);
-    membership_builder_set_info_pointers(&w);
+    membership_builder_finalize_member_info(&w);
     if (e == ERR_OK && x->waiter.dry_run)
         e = replica_is_leader(n) ? reconfigure_check_quorum(n, w.members, w.n) : ERR_OK;
     else if (e == ERR_OK)

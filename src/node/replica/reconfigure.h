@@ -27,7 +27,7 @@ struct membership_builder {
 };
 void membership_builder_add(struct membership_builder *builder, uint64_t id, unsigned votes,
                             const struct peer_info *info);
-void membership_builder_set_info_pointers(
+void membership_builder_finalize_member_info(
     struct membership_builder *builder); /* call after the last add; makes members[].info valid */
 
 /* The result of a membership request. `why` is a detailed error message or NULL, and `member` is

@@ -292,8 +292,9 @@ void proposer_expire_requests(struct node *n);
 void proposer_on_raft_timer(void *context);
 void proposer_on_commit_timer(void *context);
 
-void staleness_tracker_advance(struct staleness_tracker *t, struct raft_known known_commit,
-                               uint64_t applied_index);
+void staleness_tracker_update_last_caught_up_time(struct staleness_tracker *t,
+                                                  struct raft_known known_commit,
+                                                  uint64_t applied_index);
 /* Called when Raft may know a newer commit index. */
 void replica_recompute_staleness(struct node *n);
 /* On a follower: requests a read index if none was requested recently. */
@@ -315,14 +316,14 @@ bool store_space_is_exhausted(const struct node *n);
  * can free (kv_held_deletion_bytes). */
 bool store_is_full_of_tombstones(const struct node *n);
 /* Returns the write's class, which decides whether a full store accepts it. Calls
- * space_reserve_classify_write unless the request is already classified. */
-struct request_reserve store_space_classify_write_for_reserve(struct node *n,
-                                                              const struct request *r);
+ * emergency_space_compute_write_priority unless the request is already classified. */
+struct request_reserve store_space_get_write_priority_when_full(struct node *n,
+                                                                const struct request *r);
 /* Returns ERR_NOSPACE if this member has too little space for the write. */
 enum err store_space_admit_write(struct node *n, const struct request *r) MUST_CHECK;
 /* Counts a write against the space reserve if it uses the reserve. Call it after the write is
  * proposed. */
-void store_space_count_write_against_reserve(struct node *n, const struct request *r);
+void store_space_track_use_of_emergency_space(struct node *n, const struct request *r);
 
 /* ---- vitals.c ---- */
 

@@ -82,16 +82,18 @@ static int64_t charge_of(const struct node *n, int64_t cost)
     return (cost + LOG_BLOCK) * (times > 1 ? times : 1);
 }
 
-struct request_reserve store_space_classify_write_for_reserve(struct node *n,
-                                                              const struct request *r)
+struct request_reserve store_space_get_write_priority_when_full(struct node *n,
+                                                                const struct request *r)
 {
-    return r->reserve.class ? r->reserve : space_reserve_classify_write(n->machine.kv, r, &n->turn);
+    return r->reserve.class ? r->reserve
+                            : emergency_space_compute_write_priority(n->machine.kv, r, &n->turn);
 }
 
 static bool fits_reserve(struct node *n, const struct request *r, int64_t cost)
 {
     return space_of(n)->reserve_used_bytes + charge_of(n, cost) <=
-           space_reserve_limit_bytes(store_space_classify_write_for_reserve(n, r).class);
+           emergency_space_limit_for_write_priority(
+               store_space_get_write_priority_when_full(n, r).class);
 }
 
 bool replica_is_over_quota(struct node *n, const struct request *r)
@@ -105,7 +107,7 @@ enum err store_space_admit_write(struct node *n, const struct request *r)
     int64_t cost = request_cost(r);
     if (!cost || !needs_reserve(n, cost))
         return ERR_OK;
-    if (store_space_classify_write_for_reserve(n, r).class)
+    if (store_space_get_write_priority_when_full(n, r).class)
         return fits_reserve(n, r, cost) ? ERR_OK : ERR_NOSPACE;
     /* The NOSPACE alarm is not checked here. The state machine enforces it, after it has checked
      * permissions. */
@@ -125,10 +127,10 @@ static void refill_reserve(struct node *n)
         s->reserve_used_bytes = used - s->floor_bytes;
 }
 
-void store_space_count_write_against_reserve(struct node *n, const struct request *r)
+void store_space_track_use_of_emergency_space(struct node *n, const struct request *r)
 {
     int64_t cost = request_cost(r);
-    if (!cost || !needs_reserve(n, cost) || !store_space_classify_write_for_reserve(n, r).class)
+    if (!cost || !needs_reserve(n, cost) || !store_space_get_write_priority_when_full(n, r).class)
         return;
     /* Record the store's size before the first write that uses the space reserve. Use of the
      * reserve is measured from this size, so recording it only at the next periodic check would

@@ -355,7 +355,7 @@ void transfer_advance_receiver(struct node *n)
         abort_receive(n, "a checkpoint is not needed any more", ERR_OK);
         return;
     }
-    subsystems_save_gauges_before_state_reload(n);
+    subsystems_cache_gauges_before_checkpoint_load(n);
     r->phase = RECEIVE_CHECKING;
     submit_job(n, n->state.replica->writer, check_run, check_done);
 }

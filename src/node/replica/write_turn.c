@@ -10,12 +10,12 @@ static void on_timer(void *context)
     node_request_loop_iteration(context);
 }
 
-void write_scheduler_open(struct node *n)
+void cas_scheduler_open(struct node *n)
 {
     n->state.replica->turns.timer = (struct loop_timer){ .callback = on_timer, .context = n };
 }
 
-void write_scheduler_close(struct node *n)
+void cas_scheduler_close(struct node *n)
 {
     struct write_turns *t = &n->state.replica->turns;
     for (size_t i = 0; i < t->held.n; i++)
@@ -43,8 +43,8 @@ static bool must_wait(const struct node *n, const struct proposal *p)
            replica_is_leader(n);
 }
 
-bool write_scheduler_queue_write_if_out_of_turn(struct node *n, struct span command,
-                                                const struct proposal *p)
+bool cas_scheduler_delay_write_if_contended(struct node *n, struct span command,
+                                            const struct proposal *p)
 {
     struct write_turns *t = &n->state.replica->turns;
     if (!must_wait(n, p) || (p->peer && !peers_connected(n, p->peer)))
@@ -169,7 +169,7 @@ static bool is_turn_over(const struct node *n)
            (t->member == n->header.member_id && t->index && n->machine.applied_index >= t->index);
 }
 
-void write_scheduler_start_next_turn_if_due(struct node *n)
+void cas_scheduler_grant_next_retry_window_if_due(struct node *n)
 {
     const struct write_turns *t = &n->state.replica->turns;
     if (t->member && is_turn_over(n))
@@ -192,7 +192,7 @@ static bool has_pending_contended_write(const struct replica *r)
     return false;
 }
 
-void write_scheduler_announce_turn_start_or_end(struct node *n)
+void cas_scheduler_announce_retry_window_start_or_end(struct node *n)
 {
     struct replica *r = n->state.replica;
     struct write_turns *t = &r->turns;
@@ -202,7 +202,8 @@ void write_scheduler_announce_turn_start_or_end(struct node *n)
         if (t->member == n->header.member_id)
             /* The member that gets priority to retry its conflicting writes is the leader itself,
              * so no peer has to be notified. Request another loop iteration, in which
-             * write_scheduler_start_next_turn_if_due may already be able to end that priority. */
+             * cas_scheduler_grant_next_retry_window_if_due may already be able to end that
+             * priority. */
             node_request_loop_iteration(n);
         else if (peers_protocol_version(n, t->member) >= peer_since(PEER_TURN))
             peers_send(n, t->member, &f);
@@ -216,8 +217,8 @@ void write_scheduler_announce_turn_start_or_end(struct node *n)
     }
 }
 
-void write_scheduler_receive_turn_start_or_end(struct node *n, uint64_t from,
-                                               const struct peer_frame *f)
+void cas_scheduler_receive_retry_window_start_or_end(struct node *n, uint64_t from,
+                                                     const struct peer_frame *f)
 {
     struct write_turns *t = &n->state.replica->turns;
     if (f->type == PEER_TURN) {
@@ -228,7 +229,7 @@ void write_scheduler_receive_turn_start_or_end(struct node *n, uint64_t from,
     }
 }
 
-void write_scheduler_drop_writes_of_lost_peer(struct node *n, uint64_t peer)
+void cas_scheduler_drop_writes_of_lost_peer(struct node *n, uint64_t peer)
 {
     struct write_turns *t = &n->state.replica->turns;
     for (size_t i = 0; i < t->held.n; i++)
@@ -241,7 +242,7 @@ void write_scheduler_drop_writes_of_lost_peer(struct node *n, uint64_t peer)
     node_request_loop_iteration(n);
 }
 
-void write_scheduler_fail_all_queued_writes(struct node *n)
+void cas_scheduler_fail_all_queued_writes(struct node *n)
 {
     struct write_turns *t = &n->state.replica->turns;
     t->member = t->index = 0;

@@ -59,25 +59,25 @@ struct write_turns {
     uint64_t granted_by, granted_index;
 };
 
-void write_scheduler_open(struct node *n);
-void write_scheduler_close(struct node *n);
+void cas_scheduler_open(struct node *n);
+void cas_scheduler_close(struct node *n);
 /* On the leader, delays a conditional write (replica_propose_planned) in two cases. Either some
  * member is having its turn to retry conflicting writes, or this write has conflicted so often that
  * it needs such a turn. Returns true if the write is delayed; the proposal and a copy of the
  * command are then saved. */
-bool write_scheduler_queue_write_if_out_of_turn(struct node *n, struct span command,
-                                                const struct proposal *p);
+bool cas_scheduler_delay_write_if_contended(struct node *n, struct span command,
+                                            const struct proposal *p);
 /* Ends the current member's turn to retry its conflicting writes, if the turn is over, and starts
  * the next member's. Proposes the delayed writes that need not wait any longer. */
-void write_scheduler_start_next_turn_if_due(struct node *n);
+void cas_scheduler_grant_next_retry_window_if_due(struct node *n);
 /* On the leader, sends TURN when a follower may retry its conflicting writes. On that follower,
  * sends TURN_END when it has done so. Call this after the pending proposals were submitted. */
-void write_scheduler_announce_turn_start_or_end(struct node *n);
-void write_scheduler_receive_turn_start_or_end(struct node *n, uint64_t from,
-                                               const struct peer_frame *f);
+void cas_scheduler_announce_retry_window_start_or_end(struct node *n);
+void cas_scheduler_receive_retry_window_start_or_end(struct node *n, uint64_t from,
+                                                     const struct peer_frame *f);
 /* The leader can delay competing writes while one member retries a write that keeps conflicting.
  * This function drops a disconnected peer's delayed writes, and stops delaying others for that
  * peer. The dropped writes could not be answered later, because a restarted peer reuses its request
  * ids. */
-void write_scheduler_drop_writes_of_lost_peer(struct node *n, uint64_t peer);
-void write_scheduler_fail_all_queued_writes(struct node *n); /* at shutdown */
+void cas_scheduler_drop_writes_of_lost_peer(struct node *n, uint64_t peer);
+void cas_scheduler_fail_all_queued_writes(struct node *n); /* at shutdown */

@@ -329,7 +329,7 @@ void region_alarms_check(struct replication *r)
             check_health(r, region_own_name(r), &r->verdict);
         check_self(r);
         standby_raise_alarms(r);
-        stream_receivers_raise_alarms(r);
+        replication_receivers_raise_alarms(r);
     }
     for (size_t i = r->alarms.all.n; i-- > 0;) {
         struct raised *a = r->alarms.all.items[i];

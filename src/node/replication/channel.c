@@ -15,10 +15,10 @@ static void channel_down(struct replication *r, struct region_channel *c)
     c->sent_ms = c->word_sent = 0;
     c->word_err = ERR_OK;
     buf_shrink(&c->word, 0);
-    stream_sender_close(r, c);
+    replication_sender_close(r, c);
     if (!c->remote)
         return;
-    stream_receivers_on_disconnect(r, c->remote);
+    replication_receivers_on_disconnect(r, c->remote);
     forwarded_requests_on_disconnect(r, c);
     if (!c->member)
         region_sync_on_disconnect(r->sync, c->remote->name);
@@ -209,10 +209,10 @@ static bool dispatch_outbound(struct replication *r, struct remote_region *x,
 {
     switch ((int)f->type) {
     case REGION_FRAME_BATCH:
-        stream_receiver_on_batch(r, x, &f->batch);
+        replication_receiver_on_batch(r, x, &f->batch);
         return true;
     case REGION_FRAME_GONE:
-        stream_receiver_drop_source_that_lacks_records(r, x, f->gone.id);
+        replication_receiver_drop_source_lacking_records(r, x, f->gone.id);
         return true;
     case REGION_FRAME_ANSWER:
         region_on_forwarded_response(r, x->channel.id, &f->answer);
@@ -236,7 +236,7 @@ static bool dispatch_inbound(struct replication *r, struct region_channel *c,
     case REGION_FRAME_SUBSCRIBE:
     case REGION_FRAME_CREDIT:
     case REGION_FRAME_QUESTION:
-        stream_sender_dispatch_peer_request(r, c, f);
+        replication_sender_dispatch_peer_request(r, c, f);
         return true;
     case REGION_FRAME_POLL:
         global_quorum_on_vote_request_frame(r, c, &f->poll);

@@ -24,7 +24,7 @@ static uint64_t highest_elsewhere(const struct replication *r, struct span lost,
                                   uint64_t origin)
 {
     const struct region_table *t = region_active_table(r);
-    uint64_t stable = region_vector_get(
+    uint64_t stable = version_vector_get(
                  region_get_fully_replicated_positions(r->n->machine.region, group), origin),
              most = 0;
     for (size_t i = 0; i < t->n_regions; i++) {
@@ -55,7 +55,7 @@ static void count_exposed(struct replication *r, struct unreplicated_writes_quer
         q->answer.complete = false;
         return;
     }
-    const struct region_vector *has =
+    const struct version_vector *has =
         self ? region_applied_version_vector(r->n->machine.region, group) : &p->has;
     for (size_t i = 0; i < has->n; i++) {
         struct region_record_id d = has->items[i];
@@ -107,7 +107,7 @@ static struct span key_of(const struct region_op *op)
     if (op->kind == REGION_OP_PUT || op->kind == REGION_OP_DELETE)
         return op->put.key;
     if (op->kind == REGION_OP_PART)
-        return crdt_key_from_part_name(op->auth.name);
+        return crdt_parse_key_from_component_name(op->auth.name);
     return op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ? op->auth.name : SPAN_NONE;
 }
 
@@ -145,12 +145,12 @@ static void list_next_block(struct replication *r, struct unreplicated_writes_qu
     struct span records = SPAN_NONE, bytes;
     struct region_record rec;
     size_t n;
-    enum spool_read got = outbox_read_records(&r->outbox, u->group, from, &records, &n);
+    enum spool_read got = replication_outbox_read_records(&r->outbox, u->group, from, &records, &n);
     if (got == SPOOL_LOADING)
         return;
     if (got == SPOOL_MISSING) {
         q->answer.complete = false;
-        u->next = outbox_next_record_number(&r->outbox, u->group, from);
+        u->next = replication_outbox_next_record_number(&r->outbox, u->group, from);
     }
     for (; u->next <= u->last && region_batch_next_record(&records, &bytes); u->next++) {
         arena_reset(&r->arena);

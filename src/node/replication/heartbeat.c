@@ -77,8 +77,8 @@ static void send_vectors(struct replication *r, struct region_channel *c)
             !region_is_in_replication_group(t, region_own_name(r), group))
             continue;
         buf_reset(&r->scratch);
-        region_vector_encode(region_applied_version_vector(r->n->machine.region, group),
-                             &r->scratch);
+        version_vector_encode(region_applied_version_vector(r->n->machine.region, group),
+                              &r->scratch);
         struct region_frame_vector v = { group, region_get_local_member_staleness_ms(r->n),
                                          buf_all(&r->scratch) };
         region_channel_send_frame(r, c, &(struct region_frame){ REGION_FRAME_VECTOR, .vector = v });
@@ -111,16 +111,17 @@ static void send_progress_of_others(struct replication *r, struct region_channel
 static void send_gossip(struct replication *r, struct region_channel *c)
 {
     const struct regions *table = r->n->machine.regions;
-    if (!regions_local_writer_id(table) || c->word_sent == regions_get_change_count(table) + 1)
+    if (!regions_local_writer_id(table) ||
+        c->word_sent == regions_get_gossip_sequence_number(table) + 1)
         return;
-    c->word_sent = regions_get_change_count(table) + 1;
+    c->word_sent = regions_get_gossip_sequence_number(table) + 1;
     buf_reset(&r->scratch);
     regions_gossip_encode(table, span_text(c->name), &r->scratch);
     region_channel_send_frame(
         r, c, &(struct region_frame){ REGION_FRAME_TABLE, .table = { buf_all(&r->scratch) } });
 }
 
-uint64_t region_count_refusals_while_isolated(const struct replication *r)
+uint64_t region_count_requests_refused_while_partitioned(const struct replication *r)
 {
     const struct metrics *m = &r->n->metrics;
     return r->refused + m->region_writes_fenced + m->region_sessions_refused;
@@ -140,7 +141,7 @@ void region_heartbeat_send(struct replication *r, struct region_channel *c)
         .state = r->state,
         .fault = r->fault,
         .drills = region_partition_drill_is_active(r),
-        .refused = region_count_refusals_while_isolated(r),
+        .refused = region_count_requests_refused_while_partitioned(r),
         .takes_homes = n->params.region_failover_seconds != 0,
     };
     if (!c->member && standby_mode_is_on(r)) {
@@ -300,8 +301,8 @@ void region_heartbeat_on_frame(struct replication *r, struct region_channel *c,
     } else if (x) {
         on_region_heartbeat(r, c, x, h);
         if (timed && c->current && h->beat.len)
-            region_sync_set_time_of_peer_state(r->sync, x->name,
-                                               region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
+            region_sync_set_peer_heartbeat_freshness(
+                r->sync, x->name, region_now_ms(r) - (int64_t)h->age_ms - c->delay_ms);
     }
 }
 
@@ -312,7 +313,7 @@ static void update_staleness(const struct replication *r, struct region_group_pr
     if (region_last_applied(r, p->group, last.origin) >= last.number)
         p->complete_ms = p->told_ms;
     else if (region_last_applied(r, p->group, p->awaited.origin) >=
-             region_last_record_required_by_dependency(s, p->group, p->awaited))
+             region_log_position_needed_by_causal_dependency(s, p->group, p->awaited))
         p->complete_ms = p->awaited_ms;
     else
         return;
@@ -353,21 +354,21 @@ void region_on_version_vector_frame(struct replication *r, struct region_channel
     const struct region_table *t = region_active_table(r);
     struct remote_region *x = c->current ? represented_region(r, c) : NULL;
     struct span in = v->vector;
-    struct region_vector has;
+    struct version_vector has;
     if (!x || !t || v->group > UINT32_MAX ||
         !region_is_in_replication_group(t, x->name, (uint32_t)v->group) ||
         v->age_ms > REGION_AWAY_MS)
         return;
-    if (!region_vector_decode(&in, &r->n->turn, &has) || in.len) {
+    if (!version_vector_decode(&in, &r->n->turn, &has) || in.len) {
         region_conn_disconnect(c->line, "it sent a vector that cannot be read");
         return;
     }
     struct region_group_progress *p = find_or_add_progress(r, x, (uint32_t)v->group);
     p->has.n = 0;
     for (size_t i = 0; i < has.n; i++)
-        region_vector_set(&p->has, &r->n->alloc, has.items[i].origin, has.items[i].number);
+        version_vector_set(&p->has, &r->n->alloc, has.items[i].origin, has.items[i].number);
     p->told_ms = region_now_ms(r) - (int64_t)v->age_ms - c->delay_ms;
-    p->told = (struct region_record_id){ x->origin, region_vector_get(&p->has, x->origin) };
+    p->told = (struct region_record_id){ x->origin, version_vector_get(&p->has, x->origin) };
     update_staleness(r, p);
 }
 
@@ -387,7 +388,7 @@ static void evaluate_gossip(struct replication *r, struct region_channel *c)
         regions_gossip_validate(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &news);
     if (c->word_err != ERR_OK || !news)
         return;
-    standby_detect_replacement_from_gossip(r, c);
+    standby_check_gossip_for_replacement_cluster(r, c);
     if (!replica_leader_id(r->n))
         return;
     struct region_command word = { .kind = REGION_DO_GOSSIP, .bytes = buf_all(&c->word) };

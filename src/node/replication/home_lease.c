@@ -135,7 +135,7 @@ static bool can_be_fenced(const struct replication *r)
 static void follow_homes(struct replication *r)
 {
     struct home_lease *l = &r->home_lease;
-    uint64_t version = regions_get_change_count(r->n->machine.regions) + 1;
+    uint64_t version = regions_get_gossip_sequence_number(r->n->machine.regions) + 1;
     if (l->version == version)
         return;
     uint64_t homes = can_be_fenced(r) ? hash_homes(r, region_own_name(r), region_own_name(r)) : 0;
@@ -188,7 +188,7 @@ enum region_lease region_home_lease_state(const struct node *n)
                : REGION_LEASE_HELD;
 }
 
-bool home_lease_is_required(const struct replication *r)
+bool home_region_needs_lease_to_accept_writes(const struct replication *r)
 {
     return can_be_fenced(r) && (any_region_takes_homes(r) || failover_is_recorded(r));
 }
@@ -199,7 +199,7 @@ bool home_lease_lacks_quorum(const struct replication *r)
     size_t heard = 1;
     for (size_t i = 0; i < t->n_regions; i++)
         heard += remote_region_is_alive(r, remote_region_find(r, t->regions[i].name));
-    return heard <= t->n_regions / 2 && home_lease_is_required(r);
+    return heard <= t->n_regions / 2 && home_region_needs_lease_to_accept_writes(r);
 }
 
 void home_lease_poll_and_wake_waiting_writes(struct replication *r)

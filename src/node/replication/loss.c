@@ -94,14 +94,14 @@ void data_loss_detect_and_queue_alarms(struct replication *r)
     }
 }
 
-bool region_queue_alarm_if_gossip_undoes_deletes(struct replication *r, struct span gossip)
+bool region_queue_alarm_if_deleted_data_would_return(struct replication *r, struct span gossip)
 {
     const struct region_table *own = region_active_table(r);
     uint64_t origin = regions_local_writer_id(r->n->machine.regions);
     struct region_table t, next;
     if (!own || !regions_gossip_decode_tables(gossip, &r->n->turn, &t, &next) ||
         t.epoch <= own->epoch || region_find_index_by_writer_id(&t, origin) >= 0 ||
-        !region_sync_gossip_would_undo_deletes(r->sync, gossip) ||
+        !region_new_table_would_resurrect_deleted_data(r->sync, gossip) ||
         kv_get(r->n->machine.kv, key_of(r, LOSS_FORGOTTEN, region_own_name(r)), 0))
         return false;
     data_loss_queue_alarm(r, LOSS_FORGOTTEN, region_own_name(r), 0);
@@ -122,8 +122,8 @@ static void put_alarm(struct node *n, struct txn *t, struct span key, enum data_
     txn_put(t, key, &value);
 }
 
-void region_add_lost_flag_override_alarm(struct node *n, struct txn *t, struct span flag_key,
-                                         bool flag_deleted)
+void region_add_alarm_that_local_flag_override_ended(struct node *n, struct txn *t,
+                                                     struct span flag_key, bool flag_deleted)
 {
     struct span flag = span_from(flag_key, keys_prefix(KEYS_FLAG).len);
     const char *text = arena_format(

@@ -32,7 +32,7 @@ static struct outbox_stream *find_or_add(struct outbox *o, uint32_t group, uint6
 
 static uint64_t applied(const struct region_state *state, const struct outbox_stream *s)
 {
-    return region_vector_get(region_applied_version_vector(state, s->group), s->origin);
+    return version_vector_get(region_applied_version_vector(state, s->group), s->origin);
 }
 
 /* ---- recovery and closing ---- */
@@ -72,7 +72,7 @@ static int by_segment(const void *a, const void *b)
     return (x->segment > y->segment) - (x->segment < y->segment);
 }
 
-void outbox_recover(struct outbox *o, const struct region_state *state)
+void replication_outbox_load_from_disk(struct outbox *o, const struct region_state *state)
 {
     struct listing l = { .outbox = o };
     enum err e = file_list(o->dir.path, list_file, &l);
@@ -92,9 +92,9 @@ void outbox_recover(struct outbox *o, const struct region_state *state)
     }
 }
 
-void outbox_close(struct outbox *o)
+void replication_outbox_close(struct outbox *o)
 {
-    outbox_sync(o);
+    replication_outbox_sync(o);
     while (o->dir.jobs)
         thread_drain(o->dir.worker);
     for (size_t i = 0; i < o->streams.n; i++) {
@@ -106,7 +106,8 @@ void outbox_close(struct outbox *o)
 
 /* ---- writing ---- */
 
-void outbox_append(struct outbox *o, const struct region_applied_record *record, int64_t wall_ms)
+void replication_outbox_append(struct outbox *o, const struct region_applied_record *record,
+                               int64_t wall_ms)
 {
     const struct outbox_stream *s = find_or_add(o, record->group, record->origin);
     uint8_t chain[sizeof(record->chain)];
@@ -116,7 +117,7 @@ void outbox_append(struct outbox *o, const struct region_applied_record *record,
     spool_append(s->chains, record->number, span_of(chain, sizeof(chain)), wall_ms);
 }
 
-void outbox_drop_unapplied_records(struct outbox *o, const struct region_state *state)
+void replication_outbox_truncate_to_local_state(struct outbox *o, const struct region_state *state)
 {
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
@@ -125,7 +126,7 @@ void outbox_drop_unapplied_records(struct outbox *o, const struct region_state *
     }
 }
 
-void outbox_sync(struct outbox *o)
+void replication_outbox_sync(struct outbox *o)
 {
     for (size_t i = 0; i < o->streams.n; i++) {
         spool_sync(o->streams.items[i].records);
@@ -171,12 +172,14 @@ static void trim_stream(const struct outbox_stream *s, uint64_t stable,
         spool_drop_oldest_block(s->chains);
 }
 
-void outbox_trim(struct outbox *o, const struct region_state *state, const struct outbox_limits *b)
+void replication_outbox_trim(struct outbox *o, const struct region_state *state,
+                             const struct outbox_limits *b)
 {
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
         trim_stream(
-            s, region_vector_get(region_get_fully_replicated_positions(state, s->group), s->origin),
+            s,
+            version_vector_get(region_get_fully_replicated_positions(state, s->group), s->origin),
             b);
     }
     for (size_t i = 0; i < o->streams.n; i++) {
@@ -190,15 +193,17 @@ void outbox_trim(struct outbox *o, const struct region_state *state, const struc
 
 /* ---- reading ---- */
 
-enum spool_read outbox_read_records(struct outbox *o, uint32_t group, struct region_record_id from,
-                                    struct span *records, size_t *count)
+enum spool_read replication_outbox_read_records(struct outbox *o, uint32_t group,
+                                                struct region_record_id from, struct span *records,
+                                                size_t *count)
 {
     const struct outbox_stream *s = find(o, group, from.origin);
     return s ? spool_read(s->records, from.number, records, count) : SPOOL_MISSING;
 }
 
-bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, uint32_t group,
-                           struct region_record_id record, uint64_t *chain)
+bool replication_outbox_get_log_checksum(struct outbox *o, const struct region_state *state,
+                                         uint32_t group, struct region_record_id record,
+                                         uint64_t *chain)
 {
     const struct outbox_stream *s = find(o, group, record.origin);
     struct span entries;
@@ -207,8 +212,8 @@ bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, u
     if (!record.number)
         return true;
     if (record.number ==
-        region_vector_get(region_applied_version_vector(state, group), record.origin)) {
-        *chain = region_get_applied_chain_hash(state, group, record.origin);
+        version_vector_get(region_applied_version_vector(state, group), record.origin)) {
+        *chain = region_get_checksum_of_applied_log(state, group, record.origin);
         return true;
     }
     if (!s)
@@ -218,8 +223,8 @@ bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, u
            span_u64(&entries, chain);
 }
 
-uint64_t outbox_next_record_number(const struct outbox *o, uint32_t group,
-                                   struct region_record_id after)
+uint64_t replication_outbox_next_record_number(const struct outbox *o, uint32_t group,
+                                               struct region_record_id after)
 {
     const struct outbox_stream *s = find(o, group, after.origin);
     return s ? spool_first_entry_number_after(s->records, after.number) : 0;

@@ -29,14 +29,15 @@ struct outbox {
 /* Loads the outbox from its directory at startup. If the files of a stream end before the last
  * record that `state` has applied, they may belong to a forked history, so that stream is
  * emptied. */
-void outbox_recover(struct outbox *o, const struct region_state *state);
-void outbox_close(struct outbox *o); /* syncs, and waits for the worker */
+void replication_outbox_load_from_disk(struct outbox *o, const struct region_state *state);
+void replication_outbox_close(struct outbox *o); /* syncs, and waits for the worker */
 
-void outbox_append(struct outbox *o, const struct region_applied_record *record, int64_t wall_ms);
+void replication_outbox_append(struct outbox *o, const struct region_applied_record *record,
+                               int64_t wall_ms);
 /* Drops the records that are newer than the version vectors of `state`. Drops all records if
  * `state` is NULL. */
-void outbox_drop_unapplied_records(struct outbox *o, const struct region_state *state);
-void outbox_sync(struct outbox *o);
+void replication_outbox_truncate_to_local_state(struct outbox *o, const struct region_state *state);
+void replication_outbox_sync(struct outbox *o);
 
 struct outbox_limits {
     int64_t now_ms;  /* the current wall-clock time */
@@ -44,19 +45,21 @@ struct outbox_limits {
     uint64_t group_bytes;
 };
 /* Drops the records that all regions have, and the oldest records that exceed the limits. */
-void outbox_trim(struct outbox *o, const struct region_state *state,
-                 const struct outbox_limits *limits);
+void replication_outbox_trim(struct outbox *o, const struct region_state *state,
+                             const struct outbox_limits *limits);
 
 /* Reads consecutive records starting at `from`, in the encoding of a BATCH frame. */
-enum spool_read outbox_read_records(struct outbox *o, uint32_t group, struct region_record_id from,
-                                    struct span *records, size_t *count);
+enum spool_read replication_outbox_read_records(struct outbox *o, uint32_t group,
+                                                struct region_record_id from, struct span *records,
+                                                size_t *count);
 /*
  * Gets the cumulative hash of a writer's records up to `record`, reading the disk synchronously if
  * needed. Returns false if the hash is no longer stored.
  */
-bool outbox_get_chain_hash(struct outbox *o, const struct region_state *state, uint32_t group,
-                           struct region_record_id record, uint64_t *chain);
+bool replication_outbox_get_log_checksum(struct outbox *o, const struct region_state *state,
+                                         uint32_t group, struct region_record_id record,
+                                         uint64_t *chain);
 /* Returns the number of the first stored record after `after`, or 0. */
-uint64_t outbox_next_record_number(const struct outbox *o, uint32_t group,
-                                   struct region_record_id after);
+uint64_t replication_outbox_next_record_number(const struct outbox *o, uint32_t group,
+                                               struct region_record_id after);
 uint64_t outbox_bytes(const struct outbox *o);

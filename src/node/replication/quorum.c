@@ -47,9 +47,9 @@ global_quorum_request_open(struct node *n, uint32_t group,
     struct replication *r = n->state.region;
     struct region_voters voters = { r, connection_id, send_vote_request, &r->last_id };
     struct global_quorum_request *q = mem_alloc(&n->alloc, sizeof(*q));
-    *q = (struct global_quorum_request){ region_global_quorum_open(r->sync, &voters, group,
-                                                                   requirement, request_id,
-                                                                   region_now_ms(r)),
+    *q = (struct global_quorum_request){ region_global_quorum_request_open(r->sync, &voters, group,
+                                                                           requirement, request_id,
+                                                                           region_now_ms(r)),
                                          callback, context };
     VEC_PUSH(&r->quorums, &n->alloc, q);
     region_schedule_replication_timer(r, 0);
@@ -163,7 +163,7 @@ static void quorum_free(struct replication *r, size_t at)
 {
     struct global_quorum_request *q = r->quorums.items[at];
     r->quorums.items[at] = r->quorums.items[--r->quorums.n];
-    region_global_quorum_close(q->quorum);
+    region_global_quorum_request_close(q->quorum);
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 

@@ -18,7 +18,7 @@ enum {
     RECORD_OVERHEAD_BYTES = 256, /* memory that an applied record takes beyond its size */
 };
 
-struct stream_receiver {
+struct replication_receiver {
     uint32_t group;
     /* `origin` is the id under which a region writes this stream's records. If the region has
      * stopped using that id, `last` is the number of the final record; otherwise it is
@@ -48,8 +48,8 @@ struct stream_receiver {
     uint64_t trouble_number;
 };
 
-static struct stream_receiver *find_receiver(const struct replication *r, uint32_t group,
-                                             uint64_t origin)
+static struct replication_receiver *find_receiver(const struct replication *r, uint32_t group,
+                                                  uint64_t origin)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->origin == origin && r->intakes.all.items[i]->group == group)
@@ -57,14 +57,15 @@ static struct stream_receiver *find_receiver(const struct replication *r, uint32
     return NULL;
 }
 
-static struct span queued(const struct stream_receiver *in)
+static struct span queued(const struct replication_receiver *in)
 {
     return span_from(buf_all(&in->queue), in->head);
 }
 
 /* ---- sources ---- */
 
-static void send_subscribe(struct replication *r, const struct stream_receiver *in, int64_t credit)
+static void send_subscribe(struct replication *r, const struct replication_receiver *in,
+                           int64_t credit)
 {
     struct region_frame_subscribe s = { in->group, in->origin, in->received, in->id,
                                         (uint64_t)credit };
@@ -73,7 +74,7 @@ static void send_subscribe(struct replication *r, const struct stream_receiver *
                                   &(struct region_frame){ REGION_FRAME_SUBSCRIBE, .subscribe = s });
 }
 
-static void switch_source(struct replication *r, struct stream_receiver *in,
+static void switch_source(struct replication *r, struct replication_receiver *in,
                           struct remote_region *x)
 {
     if (x == in->source)
@@ -85,7 +86,7 @@ static void switch_source(struct replication *r, struct stream_receiver *in,
     send_subscribe(r, in, in->granted);
 }
 
-static void choose_source(struct replication *r, struct stream_receiver *in)
+static void choose_source(struct replication *r, struct replication_receiver *in)
 {
     const struct region_table *t = region_active_table(r);
     struct region_offer offers[REGIONS_MAX];
@@ -119,7 +120,7 @@ static void choose_source(struct replication *r, struct stream_receiver *in)
     switch_source(r, in, chosen < 0 ? NULL : remotes[chosen]);
 }
 
-void stream_receivers_on_disconnect(struct replication *r, const struct remote_region *remote)
+void replication_receivers_on_disconnect(struct replication *r, const struct remote_region *remote)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->source == remote)
@@ -135,22 +136,22 @@ static void add_receiver(struct replication *r, uint32_t group, uint64_t origin,
     if (!origin || origin == regions_local_writer_id(m->regions) || applied >= last ||
         !region_is_in_replication_group(region_active_table(r), region_own_name(r), group))
         return;
-    struct stream_receiver *in = mem_alloc(&r->n->alloc, sizeof(*in));
-    *in = (struct stream_receiver){ .group = group,
-                                    .origin = origin,
-                                    .last = last,
-                                    .logged = applied,
-                                    .received = applied,
-                                    .chain =
-                                        region_get_applied_chain_hash(m->region, group, origin) };
+    struct replication_receiver *in = mem_alloc(&r->n->alloc, sizeof(*in));
+    *in = (struct replication_receiver){ .group = group,
+                                         .origin = origin,
+                                         .last = last,
+                                         .logged = applied,
+                                         .received = applied,
+                                         .chain = region_get_checksum_of_applied_log(
+                                             m->region, group, origin) };
     buf_open(&in->queue, &r->n->alloc);
     VEC_PUSH(&r->intakes.all, &r->n->alloc, in);
 }
 
-void stream_receivers_clear(struct replication *r)
+void replication_receivers_clear(struct replication *r)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++) {
-        struct stream_receiver *in = r->intakes.all.items[i];
+        struct replication_receiver *in = r->intakes.all.items[i];
         switch_source(r, in, NULL);
         buf_close(&in->queue);
         mem_free(&r->n->alloc, in, sizeof(*in));
@@ -160,7 +161,7 @@ void stream_receivers_clear(struct replication *r)
 
 static void restart_streams(struct replication *r, const struct region_table *t)
 {
-    stream_receivers_clear(r);
+    replication_receivers_clear(r);
     r->intakes.stale = false;
     for (size_t g = 0; g < t->n_groups; g++)
         for (size_t i = 0; i < t->n_regions; i++)
@@ -174,7 +175,7 @@ static void restart_streams(struct replication *r, const struct region_table *t)
     }
 }
 
-void stream_receivers_tick(struct replication *r)
+void replication_receivers_tick(struct replication *r)
 {
     struct intakes *all = &r->intakes;
     if (!r->term || !region_active_table(r))
@@ -187,8 +188,8 @@ void stream_receivers_tick(struct replication *r)
 
 /* ---- incoming frames ---- */
 
-static struct stream_receiver *find_subscription(const struct replication *r,
-                                                 const struct remote_region *x, uint64_t id)
+static struct replication_receiver *find_subscription(const struct replication *r,
+                                                      const struct remote_region *x, uint64_t id)
 {
     for (size_t i = 0; !r->intakes.stale && i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->id == id && r->intakes.all.items[i]->source == x)
@@ -196,23 +197,23 @@ static struct stream_receiver *find_subscription(const struct replication *r,
     return NULL;
 }
 
-void stream_receiver_drop_source_that_lacks_records(struct replication *r,
-                                                    struct remote_region *remote,
-                                                    uint64_t subscription_id)
+void replication_receiver_drop_source_lacking_records(struct replication *r,
+                                                      struct remote_region *remote,
+                                                      uint64_t subscription_id)
 {
-    struct stream_receiver *in = find_subscription(r, remote, subscription_id);
+    struct replication_receiver *in = find_subscription(r, remote, subscription_id);
     if (!in)
         return;
     switch_source(r, in, NULL);
     region_relay_reset_and_back_off(&in->relay, region_now_ms(r));
-    region_sync_mark_peer_records_unavailable(r->sync, remote->name, in->group);
+    region_sync_mark_peer_unable_to_stream_log(r->sync, remote->name, in->group);
     r->sync_due = true;
 }
 
-void stream_receiver_on_batch(struct replication *r, struct remote_region *remote,
-                              const struct region_frame_batch *b)
+void replication_receiver_on_batch(struct replication *r, struct remote_region *remote,
+                                   const struct region_frame_batch *b)
 {
-    struct stream_receiver *in = find_subscription(r, remote, b->id);
+    struct replication_receiver *in = find_subscription(r, remote, b->id);
     struct span records, record;
     if (!in)
         return;
@@ -228,7 +229,7 @@ void stream_receiver_on_batch(struct replication *r, struct remote_region *remot
         slog(SLOG_WARN, "a received record is damaged or too large; catching up by comparison",
              "region=%s record=%llu", remote->channel.name, (unsigned long long)b->first);
     if (!usable || b->chain != in->chain) {
-        stream_receiver_drop_source_that_lacks_records(r, remote, b->id);
+        replication_receiver_drop_source_lacking_records(r, remote, b->id);
         return;
     }
     in->granted -= (int64_t)records.len;
@@ -236,7 +237,7 @@ void stream_receiver_on_batch(struct replication *r, struct remote_region *remot
     for (; region_batch_next_record(&records, &record); in->received++) {
         buf_u64(&in->queue, in->chain);
         region_batch_append_record(record, &in->queue);
-        in->chain = region_extend_chain_hash(in->chain, record);
+        in->chain = region_add_record_to_log_checksum(in->chain, record);
     }
 }
 
@@ -259,7 +260,7 @@ static void on_record_applied(struct waiter *t, const struct reply *reply)
         schedule_restart(r);
 }
 
-void stream_receivers_open(struct replication *r)
+void replication_receivers_open(struct replication *r)
 {
     static const struct waiter_ops ops = { .replied = on_record_applied };
     r->intakes.proposer = (struct proposer){ { .ops = &ops }, r };
@@ -267,11 +268,11 @@ void stream_receivers_open(struct replication *r)
 
 static uint64_t last_logged(const void *context, uint32_t group, uint64_t origin)
 {
-    const struct stream_receiver *in = find_receiver(context, group, origin);
+    const struct replication_receiver *in = find_receiver(context, group, origin);
     return in ? in->logged : region_last_applied(context, group, origin);
 }
 
-static bool pause_for(struct stream_receiver *in, enum alarm_kind trouble, uint64_t number)
+static bool pause_for(struct replication_receiver *in, enum alarm_kind trouble, uint64_t number)
 {
     in->trouble = trouble;
     in->trouble_number = number;
@@ -294,7 +295,7 @@ static bool has_space(const struct replication *r)
     return false;
 }
 
-static bool may_propose(struct replication *r, struct stream_receiver *in, uint64_t chain,
+static bool may_propose(struct replication *r, struct replication_receiver *in, uint64_t chain,
                         const struct region_record *rec)
 {
     struct region_received_record a = {
@@ -338,13 +339,13 @@ static bool is_emergency(struct replication *r, const struct region_record *rec)
         if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ||
             (op->kind == REGION_OP_DELETE && deleting_key_might_revoke_access(op->put.key)) ||
             (op->kind == REGION_OP_PUT &&
-             writing_key_might_disable_or_revoke(r->n->machine.kv, op->put.key, op->put.value,
-                                                 &r->arena)))
+             writing_key_might_be_kill_switch_or_revocation(r->n->machine.kv, op->put.key,
+                                                            op->put.value, &r->arena)))
             return true;
     return false;
 }
 
-static void find_emergencies(struct replication *r, struct stream_receiver *in)
+static void find_emergencies(struct replication *r, struct replication_receiver *in)
 {
     struct span rest = queued(in), skipped;
     struct region_command c;
@@ -360,7 +361,7 @@ static void find_emergencies(struct replication *r, struct stream_receiver *in)
     in->examined = in->received;
 }
 
-static bool propose_next(struct replication *r, struct stream_receiver *in)
+static bool propose_next(struct replication *r, struct replication_receiver *in)
 {
     struct region_command c = { .kind = REGION_DO_RECORD,
                                 .group = in->group,
@@ -372,7 +373,7 @@ static bool propose_next(struct replication *r, struct stream_receiver *in)
         /* The next record is damaged. Fall back to anti-entropy, which compares data with the
          * source region and does not need the record. */
         if (in->source)
-            region_sync_mark_peer_records_unavailable(r->sync, in->source->name, in->group);
+            region_sync_mark_peer_unable_to_stream_log(r->sync, in->source->name, in->group);
         return pause_for(in, TROUBLE_DAMAGED, 0);
     }
     if (!may_propose(r, in, c.chain, &rec) ||
@@ -396,7 +397,7 @@ static bool log_has_room(const struct replication *r)
            r->intakes.logged_bytes < LOGGED_BYTES_MAX;
 }
 
-static void give_credit(struct replication *r, struct stream_receiver *in)
+static void give_credit(struct replication *r, struct replication_receiver *in)
 {
     CHECK(in->head <= in->queue.len);
     if (in->head > in->queue.len / 2) {
@@ -414,7 +415,7 @@ static void give_credit(struct replication *r, struct stream_receiver *in)
         &(struct region_frame){ REGION_FRAME_CREDIT, .credit = { in->id, (uint64_t)more } });
 }
 
-static bool propose_queued(struct replication *r, struct stream_receiver *in)
+static bool propose_queued(struct replication *r, struct replication_receiver *in)
 {
     uint64_t before = in->logged;
     while (queued(in).len && log_has_room(r) && propose_next(r, in))
@@ -426,7 +427,7 @@ static bool propose_queued(struct replication *r, struct stream_receiver *in)
 
 /* Proposes the queued records of all streams. It loops until no stream makes progress, because a
  * record of one stream may unblock another stream. */
-void stream_receivers_propose_records(struct replication *r)
+void replication_receivers_propose_records(struct replication *r)
 {
     struct intakes *all = &r->intakes;
     bool full = replica_is_out_of_disk_or_memory(r->n);
@@ -443,7 +444,7 @@ void stream_receivers_propose_records(struct replication *r)
 
 /* ---- alarms and metrics ---- */
 
-static void raise_stream_alarm(struct replication *r, const struct stream_receiver *in)
+static void raise_stream_alarm(struct replication *r, const struct replication_receiver *in)
 {
     struct span name = region_name_for_writer_id(region_active_table(r), in->origin);
     unsigned long long number = in->trouble_number;
@@ -461,14 +462,14 @@ static void raise_stream_alarm(struct replication *r, const struct stream_receiv
                         SPAN_ARG(name), (unsigned long long)in->logged + 1, what);
 }
 
-void stream_receivers_raise_alarms(struct replication *r)
+void replication_receivers_raise_alarms(struct replication *r)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->trouble)
             raise_stream_alarm(r, r->intakes.all.items[i]);
 }
 
-size_t stream_receivers_queued_bytes(const struct replication *r)
+size_t replication_receivers_queued_bytes(const struct replication *r)
 {
     size_t bytes = r->intakes.logged_bytes;
     for (size_t i = 0; i < r->intakes.all.n; i++)
@@ -476,11 +477,11 @@ size_t stream_receivers_queued_bytes(const struct replication *r)
     return bytes;
 }
 
-int64_t stream_receivers_get_max_skewed_timestamp_ms(struct replication *r)
+int64_t replication_receivers_max_future_timestamp_ms(struct replication *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {
-        const struct stream_receiver *in = r->intakes.all.items[i];
+        const struct replication_receiver *in = r->intakes.all.items[i];
         struct span rest = queued(in);
         struct region_command c;
         struct region_record rec;

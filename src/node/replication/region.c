@@ -26,7 +26,7 @@ uint64_t region_federation_id(const struct replication *r)
 enum err region_propose_command(struct replication *r, const struct region_command *c,
                                 struct waiter *waiter)
 {
-    if (c->kind == REGION_DO_GOSSIP && region_queue_alarm_if_gossip_undoes_deletes(r, c->bytes))
+    if (c->kind == REGION_DO_GOSSIP && region_queue_alarm_if_deleted_data_would_return(r, c->bytes))
         return ERR_REGION_PENDING;
     return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, waiter,
                            0);
@@ -93,8 +93,8 @@ static bool sync_lookup_chain(void *context, uint32_t group, uint64_t origin, ui
                               uint64_t *out)
 {
     struct replication *r = context;
-    return outbox_get_chain_hash(&r->outbox, r->n->machine.region, group,
-                                 (struct region_record_id){ origin, number }, out);
+    return replication_outbox_get_log_checksum(&r->outbox, r->n->machine.region, group,
+                                               (struct region_record_id){ origin, number }, out);
 }
 
 static void update_sync_metrics(struct replication *r)
@@ -143,7 +143,7 @@ static void step_down(struct replication *r)
     r->term = 0;
     r->sync_refused = 0;
     region_sync_set_leader(r->sync, false);
-    stream_receivers_clear(r);
+    replication_receivers_clear(r);
 }
 
 /* Starts or stops the replication work that only the leader does. A new leader first proposes a
@@ -185,7 +185,7 @@ static void tick(struct replication *r)
     home_lease_poll_and_wake_waiting_writes(r);
     replicated_users_recheck_staleness(r);
     region_health_tick(r);
-    stream_receivers_tick(r);
+    replication_receivers_tick(r);
     if (region_now_ms(r) >= r->second_ms) {
         r->second_ms = region_now_ms(r) + NODE_TICK_MS;
         region_run_periodic_maintenance(r);
@@ -206,9 +206,9 @@ static void on_timer(void *context)
         tick(r);
     if (r->sync_due)
         sync_work(r);
-    stream_receivers_propose_records(r);
+    replication_receivers_propose_records(r);
     for (size_t i = 0; i < r->channels.n; i++)
-        stream_sender_send_due_batches(r, r->channels.items[i]);
+        replication_sender_send_due_batches(r, r->channels.items[i]);
     region_send_due_heartbeats(r);
     global_quorum_advance_pending_requests(r);
     if (r->local_requests)
@@ -311,11 +311,11 @@ static void follow_state(struct replication *r)
 {
     const struct machine *m = &r->n->machine;
     if (r->jumps == region_get_version_vector_reset_count(m->region) &&
-        r->version == regions_get_change_count(m->regions))
+        r->version == regions_get_gossip_sequence_number(m->regions))
         return;
-    outbox_drop_unapplied_records(&r->outbox, m->region);
+    replication_outbox_truncate_to_local_state(&r->outbox, m->region);
     r->jumps = region_get_version_vector_reset_count(m->region);
-    r->version = regions_get_change_count(m->regions);
+    r->version = regions_get_gossip_sequence_number(m->regions);
     r->intakes.stale = true;
     r->tick_ms = r->heartbeat_ms = 0;
     for (size_t i = 0; i < r->channels.n; i++)
@@ -335,7 +335,7 @@ static void on_applied(struct node *n, const struct reply *reply)
         return;
     }
     for (size_t i = 0; i < count; i++) {
-        outbox_append(&r->outbox, &records[i], loop_wall_ms(n->loop));
+        replication_outbox_append(&r->outbox, &records[i], loop_wall_ms(n->loop));
         n->metrics.region_records_applied +=
             records[i].origin != regions_local_writer_id(n->machine.regions);
         r->vectors_due = true;
@@ -346,7 +346,7 @@ static void on_applied(struct node *n, const struct reply *reply)
 
 static void checkpoint(struct node *n)
 {
-    outbox_sync(&n->state.region->outbox);
+    replication_outbox_sync(&n->state.region->outbox);
 }
 
 /* ---- subsystem callbacks ---- */
@@ -375,7 +375,7 @@ static bool open_subsystem(struct node *n)
     buf_open(&r->frame, &n->alloc);
     buf_open(&r->scratch, &n->alloc);
     arena_open(&r->arena, &n->alloc);
-    stream_receivers_open(r);
+    replication_receivers_open(r);
     struct region_io io = { r, sync_propose, sync_send_request, sync_lookup_chain };
     struct region_settings settings = { .seed = loop_random(),
                                         .tombstones_max = (size_t)n->params.region_tombstones_max,
@@ -409,7 +409,7 @@ static bool begin(struct node *n)
                              .loaded = on_loaded,
                              .failed = on_outbox_failed };
     snprintf(d->path, sizeof(d->path), "%.*s/outbox", SPOOL_DIR_MAX - 8, n->params.data_dir);
-    outbox_recover(&r->outbox, n->machine.region);
+    replication_outbox_load_from_disk(&r->outbox, n->machine.region);
     replica_set_region_hooks(n, &hooks);
     region_conn_set_callbacks(n, &channel_events);
     /* Tell core/region that the state comes from a backup, but only if the backup was taken from
@@ -436,7 +436,7 @@ static void disconnect_all(struct replication *r)
 static void dropped(struct node *n)
 {
     disconnect_all(n->state.region);
-    outbox_drop_unapplied_records(&n->state.region->outbox, NULL);
+    replication_outbox_truncate_to_local_state(&n->state.region->outbox, NULL);
 }
 
 static void end(struct node *n)
@@ -449,7 +449,7 @@ static void end(struct node *n)
     disconnect_all(r);
     region_conn_set_callbacks(n, NULL);
     replica_set_region_hooks(n, NULL);
-    outbox_close(&r->outbox);
+    replication_outbox_close(&r->outbox);
 }
 
 static void close_subsystem(struct node *n)

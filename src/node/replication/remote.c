@@ -43,7 +43,7 @@ uint64_t remote_region_last_applied_record(const struct remote_region *remote, u
                                            uint64_t writer_id)
 {
     const struct region_group_progress *p = remote_region_find_replication_progress(remote, group);
-    return p ? region_vector_get(&p->has, writer_id) : 0;
+    return p ? version_vector_get(&p->has, writer_id) : 0;
 }
 
 static uint64_t count_unacked(const struct replication *r, struct span name, bool only_overdue)
@@ -52,7 +52,7 @@ static uint64_t count_unacked(const struct replication *r, struct span name, boo
     uint64_t origin = regions_local_writer_id(r->n->machine.regions), count = 0;
     for (size_t i = 0; t && i < t->n_groups; i++) {
         uint32_t group = t->groups[i].id;
-        uint64_t stable = region_vector_get(
+        uint64_t stable = version_vector_get(
             region_get_fully_replicated_positions(r->n->machine.region, group), origin);
         uint64_t has =
             remote_region_last_applied_record(remote_region_find(r, name), group, origin);
@@ -73,7 +73,7 @@ uint64_t remote_region_count_unacked_records(const struct replication *r, struct
     return count_unacked(r, name, false);
 }
 
-uint64_t remote_region_count_old_unacked_records(const struct replication *r, struct span name)
+uint64_t remote_region_count_records_with_overdue_ack(const struct replication *r, struct span name)
 {
     return count_unacked(r, name, true);
 }
@@ -159,7 +159,7 @@ static void remote_close(struct replication *r, struct remote_region *x)
 {
     region_channel_remove(r, &x->channel);
     for (size_t i = 0; i < x->groups.n; i++)
-        region_vector_close(&x->groups.items[i].has, &r->n->alloc);
+        version_vector_close(&x->groups.items[i].has, &r->n->alloc);
     VEC_CLOSE(&x->groups, &r->n->alloc);
     mem_free(&r->n->alloc, x, sizeof(*x));
 }

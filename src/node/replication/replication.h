@@ -38,12 +38,12 @@ int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if u
 /* Adds to `t` a put that raises the alarm named "lost". This region had switched the flag
  * `flag_key` off with a local override, and the alarm reports that the override has ended. The home
  * region has either deleted the flag (`flag_deleted`) or switched it on again. */
-void region_add_lost_flag_override_alarm(struct node *n, struct txn *t, struct span flag_key,
-                                         bool flag_deleted);
+void region_add_alarm_that_local_flag_override_ended(struct node *n, struct txn *t,
+                                                     struct span flag_key, bool flag_deleted);
 /* True if --region-trust-strict is set and this region's copy of the users and roles cannot be
  * trusted. That is the case if the copy is older than --region-trust, or this region has been
  * removed. */
-bool region_must_distrust_replicated_users(const struct node *n);
+bool region_auth_data_is_too_stale_to_trust(const struct node *n);
 /* True if this cluster may not act as its region, because it was restored from a backup or another
  * cluster has replaced it. See standby.c. */
 bool region_is_on_standby(const struct node *n);

@@ -28,7 +28,7 @@ enum alarm_kind {
 };
 
 /* The sending side of one replication stream, to which another region's leader has subscribed. */
-struct stream_sender {
+struct replication_sender {
     uint64_t id, origin, sent;
     uint32_t group;
     int64_t credit, sent_ms;
@@ -72,9 +72,10 @@ struct region_channel {
     enum err word_err;
     bool word_due; /* the received gossip message has not been evaluated yet */
     /* Identifies the region table that we last sent on this connection, so that it is not sent
-     * again. The value is regions_get_change_count + 1 at that time, or 0 if no table was sent. */
+     * again. The value is regions_get_gossip_sequence_number + 1 at that time, or 0 if no table was
+     * sent. */
     uint64_t word_sent;
-    VEC(struct stream_sender) supplies;
+    VEC(struct replication_sender) supplies;
     struct anti_entropy_server *source;
     bool source_due;
 };
@@ -87,7 +88,7 @@ enum { WRITTEN_SAMPLES = 3, WRITTEN_SAMPLE_MS = 5000 };
 /* Another region's replication progress in one group. */
 struct region_group_progress {
     uint32_t group;
-    struct region_vector has;
+    struct version_vector has;
     struct region_record_id told; /* the last record that the region had written at told_ms */
     int64_t told_ms;
     /* Used to measure staleness. `awaited` was the other region's newest record at the time
@@ -154,7 +155,7 @@ struct proposer {
 
 struct intakes {
     struct proposer proposer;
-    VEC(struct stream_receiver *) all;
+    VEC(struct replication_receiver *) all;
     /* Size of the received records that are proposed to Raft but not yet applied. */
     size_t logged_bytes;
     /* Index in `all` of the receiver that proposes its records first; rotates for fairness. */
@@ -198,8 +199,8 @@ struct standby {
 
 /* The lease that lets this region write as a home region. All times are from loop_lasting_ms. */
 struct home_lease {
-    /* Used to detect that `homes` is out of date. The value is regions_get_change_count + 1 when
-     * `homes` was computed; 0 forces a new computation. */
+    /* Used to detect that `homes` is out of date. The value is regions_get_gossip_sequence_number +
+     * 1 when `homes` was computed; 0 forces a new computation. */
     uint64_t version;
     /* Hash of the prefixes that have this region as their home; 0 if it needs no lease. */
     uint64_t homes;
@@ -212,7 +213,7 @@ struct home_lease {
 
 struct trust {
     bool known;          /* true if current_ms is valid */
-    bool refuses;        /* the result of region_must_distrust_replicated_users at the last tick */
+    bool refuses;        /* the result of region_auth_data_is_too_stale_to_trust at the last tick */
     int64_t current_ms;  /* when the users and roles were last current, from loop_lasting_ms */
     /* The time up to which this member had all writes of the other regions, when `current_ms` was
      * last computed. Replication does not update `current_ms` again until that time changes. */
@@ -328,7 +329,7 @@ static inline struct span region_own_name(const struct replication *r)
 static inline uint64_t region_last_applied(const struct replication *r, uint32_t group,
                                            uint64_t origin)
 {
-    return region_vector_get(region_applied_version_vector(r->n->machine.region, group), origin);
+    return version_vector_get(region_applied_version_vector(r->n->machine.region, group), origin);
 }
 
 /* ---- region.c ---- */
@@ -393,7 +394,8 @@ uint64_t remote_region_last_applied_record(const struct remote_region *remote, u
 /* Returns how many of our records the region has not confirmed. */
 uint64_t remote_region_count_unacked_records(const struct replication *r, struct span name);
 /* Like remote_region_count_unacked_records, but counts only records written at least 10 s ago. */
-uint64_t remote_region_count_old_unacked_records(const struct replication *r, struct span name);
+uint64_t remote_region_count_records_with_overdue_ack(const struct replication *r,
+                                                      struct span name);
 
 /* ---- heartbeat.c: sending and receiving heartbeats, vectors and tables ---- */
 
@@ -409,7 +411,7 @@ uint64_t
 region_get_local_member_staleness_ms(struct node *n); /* how old this member's state may be */
 bool region_partition_drill_is_active(const struct replication *r);
 /* Counts the requests that this member has refused for lack of contact with other regions. */
-uint64_t region_count_refusals_while_isolated(const struct replication *r);
+uint64_t region_count_requests_refused_while_partitioned(const struct replication *r);
 
 /* ---- table_relay.c: changing the region table while a link is down ---- */
 
@@ -436,7 +438,8 @@ void home_lease_persist_auto_failover_setting(struct replication *r);
 /* True if this region could not write as a home region, because it has no contact with a majority
  * of regions. */
 bool home_lease_lacks_quorum(const struct replication *r);
-bool home_lease_is_required(const struct replication *r); /* true if failover is automatic */
+bool home_region_needs_lease_to_accept_writes(
+    const struct replication *r); /* true if failover is automatic */
 void home_lease_send_request_to_region(struct replication *r, struct region_channel *c);
 void home_lease_grant_if_request_is_valid(struct replication *r, struct region_channel *c,
                                           const struct region_frame_lease *f);
@@ -454,28 +457,28 @@ bool replicated_users_are_too_stale(struct replication *r);
 
 /* ---- sender.c: sending replication streams and answering anti-entropy requests ---- */
 
-void stream_sender_dispatch_peer_request(struct replication *r, struct region_channel *c,
-                                         const struct region_frame *f);
-void stream_sender_send_due_batches(struct replication *r, struct region_channel *c);
-void stream_sender_close(struct replication *r, struct region_channel *c);
+void replication_sender_dispatch_peer_request(struct replication *r, struct region_channel *c,
+                                              const struct region_frame *f);
+void replication_sender_send_due_batches(struct replication *r, struct region_channel *c);
+void replication_sender_close(struct replication *r, struct region_channel *c);
 
 /* ---- receiver.c: the leader's subscriptions ---- */
 
-void stream_receivers_open(struct replication *r);
-void stream_receivers_clear(struct replication *r);
-void stream_receivers_tick(struct replication *r);
-void stream_receivers_propose_records(struct replication *r);
-void stream_receivers_on_disconnect(struct replication *r, const struct remote_region *remote);
-void stream_receiver_on_batch(struct replication *r, struct remote_region *remote,
-                              const struct region_frame_batch *b);
-void stream_receiver_drop_source_that_lacks_records(struct replication *r,
-                                                    struct remote_region *remote,
-                                                    uint64_t subscription_id);
-void stream_receivers_raise_alarms(struct replication *r);
-size_t stream_receivers_queued_bytes(const struct replication *r);
+void replication_receivers_open(struct replication *r);
+void replication_receivers_clear(struct replication *r);
+void replication_receivers_tick(struct replication *r);
+void replication_receivers_propose_records(struct replication *r);
+void replication_receivers_on_disconnect(struct replication *r, const struct remote_region *remote);
+void replication_receiver_on_batch(struct replication *r, struct remote_region *remote,
+                                   const struct region_frame_batch *b);
+void replication_receiver_drop_source_lacking_records(struct replication *r,
+                                                      struct remote_region *remote,
+                                                      uint64_t subscription_id);
+void replication_receivers_raise_alarms(struct replication *r);
+size_t replication_receivers_queued_bytes(const struct replication *r);
 /* Returns the newest timestamp of a received record that is not applied because it is too far ahead
  * of our clock, or 0 if there is none. */
-int64_t stream_receivers_get_max_skewed_timestamp_ms(struct replication *r);
+int64_t replication_receivers_max_future_timestamp_ms(struct replication *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
@@ -497,9 +500,11 @@ enum region_fault standby_get_refusal_reason(const struct replication *r);
  * suggests that another cluster has replaced this one. The cluster goes on standby once this member
  * has ruled out that it merely lags behind its leader. Call this before proposing the received
  * table. */
-void standby_detect_replacement_from_gossip(struct replication *r, const struct region_channel *c);
+void standby_check_gossip_for_replacement_cluster(struct replication *r,
+                                                  const struct region_channel *c);
 /* True if a peer's region table suggests that another cluster has replaced this one: it lists a
- * writer id for our region that differs from ours (standby_detect_replacement_from_gossip). */
+ * writer id for our region that differs from ours
+ * (standby_check_gossip_for_replacement_cluster). */
 bool standby_gossip_shows_cluster_replaced(const struct replication *r);
 /* True if gossip from other regions suggests that another cluster has taken over this cluster's
  * region. Unlike standby_gossip_shows_cluster_replaced, it also checks messages that were received
@@ -628,7 +633,7 @@ void data_loss_detect_and_queue_alarms(struct replication *r);
 /* True if adopting the newer region table in `gossip` must wait until a data loss alarm is stored.
  * That is the case if the adoption would bring back data that this region has deleted. This
  * function queues the alarm. */
-bool region_queue_alarm_if_gossip_undoes_deletes(struct replication *r, struct span gossip);
+bool region_queue_alarm_if_deleted_data_would_return(struct replication *r, struct span gossip);
 /* Proposes to store the data loss alarms that data_loss_queue_alarm has queued. Returns false
  * while an alarm about this region is not stored yet. Recovery must then wait, because it would
  * erase the evidence of the loss. */

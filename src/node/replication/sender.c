@@ -12,7 +12,7 @@ enum {
 _Static_assert((int)REGION_RECORD_BYTES_MAX <= REGION_FRAME_RECORDS_MAX,
                "a record fits into a batch");
 
-static void add_credit(struct stream_sender *s, uint64_t credit)
+static void add_credit(struct replication_sender *s, uint64_t credit)
 {
     s->credit +=
         credit < REGION_FRAME_RECORDS_MAX * 2 ? (int64_t)credit : REGION_FRAME_RECORDS_MAX * 2;
@@ -20,7 +20,7 @@ static void add_credit(struct stream_sender *s, uint64_t credit)
         s->credit = CREDIT_BYTES_MAX;
 }
 
-static struct stream_sender *find_subscription(const struct region_channel *c, uint64_t id)
+static struct replication_sender *find_subscription(const struct region_channel *c, uint64_t id)
 {
     for (size_t i = 0; i < c->supplies.n; i++)
         if (c->supplies.items[i].id == id)
@@ -31,7 +31,7 @@ static struct stream_sender *find_subscription(const struct region_channel *c, u
 static void subscribe(struct replication *r, struct region_channel *c,
                       const struct region_frame_subscribe *f)
 {
-    struct stream_sender *old = find_subscription(c, f->id);
+    struct replication_sender *old = find_subscription(c, f->id);
     if (old)
         *old = c->supplies.items[--c->supplies.n];
     if (!f->credit)
@@ -40,18 +40,18 @@ static void subscribe(struct replication *r, struct region_channel *c,
         region_conn_disconnect(c->line, "it subscribes to more streams than there can be");
         return;
     }
-    struct stream_sender s = { f->id, f->origin, f->number, (uint32_t)f->group, 0, 0 };
+    struct replication_sender s = { f->id, f->origin, f->number, (uint32_t)f->group, 0, 0 };
     add_credit(&s, f->credit);
     VEC_PUSH(&c->supplies, &r->n->alloc, s);
 }
 
-void stream_sender_dispatch_peer_request(struct replication *r, struct region_channel *c,
-                                         const struct region_frame *f)
+void replication_sender_dispatch_peer_request(struct replication *r, struct region_channel *c,
+                                              const struct region_frame *f)
 {
     if (f->type == REGION_FRAME_SUBSCRIBE) {
         subscribe(r, c, &f->subscribe);
     } else if (f->type == REGION_FRAME_CREDIT) {
-        struct stream_sender *s = find_subscription(c, f->credit.id);
+        struct replication_sender *s = find_subscription(c, f->credit.id);
         if (s)
             add_credit(s, f->credit.credit);
     } else {
@@ -63,13 +63,14 @@ void stream_sender_dispatch_peer_request(struct replication *r, struct region_ch
 }
 
 static enum spool_read send_batch(struct replication *r, struct region_channel *c,
-                                  struct stream_sender *s)
+                                  struct replication_sender *s)
 {
     struct region_frame f = { REGION_FRAME_BATCH, .batch = { .id = s->id, .first = s->sent + 1 } };
     struct region_record_id last = { s->origin, s->sent }, next = { s->origin, s->sent + 1 };
     struct span records;
     size_t count;
-    enum spool_read got = outbox_read_records(&r->outbox, s->group, next, &records, &count);
+    enum spool_read got =
+        replication_outbox_read_records(&r->outbox, s->group, next, &records, &count);
     if (got != SPOOL_READY)
         return got;
     /* An oversized record can exist only if it was written before the cluster version reached
@@ -80,7 +81,8 @@ static enum spool_read send_batch(struct replication *r, struct region_channel *
              records.len);
         return SPOOL_MISSING;
     }
-    if (!outbox_get_chain_hash(&r->outbox, r->n->machine.region, s->group, last, &f.batch.chain))
+    if (!replication_outbox_get_log_checksum(&r->outbox, r->n->machine.region, s->group, last,
+                                             &f.batch.chain))
         return SPOOL_MISSING;
     region_batch_compress(records, &f.batch, &r->scratch);
     region_channel_send_frame(r, c, &f);
@@ -95,7 +97,7 @@ static enum spool_read send_batch(struct replication *r, struct region_channel *
  * once if the stream was idle or a GLOBAL_QUORUM request is waiting. Returns false if the next
  * record is no longer in the outbox. */
 static bool send_due_batches(struct replication *r, struct region_channel *c,
-                             struct stream_sender *s)
+                             struct replication_sender *s)
 {
     uint64_t last = region_last_applied(r, s->group, s->origin);
     if (last <= s->sent || s->credit <= 0)
@@ -135,10 +137,10 @@ static void step_comparison(struct replication *r, struct region_channel *c)
         region_schedule_replication_timer(r, 0);
 }
 
-void stream_sender_send_due_batches(struct replication *r, struct region_channel *c)
+void replication_sender_send_due_batches(struct replication *r, struct region_channel *c)
 {
     for (size_t i = c->supplies.n; i-- > 0;) {
-        struct stream_sender *s = &c->supplies.items[i];
+        struct replication_sender *s = &c->supplies.items[i];
         if (send_due_batches(r, c, s))
             continue;
         region_channel_send_frame(r, c,
@@ -149,7 +151,7 @@ void stream_sender_send_due_batches(struct replication *r, struct region_channel
         step_comparison(r, c);
 }
 
-void stream_sender_close(struct replication *r, struct region_channel *c)
+void replication_sender_close(struct replication *r, struct region_channel *c)
 {
     VEC_CLOSE(&c->supplies, &r->n->alloc);
     if (c->source)

@@ -251,7 +251,8 @@ static void store_witness(struct replication *r)
     (void)!replica_propose_txn(r->n, &t);
 }
 
-void standby_detect_replacement_from_gossip(struct replication *r, const struct region_channel *c)
+void standby_check_gossip_for_replacement_cluster(struct replication *r,
+                                                  const struct region_channel *c)
 {
     if (standby_gossip_shows_cluster_replaced(r) || standby_mode_is_on(r) ||
         !supersedes_writer_id(r, c))

@@ -18,7 +18,7 @@ static void add_lag(const struct replication *r, const struct remote_region *x,
 {
     for (size_t i = 0; i < x->groups.n; i++) {
         const struct region_group_progress *p = &x->groups.items[i];
-        uint64_t written = region_vector_get(&p->has, x->origin);
+        uint64_t written = version_vector_get(&p->has, x->origin);
         uint64_t applied = region_last_applied(r, p->group, x->origin);
         int64_t lag_ms = region_now_ms(r) - (p->complete_ms ? p->complete_ms : p->awaited_ms);
         if (written <= applied)
@@ -57,7 +57,7 @@ static struct region_overview overview(const struct replication *r, struct span 
     o.clock_offset_ms = clock_skew_to_peer_ms(r, &x->channel);
     o.epoch = x->epoch;
     o.unconfirmed = remote_region_count_unacked_records(r, name);
-    o.overdue = remote_region_count_old_unacked_records(r, name);
+    o.overdue = remote_region_count_records_with_overdue_ack(r, name);
     o.compared_ms = x->compared_ms;
     add_lag(r, x, &o);
     return o;
@@ -95,7 +95,7 @@ void region_update_gauges(struct node *n, struct gauges *g)
     g->region_epoch = (double)region_active_table(r)->epoch;
     g->region_fenced = region_home_lease_state(n) == REGION_LEASE_LOST;
     g->region_outbox_bytes = (double)outbox_bytes(&r->outbox);
-    g->region_waiting_bytes = (double)stream_receivers_queued_bytes(r);
+    g->region_waiting_bytes = (double)replication_receivers_queued_bytes(r);
     g->region_tombstones = (double)region_count_tombstones(n->machine.region);
     g->region_conflicts = (double)region_conflict_count(r);
 }

@@ -155,7 +155,7 @@ static void rejoin_begin(struct replication *r, struct region_admin_task_run *t)
         /* Wait until the command that region_sync has proposed is applied. That command may drop
          * tombstones, and the check below depends on which tombstones are left. */
         return;
-    if (c && region_sync_gossip_would_undo_deletes(r->sync, buf_all(&c->word))) {
+    if (c && region_new_table_would_resurrect_deleted_data(r->sync, buf_all(&c->word))) {
         EXPLAIN(t, "this region no longer remembers all that it deleted or revoked since the "
                    "split, so a rejoin would undo that. Keep this side instead, or export its "
                    "data and add it to the other side with empty disks");
@@ -206,7 +206,7 @@ static void begin_on_standby(struct replication *r, struct region_admin_task_run
 
 static void accept_begin(struct replication *r, struct region_admin_task_run *t)
 {
-    int64_t held_ms = stream_receivers_get_max_skewed_timestamp_ms(r);
+    int64_t held_ms = replication_receivers_max_future_timestamp_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
     if (!region_clock_skew_wait_ms(r->n->machine.region, region_hlc(ms),

@@ -58,8 +58,8 @@ static void drill_report(struct replication *r, struct region_admin_task_run *t)
             "requests that it refused: %llu; new conflicts: %llu%.*s",
             SPAN_ARG(region_own_name(r)), (long long)t->task.drill_ms / 1000, outcome,
             (unsigned long long)t->exposed,
-            (unsigned long long)(region_count_refusals_while_isolated(r) + r->refused_by_followers -
-                                 t->refused),
+            (unsigned long long)(region_count_requests_refused_while_partitioned(r) +
+                                 r->refused_by_followers - t->refused),
             (unsigned long long)(region_get_stats(r->n->machine.region).conflicts - t->conflicts),
             SPAN_ARG(t->homes));
     slog(SLOG_INFO, "the drill is over", "report=%s", slog_quote(t->detail));
@@ -90,7 +90,7 @@ void region_admin_task_begin_partition_drill(struct replication *r, struct regio
     list_homes(r, "; the other regions could not write", true, &r->scratch);
     t->homes = arena_copy(&t->arena, buf_all(&r->scratch));
     t->exposed = count_own_records(r);
-    t->refused = region_count_refusals_while_isolated(r) + r->refused_by_followers;
+    t->refused = region_count_requests_refused_while_partitioned(r) + r->refused_by_followers;
     t->conflicts = region_get_stats(r->n->machine.region).conflicts;
     r->drill_until_ms = region_now_ms(r) + t->task.drill_ms;
     r->heartbeat_ms = 0;

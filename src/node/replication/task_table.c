@@ -66,7 +66,7 @@ void region_propose_table_upgrade_if_all_ready(struct replication *r)
     const struct region_table *next = regions_proposed_table(regions);
     if (regions_all_confirmed_min_cluster_version(regions) ||
         r->n->machine.level < MACHINE_LEVEL_REGIONS ||
-        !regions_local_region_is_first_in_group(regions, 1))
+        !regions_self_is_replication_group_coordinator(regions, 1))
         return;
     bool ready = others_can_upgrade(r, region_active_table(r));
     if (ready && !next)

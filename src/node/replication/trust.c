@@ -91,7 +91,7 @@ static void follow_replication(struct replication *r, struct region_key_placemen
     struct trust *t = &r->trust;
     int64_t majority_ms = majority_complete_ms(r, place.group);
     int64_t at_ms = complete_ms(r, place.home, place.group);
-    if (home_lease_is_required(r) && majority_ms < at_ms)
+    if (home_region_needs_lease_to_accept_writes(r) && majority_ms < at_ms)
         at_ms = majority_ms;
     /* at_ms is the time up to which our copy of the users and roles is complete. Compute the copy's
      * age only when that time changes. region_now_ms stands still while the machine is suspended,
@@ -116,8 +116,8 @@ static bool is_authoritative(const struct replication *r)
 {
     struct region_key_placement place =
         region_get_key_placement(r->n->machine.regions, REGION_OWN_RULE);
-    return span_equal(place.home, region_own_name(r)) && !home_lease_is_required(r) &&
-           !may_lack_own_writes(r) &&
+    return span_equal(place.home, region_own_name(r)) &&
+           !home_region_needs_lease_to_accept_writes(r) && !may_lack_own_writes(r) &&
            !regions_local_region_is_joining_group(r->n->machine.regions, place.group);
 }
 
@@ -154,7 +154,7 @@ bool replicated_users_are_too_stale(struct replication *r)
     return region_active_table(r) && users_age_ms(r) > limit_ms && !is_authoritative(r);
 }
 
-bool region_must_distrust_replicated_users(const struct node *n)
+bool region_auth_data_is_too_stale_to_trust(const struct node *n)
 {
     return n->params.region_trust_strict &&
            (regions_local_region_removal_reason(n->machine.regions) ||
@@ -191,7 +191,7 @@ void replicated_users_recheck_staleness(struct replication *r)
 {
     trust_update(r);
     bool refused = r->trust.refuses;
-    r->trust.refuses = region_must_distrust_replicated_users(r->n);
+    r->trust.refuses = region_auth_data_is_too_stale_to_trust(r->n);
     if (r->trust.refuses && !refused)
         subsystems_recheck_permissions(r->n);
 }

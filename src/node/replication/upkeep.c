@@ -340,7 +340,7 @@ void region_run_periodic_maintenance(struct replication *r)
                                     (uint64_t)n->params.region_log_bytes };
     if (!replica_clock_is_trusted(n))
         bounds.now_ms = 0; /* The wall clock may be wrong, so do not drop outbox records by age. */
-    outbox_trim(&r->outbox, n->machine.region, &bounds);
+    replication_outbox_trim(&r->outbox, n->machine.region, &bounds);
     buf_shrink(&r->scratch, KEEP_BYTES);
     for (size_t i = 0; i < r->channels.n; i++)
         r->channels.items[i]->word_due = r->channels.items[i]->source_due = true;

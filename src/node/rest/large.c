@@ -455,8 +455,8 @@ static bool store(struct large *x)
     if (!x->revision || x->told || x->stores >= STORES_MAX)
         return false;
     if (x->at < c->n) {
-        x->at += batch_build_txn_to_save_next_step(&x->batch, x->revision, x->steps++,
-                                                   c->items + x->at, c->n - x->at, &n->turn, &txn);
+        x->at += batch_build_txn_to_stage_next_changes(
+            &x->batch, x->revision, x->steps++, c->items + x->at, c->n - x->at, &n->turn, &txn);
         return propose(x, &txn);
     }
     struct batch now;
@@ -477,8 +477,8 @@ static bool store(struct large *x)
     x->batch.head = now.head;
     batch_build_txn_to_start(&x->batch, n->machine.kv, &n->turn, &txn);
     if (n->machine.level >= MACHINE_LEVEL_GUARDS) {
-        config_txn_require_fence_key_unchanged(n->machine.kv, &txn, &n->turn);
-        config_txn_put_fence_key(&txn, &n->turn);
+        config_txn_require_no_import_or_reference_change(n->machine.kv, &txn, &n->turn);
+        config_txn_invalidate_concurrent_writes(&txn, &n->turn);
     }
     x->call->conflicts = x->lost_starts;
     return propose(x, &txn);
@@ -611,7 +611,7 @@ void batch_handle_large_change_set(struct call *call)
 {
     struct node *n = call->node;
     struct change_set *c = call->rest->change;
-    throttle_exclude_call_from_load(n);
+    throttle_exclude_request_from_client_load(n);
     if (!c->dry_run && n->machine.level < MACHINE_LEVEL_BATCHES) {
         call_refuse_http(call, ERR_LEVEL,
                          "more changes than one transaction takes want a cluster "
@@ -747,7 +747,7 @@ static bool step(struct node *n)
         idle = goes_on ? 0 : idle + 1;
     }
     if (any)
-        throttle_pause_if_busy(n, &all->rest, PAUSE_MS);
+        throttle_pause_bulk_write_if_busy(n, &all->rest, PAUSE_MS);
     return any;
 }
 
@@ -857,7 +857,7 @@ void batches_handle_rest(struct call *call)
     static const struct call_resource any_user = { .verb = CALL_USER };
     bool resumes = call->rest->batch->verb == BATCHES_RESUME;
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
-    throttle_exclude_call_from_load(call->node);
+    throttle_exclude_request_from_client_load(call->node);
     *request = (struct call_request){ .ops = &ops,
                                       .resources = &any_user,
                                       .n_resources = 1,

@@ -77,13 +77,14 @@ static void validate_and_commit(struct call_request *request)
     const struct change_set *c = call->rest->change;
     bool fenced = (c->gathers || c->given) && call->node->machine.level >= MACHINE_LEVEL_GUARDS;
     if (fenced)
-        config_txn_require_fence_key_unchanged(call->node->machine.kv, &r->txn, &call->arena);
+        config_txn_require_no_import_or_reference_change(call->node->machine.kv, &r->txn,
+                                                         &call->arena);
     if (!call_validate_write(call))
         return;
     if (fenced) {
         /* Replace the put that validation may have added, which does not mark an import. */
         r->txn.n_success -= machine_puts_fence(r);
-        config_txn_put_fence_key(&r->txn, &call->arena);
+        config_txn_invalidate_concurrent_writes(&r->txn, &call->arena);
     }
     call_commit(request, r);
 }

@@ -29,7 +29,7 @@ static void close(struct node *n)
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     (void)d;
-    if (rollout_active_set_before_last_apply(config_get_rollout_index(n)) !=
+    if (rollouts_active_before_last_index_update(config_get_rollout_index(n)) !=
         rollout_active_set(config_get_rollout_index(n)))
         rollout_start_or_stop_control_loops(n);
 }
@@ -80,5 +80,5 @@ const struct subsystem rollouts_subsystem = { .name = "rollouts",
                                               .ours_alone = true,
                                               .dropped = rollout_close_control_loops,
                                               .tick = on_tick,
-                                              .frame = client_census_exchange_page_with_peer,
+                                              .frame = rollout_client_list_handle_peer_frame,
                                               .measure = measure };

@@ -89,10 +89,11 @@ void conflict_archive_replaced_keyring(struct call *call, const struct region_co
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = keep.name, .value = keep.value } };
     struct span ring_key = conflict_get_keyring_store_key(c, &call->arena);
     if (!c->lost.deleted && store_key_holds_vault_transit_key(ring_key))
-        key_archive_remove_deletion_markers(call->node, t, ring_key, c->value);
+        key_archive_remove_transit_key_tombstones(call->node, t, ring_key, c->value);
 }
 
-bool conflict_refuse_unless_only_keyring_differs(struct call *call, const struct region_conflict *c)
+bool conflict_require_only_encryption_keys_differ(struct call *call,
+                                                  const struct region_conflict *c)
 {
     if (loss_of(call, c).only_keys)
         return true;

@@ -79,7 +79,7 @@ static bool visit(void *context, struct span key, const struct kv_version *v)
     buf_reset(&m->at);
     buf_span(&m->at, key);
     buf_u8(&m->at, 0);
-    if (region_count_crdt_parts(m->node->machine.region, key) > 1) {
+    if (crdt_count_state_components_of_key(m->node->machine.region, key) > 1) {
         arena_reset(&m->arena);
         m->key = arena_copy(&m->arena, key);
         m->revision = v->mod_revision;
@@ -114,7 +114,7 @@ static void submit(struct merging *m, struct span url)
 static bool should_merge(const struct node *n, const struct region_prefix_rule *rule)
 {
     return rule->webhook.len &&
-           regions_local_region_is_first_in_group(n->machine.regions, rule->group) &&
+           regions_self_is_replication_group_coordinator(n->machine.regions, rule->group) &&
            region_get_key_placement(n->machine.regions, rule->prefix).may == REGION_WRITABLE &&
            !region_is_catching_up(n->machine.region, rule->group);
 }

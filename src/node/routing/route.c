@@ -661,7 +661,7 @@ const struct regional_hooks federation_hooks = {
     .catch_up = routing_defer_until_caught_up_with_home,
     .overrides = flag_override_validate_write,
     .consul = forward_consul_call,
-    .distrusts = region_must_distrust_replicated_users,
+    .distrusts = region_auth_data_is_too_stale_to_trust,
     .may_lack_writes = region_may_lack_writes_after_failover,
     .headers = session_build_response_headers
 };

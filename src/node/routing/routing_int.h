@@ -304,8 +304,8 @@ void conflict_archive_replaced_keyring(struct call *call, const struct region_co
                                        struct txn *t);
 /* True if the conflict's losing write differs only by encryption keys, so that archiving those keys
  * restores all that was lost. Otherwise refuses the call and returns false. */
-bool conflict_refuse_unless_only_keyring_differs(struct call *call,
-                                                 const struct region_conflict *c);
+bool conflict_require_only_encryption_keys_differ(struct call *call,
+                                                  const struct region_conflict *c);
 /* Adds to `t` a write that saves the conflict's encryption keys, if any, in the key archive. On
  * failure, refuses the call and returns false. */
 bool conflict_archive_encryption_keys(struct call *call, const struct region_conflict *c,

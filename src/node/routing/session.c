@@ -198,9 +198,9 @@ static enum err coverage(const struct routing_call_state *x)
         if (region_is_catching_up(s, t->group) || (x->reads && x->unopened))
             return ERR_REGION_JOINING;
         for (size_t k = 0; k < t->seen.n; k++)
-            if (region_vector_get(region_applied_version_vector(s, t->group),
-                                  t->seen.items[k].origin) <
-                region_last_record_required_by_dependency(s, t->group, t->seen.items[k]))
+            if (version_vector_get(region_applied_version_vector(s, t->group),
+                                   t->seen.items[k].origin) <
+                region_log_position_needed_by_causal_dependency(s, t->group, t->seen.items[k]))
                 return ERR_SESSION_NOT_READY;
     }
     return ERR_OK;
@@ -220,9 +220,9 @@ static uint64_t drop_lost(struct routing_call_state *x)
     for (size_t i = 0; i < x->session.n; i++) {
         struct session_token *t = &x->session.items[i];
         bool counts = touches(x, t->group);
-        uint64_t lost =
-            counts ? region_count_lost_records(x->call->node->machine.region, t->group, &t->seen)
-                   : 0;
+        uint64_t lost = counts ? region_count_log_records_that_will_never_apply(
+                                     x->call->node->machine.region, t->group, &t->seen)
+                               : 0;
         if (lost)
             t->seen.n = 0;
         all += lost;

@@ -64,7 +64,7 @@ static void write_prefix(struct jsonw *w, const struct regions *regions,
     jsonw_object_end(w);
 }
 
-static void write_group(struct jsonw *w, uint32_t id, const struct region_vector *v)
+static void write_group(struct jsonw *w, uint32_t id, const struct version_vector *v)
 {
     char origin[20];
     jsonw_object(w);

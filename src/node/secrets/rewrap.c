@@ -173,7 +173,7 @@ static struct span rewrap_author(struct node *n, const struct kv_version *v, str
         return server;
     uint32_t group = region_get_key_placement(m->regions, kv_key(v)).group;
     if (e.number <=
-        region_vector_get(region_get_fully_replicated_positions(m->region, group), e.origin))
+        version_vector_get(region_get_fully_replicated_positions(m->region, group), e.origin))
         return server;
     return ARENA_JOIN(&n->turn, span_starts(user, prefix) ? SPAN_NONE : prefix,
                       user.len ? user : SPAN("anonymous"));

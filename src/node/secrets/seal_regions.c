@@ -127,8 +127,8 @@ static bool all_regions_have(const struct node *n, struct span key)
     uint32_t group = region_get_key_placement(n->machine.regions, key).group;
     return regions_current_table(n->machine.regions)->n_regions == 1 ||
            e.number <=
-               region_vector_get(region_get_fully_replicated_positions(n->machine.region, group),
-                                 e.origin);
+               version_vector_get(region_get_fully_replicated_positions(n->machine.region, group),
+                                  e.origin);
 }
 
 /* True if the seal operation `verb` may run now. The seal may change only when all regions have the

@@ -223,7 +223,7 @@ static int64_t next_number(struct node *n, const struct secret_ask *a, const str
 {
     struct span key = secret_store_key(a->name_space, a->path, &n->turn);
     const struct kv_version *record = kv_get(n->machine.kv, key, 0);
-    int64_t era = regions_get_key_failover_epoch(n->machine.regions, key);
+    int64_t era = regions_get_key_version_range_index(n->machine.regions, key);
     int64_t writes = record ? kv_version(record) - era * KV_ERA_VERSIONS : 0;
     return secret_next_number(s, era, writes > 0 ? writes : 0);
 }

@@ -127,12 +127,12 @@ void key_archive_add_keys(struct node *n, struct txn *t, struct span ring_key,
                           const struct secret_keys *keys);
 /* Adds to t a deletion marker for the versions of this transit key, so that saved copies which
  * arrive later from another region are ignored. */
-void key_archive_add_deletion_marker(struct node *n, struct txn *t, struct span ring_key);
+void key_archive_add_transit_key_tombstone(struct node *n, struct txn *t, struct span ring_key);
 /* Deleting a Vault transit key leaves markers that make its archived versions unusable. To restore
  * the key, this adds the removal of those markers to `t`. `restored` is the stored or archived
  * value that holds the key's versions. Other deleted keys of the same name stay deleted. */
-void key_archive_remove_deletion_markers(struct node *n, struct txn *t, struct span ring_key,
-                                         struct span restored);
+void key_archive_remove_transit_key_tombstones(struct node *n, struct txn *t, struct span ring_key,
+                                               struct span restored);
 /* Returns the id that identifies a transit key in deletion markers. It is the fingerprint of the
  * key's first version. Code that removes the first version must save the id, in hex, in the setting
  * KEY_ARCHIVE_ID_SETTING, which is then used instead. `key` must have at least one version. */

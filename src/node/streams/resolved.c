@@ -599,7 +599,7 @@ void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_cha
     for (size_t i = 0; i < total; i++)
         snapshot_outdate(x, changed[i]);
     const struct rollout_set *before =
-        rollout_active_set_before_last_apply(config_get_rollout_index(n));
+        rollouts_active_before_last_index_update(config_get_rollout_index(n));
     const struct rollout_set *after = rollout_active_set(config_get_rollout_index(n));
     if (before == after)
         return;
@@ -674,7 +674,7 @@ void resolved_views_schedule_stream_update(struct push_stream *s)
     }
 }
 
-bool subscription_needs_resolved_view(const struct subscription *subscription)
+bool subscription_awaits_resolved_config_update(const struct subscription *subscription)
 {
     return subscription->resolved && !ring_is_alone(&subscription->resolved->queue);
 }

@@ -42,6 +42,6 @@ void resolved_views_schedule_stream_update(struct push_stream *s);
 
 /* True if the subscription uses the `resolve` option and its client may not have the current
  * configs. */
-bool subscription_needs_resolved_view(const struct subscription *subscription);
+bool subscription_awaits_resolved_config_update(const struct subscription *subscription);
 bool resolved_views_has_delayed_updates(const struct node *n);
 void resolved_views_collect_gauges(const struct node *n, struct gauges *g);

@@ -184,7 +184,7 @@ void resolved_view_reader_open(struct resolved_view_reader *r, const struct reso
                                        .on_lookup = record_key,
                                        .on_config = record_config };
     *r = (struct resolved_view_reader){ .digest = seed };
-    config_fill_callbacks(n, &world);
+    config_fill_validation_context(n, &world);
     arena_open(&r->arena, &n->alloc);
     arena_open(&x.scratch, &n->alloc);
     map_open(&x.keys, &n->alloc);

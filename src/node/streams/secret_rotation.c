@@ -49,7 +49,7 @@ static bool has_provider(void *context, struct span name)
 static void rotation_open(struct secret_rotation *r, struct node *n)
 {
     *r = (struct secret_rotation){ .node = n, .world = { .provides = has_provider, .context = r } };
-    config_fill_callbacks(n, &r->world);
+    config_fill_validation_context(n, &r->world);
     r->world.permits = permits;
     /* During a rollout, assume that a config refers to the secret, because the reference index does
      * not cover the rollout's new values. */

@@ -591,7 +591,7 @@ static void send_due_progress(void *context)
     struct push_stream *s = context;
     int64_t revision = kv_revision(s->call->node->machine.kv);
     for (const struct subscription *u = s->first; u; u = u->sibling)
-        if (u->behind || u->seen > revision || subscription_needs_resolved_view(u))
+        if (u->behind || u->seen > revision || subscription_awaits_resolved_config_update(u))
             return;
     s->progress_due = false;
     push_send_notice(s, PUSH_PROGRESS, NULL, revision);

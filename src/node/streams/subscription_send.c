@@ -232,7 +232,7 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
 static struct rollout_delta newest_step(const struct node *n)
 {
     int64_t revision = kv_revision(n->machine.kv);
-    return (struct rollout_delta){ .before = rollout_active_set_before_last_apply(
+    return (struct rollout_delta){ .before = rollouts_active_before_last_index_update(
                                        config_get_rollout_index(n)),
                                    .after = rollout_active_set(config_get_rollout_index(n)),
                                    .from = revision - 1,

@@ -39,7 +39,7 @@ json_t *vault_get_token_policies(struct vault_work *w, const struct bearer_token
     return names;
 }
 
-json_t *vault_get_token_former_roles(struct vault_work *w, const struct bearer_token *t)
+json_t *vault_list_roles_removed_from_token_user(struct vault_work *w, const struct bearer_token *t)
 {
     json_t *names = vault_autorelease(w, json_array());
     struct span rest = !t->chosen ? t->user_roles : t->within_user ? t->policies : SPAN_NONE;
@@ -295,7 +295,7 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
         add_policy(&live, vault_get_policy(w, vault_string_at(names, i)));
     struct vault_match *first = deciding_rule(w, &live), *last = first;
     size_t n_held = json_array_size(names);
-    json_array_extend(names, vault_get_token_former_roles(w, t));
+    json_array_extend(names, vault_list_roles_removed_from_token_user(w, t));
     for (size_t i = 0; i < json_array_size(names); i++) {
         const char *name = vault_string_at(names, i);
         json_t *lost = i < n_held ? NULL : vault_get_policy(w, name);
@@ -464,7 +464,7 @@ bool vault_is_allowed(struct vault_work *w, json_t *given)
     enum vault_method method = w->request.method;
     const struct vault_match *m = vault_match_request_to_policies(w);
     unsigned granted = common_capabilities(m);
-    if (creator_is_denied(w, vault_list_token_creators(w, t), w->request.path,
+    if (creator_is_denied(w, vault_list_token_creators_for_deny_rules(w, t), w->request.path,
                           method == VAULT_LIST))
         granted = POLICY_DENY;
     w->by_policy = granted != POLICY_DENY;
@@ -557,7 +557,7 @@ static size_t match_cost_bytes(struct vault_work *w, const struct bearer_token *
     enum { POLICY_COST_BYTES = 4096 };
     json_t *names = vault_get_token_policies(w, t);
     size_t bytes = 1;
-    json_array_extend(names, vault_get_token_former_roles(w, t));
+    json_array_extend(names, vault_list_roles_removed_from_token_user(w, t));
     for (size_t i = 0; i < json_array_size(names); i++)
         bytes += POLICY_COST_BYTES + vault_policy_size(w, vault_string_at(names, i)) +
                  vault_deleted_policy_text(w, vault_string_at(names, i)).len;
@@ -591,7 +591,7 @@ bool vault_handle_capabilities_request(struct vault_work *w)
         return VAULT_BAD(w, VAULT_ONE_ERROR("invalid token"));
     if (!json_array_size(paths))
         return VAULT_BAD(w, "paths must be supplied");
-    const struct vault_creator *creators = vault_list_token_creators(w, &h.token);
+    const struct vault_creator *creators = vault_list_token_creators_for_deny_rules(w, &h.token);
     if (!capabilities_fit(w, &h.token, creators, json_array_size(paths)))
         return false;
     w->out.repeated = vault_respond_data(w, json_object());

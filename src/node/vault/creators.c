@@ -84,7 +84,8 @@ struct bearer_token vault_find_login_token(struct vault_work *w, const struct be
     return has_login ? stored : oldest;
 }
 
-struct span vault_encode_login_as_token_creator(struct vault_work *w, const struct bearer_token *t)
+struct span vault_encode_originating_login_of_token(struct vault_work *w,
+                                                    const struct bearer_token *t)
 {
     if (t->user.len || !t->chosen || w->node->machine.level < MACHINE_LEVEL_TOKEN_BOUNDS)
         return SPAN_NONE;
@@ -102,8 +103,8 @@ struct span vault_encode_login_as_token_creator(struct vault_work *w, const stru
     return arena_take(w->arena, &all);
 }
 
-const struct vault_creator *vault_list_token_creators(struct vault_work *w,
-                                                      const struct bearer_token *t)
+const struct vault_creator *vault_list_token_creators_for_deny_rules(struct vault_work *w,
+                                                                     const struct bearer_token *t)
 {
     struct vault_creator *list = NULL;
     struct bearer_token above = *t;
@@ -126,7 +127,7 @@ const struct vault_creator *vault_list_token_creators(struct vault_work *w,
 static bool has_deny_rule(struct vault_work *w, const struct bearer_token *t)
 {
     json_t *names = vault_get_token_policies(w, t);
-    json_array_extend(names, vault_get_token_former_roles(w, t));
+    json_array_extend(names, vault_list_roles_removed_from_token_user(w, t));
     for (size_t i = 0; i < json_array_size(names); i++)
         if (policy_has_deny(vault_get_policy(w, vault_string_at(names, i))) ||
             policy_has_deny(vault_get_deleted_policy(w, vault_string_at(names, i))))
@@ -175,7 +176,7 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     bool can_store = w->node->machine.level >= MACHINE_LEVEL_TOKEN_BOUNDS;
     size_t count = 0;
     struct buf all, one;
-    const struct vault_creator *creators = vault_list_token_creators(w, t);
+    const struct vault_creator *creators = vault_list_token_creators_for_deny_rules(w, t);
     for (const struct vault_creator *c = creators; c; c = c->next) {
         if (c->token.chosen && !can_store && has_deny_rule(w, &c->token))
             return VAULT_FAIL(w, 503,
@@ -189,7 +190,7 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     }
     buf_open(&all, w->arena->alloc);
     buf_open(&one, w->arena->alloc);
-    buf_span(&all, vault_encode_login_as_token_creator(w, t));
+    buf_span(&all, vault_encode_originating_login_of_token(w, t));
     for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
         /* An orphan token stores its former ancestors, so that their "deny" rules still apply. Skip
          * an ancestor that has no policies of its own. Its rules come from its user's roles, which

@@ -119,7 +119,7 @@ static bool wrap(struct vault_work *w, const struct bearer_token *creator, struc
     if (response.len > SECRET_RECORD_MAX)
         return VAULT_FAIL(w, 413, "a response of more than 1 MiB cannot be wrapped");
     bind_to_creator(w, creator, &h.token);
-    h.token.creators = vault_encode_login_as_token_creator(w, creator);
+    h.token.creators = vault_encode_originating_login_of_token(w, creator);
     vault_token_extend(w, &h.token, 0);
     if (h.token.expires_ms <= now_ms)
         return vault_check_err(w, ERR_AUTH_TOKEN);

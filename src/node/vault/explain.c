@@ -134,7 +134,8 @@ static const struct vault_match *find_refusal(struct vault_work *w)
 static bool find_denied_creator(struct vault_work *w, const struct vault_match **match)
 {
     struct bearer_token token = w->caller.token;
-    for (const struct vault_creator *c = vault_list_token_creators(w, &token); c; c = c->next) {
+    for (const struct vault_creator *c = vault_list_token_creators_for_deny_rules(w, &token); c;
+         c = c->next) {
         w->caller.token = c->token;
         const struct vault_match *m = find_refusal(w);
         if (m->rule.capabilities == POLICY_DENY) {

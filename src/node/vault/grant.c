@@ -193,7 +193,7 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
         t->user = span_text(l->user);
         t->role = l->role ? span_text(l->role_key) : SPAN_NONE;
         t->origin = l->by_password
-                        ? credential_make_token_origin_from_password(w->node, t->user, w->arena)
+                        ? credential_make_token_provenance_from_password(w->node, t->user, w->arena)
                         : (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
         t->display = span_text(l->display ? l->display : w->mount.type);
         t->path = span_text(VAULT_TEXT(w, "%s/login", w->mount.path));

@@ -247,8 +247,8 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
            VAULT_BAD(w, "the versions of a key take at most 1 MiB: trim the oldest");
 }
 
-void vault_key_preserve_id_when_trimming(struct vault_work *w, struct vault_key *k,
-                                         const struct secret_keys *old_versions)
+void vault_key_save_id_before_trimming_versions(struct vault_work *w, struct vault_key *k,
+                                                const struct secret_keys *old_versions)
 {
     if (w->node->machine.regions && old_versions->n)
         vault_set_string(
@@ -282,7 +282,7 @@ static int64_t next_version(struct vault_work *w, const struct vault_key *k)
     for (size_t i = 0; i < kept.n; i++)
         last = kept.items[i].latest > last ? kept.items[i].latest : last;
     return keyring_next_version(
-        last, regions_get_key_failover_epoch(w->node->machine.regions, k->ring.at));
+        last, regions_get_key_version_range_index(w->node->machine.regions, k->ring.at));
 }
 
 bool vault_key_rotate(struct vault_work *w, struct vault_key *k)
@@ -497,7 +497,7 @@ static bool delete_key(struct vault_work *w, const struct vault_key *k)
     bool allowed = jsonr_get_bool(k->settings, "deletion_allowed") ||
                    w->node->machine.level < MACHINE_LEVEL_KEYS;
     vault_remove(w, k->at);
-    key_archive_add_deletion_marker(w->node, w->txn, k->ring.at);
+    key_archive_add_transit_key_tombstone(w->node, w->txn, k->ring.at);
     vault_destroy_archived_keys(w, VAULT_TEXT(w, "%s//", k->at));
     return (k->latest && allowed) || VAULT_BAD(w, "error deleting policy %s: %s", k->name,
                                                k->latest ? "deletion is not allowed for this key"
@@ -579,7 +579,7 @@ bool vault_handle_key_trim_request(struct vault_work *w)
                             "min_decryption_version and min_encryption_version");
     if (from > k.latest)
         return VAULT_BAD(w, VAULT_KEY_RETIRED);
-    vault_key_preserve_id_when_trimming(w, &k, &k.versions);
+    vault_key_save_id_before_trimming_versions(w, &k, &k.versions);
     while (k.versions.items[0].number < from)
         k.versions.items++, k.versions.n--;
     vault_set_number(k.settings, "min_available_version", from);

@@ -78,8 +78,8 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k);
  *
  * Call this before a trim or a restore removes the first version. `old_versions` are the versions
  * before that change. Does nothing if the cluster has no region table. */
-void vault_key_preserve_id_when_trimming(struct vault_work *w, struct vault_key *k,
-                                         const struct secret_keys *old_versions);
+void vault_key_save_id_before_trimming_versions(struct vault_work *w, struct vault_key *k,
+                                                const struct secret_keys *old_versions);
 /* Validates the settings of a new key and assigns them to k. */
 bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *settings);
 /* Generates the next version and saves the key. */

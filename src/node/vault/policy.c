@@ -34,9 +34,9 @@ static struct span text_of(struct vault_work *w, const char *name)
 
 static json_t *rules_of(struct vault_work *w, const char *what, const char *name, struct span text)
 {
-    json_t *rules =
-        text.data ? vault_parse_cached(w, vault_state(w->node)->policies, text, policy_parse_acl)
-                  : NULL;
+    json_t *rules = text.data ? vault_parse_to_json_with_cache(w, vault_state(w->node)->policies,
+                                                               text, policy_parse_acl)
+                              : NULL;
     /* Fail the request if the stored policy cannot be parsed, which can happen if it was written
      * through another API. Skipping the policy could skip a "deny" rule. */
     if (text.data && !rules)
@@ -173,7 +173,8 @@ static bool write_policy(struct vault_work *w, const char *key, const char *prob
 
 static void keep_deleted_policy(struct vault_work *w, const char *name, struct span text)
 {
-    json_t *rules = vault_parse_cached(w, vault_state(w->node)->policies, text, policy_parse_acl);
+    json_t *rules =
+        vault_parse_to_json_with_cache(w, vault_state(w->node)->policies, text, policy_parse_acl);
     if (policy_has_deny(rules))
         vault_warn(w,
                    VAULT_TEXT(w,

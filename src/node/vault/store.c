@@ -46,8 +46,8 @@ json_t *vault_parse_json(struct vault_work *w, struct span text)
     return vault_autorelease(w, read_json(text, why));
 }
 
-json_t *vault_parse_cached(struct vault_work *w, json_t *cache, struct span text,
-                           json_t *(*read)(struct span text, char *why))
+json_t *vault_parse_to_json_with_cache(struct vault_work *w, json_t *cache, struct span text,
+                                       json_t *(*read)(struct span text, char *why))
 {
     struct vault_state *s = vault_state(w->node);
     char why[POLICY_WHY_MAX];
@@ -70,7 +70,8 @@ json_t *vault_read_record(struct vault_work *w, const char *key)
         vault_cluster_version_supports_api(w) ? vault_store_get(w, key) : NULL;
     if (!v)
         return NULL;
-    json_t *record = vault_parse_cached(w, vault_state(w->node)->records, kv_value(v), read_json);
+    json_t *record =
+        vault_parse_to_json_with_cache(w, vault_state(w->node)->records, kv_value(v), read_json);
     if (json_is_object(record))
         return record;
     vault_fail(w, 500, VAULT_TEXT(w, "the key %s does not hold a JSON object", key));

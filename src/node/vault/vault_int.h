@@ -205,8 +205,8 @@ json_t *vault_read_record(struct vault_work *w, const char *key);
 json_t *vault_copy_json(struct vault_work *w,
                         json_t *record); /* an empty object if record is NULL */
 json_t *vault_parse_json(struct vault_work *w, struct span text); /* NULL if text is not JSON */
-json_t *vault_parse_cached(struct vault_work *w, json_t *cache, struct span text,
-                           json_t *(*read)(struct span text, char *why));
+json_t *vault_parse_to_json_with_cache(struct vault_work *w, json_t *cache, struct span text,
+                                       json_t *(*read)(struct span text, char *why));
 struct span vault_encode_json(struct vault_work *w, json_t *value);
 /* vault_txn_require_unchanged makes the transaction conditional on the key being unchanged.
  * vault_put, vault_save_record and vault_remove add that condition too. */
@@ -286,7 +286,8 @@ bool vault_rate_limit_login(struct vault_work *w, const struct bearer_token *t);
 bool vault_is_root(struct vault_work *w, const struct bearer_token *t);
 json_t *vault_get_token_policies(struct vault_work *w, const struct bearer_token *t);
 /* The roles that the token has lost because its user has. Their policies still restrict it. */
-json_t *vault_get_token_former_roles(struct vault_work *w, const struct bearer_token *t);
+json_t *vault_list_roles_removed_from_token_user(struct vault_work *w,
+                                                 const struct bearer_token *t);
 /* True if the token's roles allow reading key, and also writing it if writes is set. A key with a
  * trailing slash stands for all keys under it. */
 bool vault_roles_allow(struct vault_work *w, const struct bearer_token *t, const char *key,
@@ -304,15 +305,16 @@ struct vault_creator {
 /* Replaces *t by the token that created it. Returns false if t has no parent token. */
 bool vault_load_parent_token(struct vault_work *w, struct bearer_token *t);
 /* Returns the token of the login that t descends from. If t or one of its ancestors is an orphan,
- * the result has only the fields that vault_encode_login_as_token_creator stores. */
+ * the result has only the fields that vault_encode_originating_login_of_token stores. */
 struct bearer_token vault_find_login_token(struct vault_work *w, const struct bearer_token *t);
 /* Encodes the login that t descends from as the first entry of a token's `creators`. It is the only
  * entry with a display name and a role, which name the owner in rate limits and the audit log.
  * Returns an empty span if t has a user, because that user is the owner. */
-struct span vault_encode_login_as_token_creator(struct vault_work *w, const struct bearer_token *t);
+struct span vault_encode_originating_login_of_token(struct vault_work *w,
+                                                    const struct bearer_token *t);
 /* Lists the creators whose "deny" rules also bind t. The list is valid during this pass. */
-const struct vault_creator *vault_list_token_creators(struct vault_work *w,
-                                                      const struct bearer_token *t);
+const struct vault_creator *vault_list_token_creators_for_deny_rules(struct vault_work *w,
+                                                                     const struct bearer_token *t);
 /* Detaches t from its parent. The "deny" rules of its creators keep binding it. */
 bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t);
 

@@ -113,7 +113,8 @@ static void until_all(bool (*holds)(struct node *n), const char *what)
 
 static bool is_led(struct node *n)
 {
-    return replica_leader_id(n) && registry_allows_provisional_writes(n) && registry_catalog(n);
+    return replica_leader_id(n) && registry_supports_writes_without_quorum(n) &&
+           registry_catalog(n);
 }
 
 static bool is_settled(struct node *n)
@@ -122,7 +123,7 @@ static bool is_settled(struct node *n)
     for (int m = 0; m < MEMBERS; m++)
         level = level && (!member(m)->up ||
                           member(m)->node->machine.applied_index == n->machine.applied_index);
-    return level && is_led(n) && registry_has_no_provisional_writes(n);
+    return level && is_led(n) && registry_no_quorum_write_queue_is_empty(n);
 }
 
 void heal(void)
@@ -278,7 +279,7 @@ int port_in(int m, int instance, const char *service)
 
 size_t pending_at(int m)
 {
-    return provisional_get_stats(member(m)->node->state.registry->partition->entries)->entries;
+    return no_quorum_writes_get_stats(member(m)->node->state.registry->partition->entries)->entries;
 }
 
 uint64_t index_at(int m)

@@ -225,8 +225,8 @@ static void old_origin_after_expulsion(void)
         .region = { .kind = REGION_DO_RECORD, .group = 1, .origin = old, .bytes = r->bytes }
     };
     HOLDS(site_request(A, send).outcome == REGION_ENDED);
-    HOLDS(region_count_lost_records(site_state(A), 1,
-                                    region_applied_version_vector(site_state(C), 1)) == 1);
+    HOLDS(region_count_log_records_that_will_never_apply(
+              site_state(A), 1, region_applied_version_vector(site_state(C), 1)) == 1);
     settle();
     HOLDS(regions_local_region_removal_reason(site_table(C)) == REGION_END_REMOVED &&
           try_put(C, "r/k") == ERR_REGION_ABSENT);

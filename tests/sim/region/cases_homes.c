@@ -539,7 +539,7 @@ static void revokes_during_split(void)
     run(3000);
     site_restart(A);
     HOLDS(!region_count_tombstones(site_state(A)));
-    HOLDS(!region_sync_gossip_would_undo_deletes(world.sites[A].sync, gossip_to_a()));
+    HOLDS(!region_new_table_would_resurrect_deleted_data(world.sites[A].sync, gossip_to_a()));
     HOLDS(!site_command(A, (struct region_command){
                                .kind = REGION_DO_GOSSIP, .flag = true, .bytes = gossip_to_a() }));
     HOLDS(!change(A, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
@@ -561,7 +561,7 @@ static void split_outlasts_tombstones(void)
     store(A, CONFIG, SPAN("later"));
     run(3000);
     site_restart(A);
-    HOLDS(region_sync_gossip_would_undo_deletes(world.sites[A].sync, gossip_to_a()));
+    HOLDS(region_new_table_would_resurrect_deleted_data(world.sites[A].sync, gossip_to_a()));
     site_kill(A);
 }
 
@@ -575,8 +575,8 @@ static void through_third_region(int revoker)
     site_empty_outbox(A);
     site_empty_outbox(C);
     world.links[C][B].slow = false;
-    UNTIL(region_vector_dominates(region_applied_version_vector(site_state(B), 1),
-                                  region_applied_version_vector(site_state(A), 1)));
+    UNTIL(version_vector_dominates(region_applied_version_vector(site_state(B), 1),
+                                   region_applied_version_vector(site_state(A), 1)));
     HOLDS(region_sync_status(world.sites[B].sync).comparisons > 0);
     settle();
     check_outcome(revoker);

@@ -83,8 +83,8 @@ static void reconnect(enum arrival arrival)
         site_empty_outbox(A);
         site_empty_outbox(C);
         world.links[C][B].slow = false;
-        UNTIL(region_vector_dominates(region_applied_version_vector(site_state(B), 1),
-                                      region_applied_version_vector(site_state(A), 1)));
+        UNTIL(version_vector_dominates(region_applied_version_vector(site_state(B), 1),
+                                       region_applied_version_vector(site_state(A), 1)));
     } else if (arrival == AFTER_EXPULSION) {
         HOLDS(!remove_region(B, A, true));
         run(1000);

@@ -22,7 +22,7 @@ static void choose(int i, struct subscription *s, struct region_offer *offers, u
     int writer = region_find_index_by_writer_id(t, s->origin);
     for (int j = 0; j < SITES; j++)
         offers[j].has =
-            region_vector_get(region_applied_version_vector(site_state(j), s->group), s->origin);
+            version_vector_get(region_applied_version_vector(site_state(j), s->group), s->origin);
     struct region_relay_candidates c = { .hubs = world.hubs,
                                          .self = site_name(i),
                                          .writer = writer < 0 ? SPAN_NONE : t->regions[writer].name,

@@ -185,7 +185,7 @@ static void check_values(int i)
         settled[group] = site_in(i, group) && !region_is_catching_up(site_state(i), group);
     for (const struct write *w = world.writes; w < world.writes + world.n_writes; w++) {
         if (w->number >
-            region_vector_get(region_applied_version_vector(site_state(i), w->group), w->origin))
+            version_vector_get(region_applied_version_vector(site_state(i), w->group), w->origin))
             continue;
         for (int j = 0; j < w->n; j++)
             if (!best[w->keys[j]] || write_greater(w, best[w->keys[j]]))
@@ -263,19 +263,19 @@ void oracle_disk_lost(int i, const struct write_set *left)
 
 static bool pair_at_rest(int i, int j, uint32_t group)
 {
-    const struct region_vector *applied = region_applied_version_vector(site_state(i), group);
+    const struct version_vector *applied = region_applied_version_vector(site_state(i), group);
     struct region_sync_status status = region_sync_status(world.sites[i].sync);
     struct region_home_move due;
     return !region_is_catching_up(site_state(i), group) &&
            !region_count_tombstones(site_state(i)) &&
-           !regions_find_home_move_to_propose(site_table(i), &due) &&
+           !regions_find_next_step_of_home_region_move(site_table(i), &due) &&
            (world.settings.repair_ms || !status.repairing) &&
            regions_current_table(site_table(i))->epoch ==
                regions_current_table(site_table(j))->epoch &&
            !region_sync_get_peer_status(world.sites[i].sync, site_name(j)).forked &&
-           region_vector_dominates(region_get_fully_replicated_positions(site_state(i), group),
-                                   applied) &&
-           region_vector_dominates(applied, region_applied_version_vector(site_state(j), group));
+           version_vector_dominates(region_get_fully_replicated_positions(site_state(i), group),
+                                    applied) &&
+           version_vector_dominates(applied, region_applied_version_vector(site_state(j), group));
 }
 
 static bool all_pairs(bool (*holds)(int i, int j, uint32_t group))
@@ -348,15 +348,15 @@ static void trace_site(int i)
           regions_get_reason_for_new_writer_id(t), regions_proposed_table(t) != NULL,
           regions_get_missing_acks_for_proposed_table(t), region_count_tombstones(site_state(i)));
     for (uint32_t group = 1; group <= GROUPS; group++) {
-        const struct region_vector *v = region_applied_version_vector(site_state(i), group);
+        const struct version_vector *v = region_applied_version_vector(site_state(i), group);
         for (size_t j = 0; j < v->n; j++)
-            trace(
-                "     %u/%04x:%d chain %04x, comparing %d, joining %d", group,
-                (unsigned)v->items[j].origin & 0xffff, (int)v->items[j].number,
-                (unsigned)region_get_applied_chain_hash(site_state(i), group, v->items[j].origin) &
-                    0xffff,
-                region_is_catching_up(site_state(i), group),
-                regions_local_region_is_joining_group(t, group));
+            trace("     %u/%04x:%d chain %04x, comparing %d, joining %d", group,
+                  (unsigned)v->items[j].origin & 0xffff, (int)v->items[j].number,
+                  (unsigned)region_get_checksum_of_applied_log(site_state(i), group,
+                                                               v->items[j].origin) &
+                      0xffff,
+                  region_is_catching_up(site_state(i), group),
+                  regions_local_region_is_joining_group(t, group));
     }
 }
 
@@ -379,8 +379,8 @@ static bool deleted_nothing_shared(const struct write *deletion, const struct wr
 {
     for (int i = 0; i < world.n_sites; i++)
         if (site_in(i, deletion->group) &&
-            region_vector_get(region_applied_version_vector(site_state(i), deletion->group),
-                              deletion->origin) >= deletion->number)
+            version_vector_get(region_applied_version_vector(site_state(i), deletion->group),
+                               deletion->origin) >= deletion->number)
             return false;
     bool live = false;
     for (const struct write *w = world.writes; w < deletion; w++)

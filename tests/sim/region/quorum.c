@@ -111,7 +111,7 @@ static void end(struct client *c, enum global_quorum_step outcome)
 {
     trace("%c: quorum request %d on %s: outcome %d, wrote w%d, saw w%d, floor w%d", 'a' + c->site,
           (int)(c - world.clients), c->text, outcome, c->write, c->saw, c->floor);
-    region_global_quorum_close(c->quorum);
+    region_global_quorum_request_close(c->quorum);
     c->quorum = NULL;
     c->outcome = outcome;
     MUST(outcome != REGION_QUORUM_UNREACHABLE || c->write < 0, "P10");
@@ -165,9 +165,9 @@ struct client *quorum_request(int i, const char *text, struct client how)
                                        : (struct kv_op){ .type = KV_OP_PUT, .put.key = key };
     struct global_quorum_requirement need =
         region_global_quorum_catch_up_needed_for_op(site_state(i), &op);
-    c->quorum = region_global_quorum_open(world.sites[i].sync, &voters, 1,
-                                          c->whole ? (struct global_quorum_requirement){ 0 } : need,
-                                          c->reads ? NULL : c->id, world.now_ms);
+    c->quorum = region_global_quorum_request_open(
+        world.sites[i].sync, &voters, 1, c->whole ? (struct global_quorum_requirement){ 0 } : need,
+        c->reads ? NULL : c->id, world.now_ms);
     trace("%c: quorum request %d begins", 'a' + i, world.n_clients - 1);
     step(c);
     return c;

@@ -118,7 +118,7 @@ static void standing(int i, int type, struct operations *out)
     for (const struct write *w = world.writes; w < world.writes + world.n_writes; w++)
         if (w->type == type &&
             w->number <=
-                region_vector_get(region_applied_version_vector(site_state(i), 1), w->origin))
+                version_vector_get(region_applied_version_vector(site_state(i), 1), w->origin))
             all.items[all.n++] = w;
     for (int j = 0; j < all.n; j++) {
         bool stands = !all.items[j]->deletes[0];

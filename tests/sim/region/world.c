@@ -138,7 +138,7 @@ static bool knows(int i, int other)
 static void speak(int from, int to)
 {
     struct link *l = &world.links[from][to];
-    uint64_t version = regions_get_change_count(site_table(from));
+    uint64_t version = regions_get_gossip_sequence_number(site_table(from));
     bool news = version != l->version || !l->greeted;
     struct buf b;
     if (!regions_local_writer_id(site_table(from)) || !(knows(from, to) || knows(to, from)))
@@ -174,7 +174,7 @@ static void deliver(int from, int to, struct message m)
                            .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_on_heartbeat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
-        region_sync_set_time_of_peer_state(s->sync, site_name(from), m.sent_ms);
+        region_sync_set_peer_heartbeat_freshness(s->sync, site_name(from), m.sent_ms);
         world.links[from][to].greeted = true;
         world.links[from][to].heard_ms = world.now_ms;
     } else if (m.kind == POLL) {
@@ -192,7 +192,7 @@ static void deliver(int from, int to, struct message m)
 
 static uint64_t last_applied(const void *state, uint32_t group, uint64_t origin)
 {
-    return region_vector_get(region_applied_version_vector(state, group), origin);
+    return version_vector_get(region_applied_version_vector(state, group), origin);
 }
 
 /* Asks region_may_propose_remote_record as a leader does, both with and without other records
@@ -219,7 +219,7 @@ static enum region_admission admit(int to, const struct region_applied_record *w
 static void stream(int from, int to, uint32_t group, struct region_record_id has)
 {
     uint64_t next =
-        region_vector_get(region_applied_version_vector(site_state(to), group), has.origin) + 1;
+        version_vector_get(region_applied_version_vector(site_state(to), group), has.origin) + 1;
     uint64_t end = next + (world.jitter ? (uint64_t)pick(4) : 1000);
     struct subscription *via = world.hubs ? hubs_subscription(to, group, has.origin) : NULL;
     if (via && via->source != from)
@@ -227,9 +227,10 @@ static void stream(int from, int to, uint32_t group, struct region_record_id has
     for (uint64_t number = next; number <= has.number && number < end; number++) {
         const struct stored *s = site_stored(from, group, has.origin, number, true);
         struct region_record r;
-        if (number == next && (!s || s->record.chain != region_get_applied_chain_hash(
+        if (number == next && (!s || s->record.chain != region_get_checksum_of_applied_log(
                                                             site_state(to), group, has.origin))) {
-            region_sync_mark_peer_records_unavailable(world.sites[to].sync, site_name(from), group);
+            region_sync_mark_peer_unable_to_stream_log(world.sites[to].sync, site_name(from),
+                                                       group);
             if (via) {
                 region_relay_reset_and_back_off(&via->relay, world.now_ms);
                 via->source = -1;
@@ -261,8 +262,8 @@ static void link_tick(int from, int to)
     if (l->slow || !l->greeted || !world.links[to][from].greeted)
         return;
     for (uint32_t group = 1; group <= site_groups(from); group++) {
-        const struct region_vector *has = region_applied_version_vector(site_state(from), group);
-        if (region_vector_dominates(region_applied_version_vector(site_state(to), group), has) ||
+        const struct version_vector *has = region_applied_version_vector(site_state(from), group);
+        if (version_vector_dominates(region_applied_version_vector(site_state(to), group), has) ||
             !region_sync_may_send_records_to(world.sites[from].sync, site_name(to), group) ||
             !region_sync_may_accept_records_from(world.sites[to].sync, site_name(from), group))
             continue;

@@ -99,7 +99,7 @@ struct session_token {
     struct span region;
     uint64_t revision, epoch;
     uint32_t group;
-    struct region_vector seen;
+    struct version_vector seen;
 };
 
 struct session_tokens {

@@ -1,6 +1,7 @@
 /* REST API for batches, the imports and rollbacks that need several transactions: progress and
  * resume. */
 #include "api/rest/rest_int.h"
+#include "api/rest/change/change.h"
 #include "api/rest/change/transaction.h"
 
 static enum err parse_query_param(void *context, struct span name, struct span value)

@@ -30,7 +30,8 @@ void config_item_load_author_and_change_log(const struct kv *kv, struct config_i
     if (item->mark.staged)
         return;
     item->why = change_log_get_message(kv, item->version);
-    item->has_birth = kv_get_creation_info(kv, item->version, &item->created_ms, &item->created_by);
+    item->has_birth =
+        kv_get_creation_time_and_author(kv, item->version, &item->created_ms, &item->created_by);
 }
 
 void config_item_load(const struct kv *kv, const struct rollout_view *view,

@@ -161,7 +161,7 @@ static struct instance_summary summarize(const struct catalog_instance *i,
                                       .weight = catalog_instance_weight(i),
                                       .port = i->port,
                                       .status = catalog_instance_status(i),
-                                      .provisional = catalog_instance_is_provisional(i) };
+                                      .provisional = catalog_instance_has_uncommitted_writes(i) };
 }
 
 static void write_instance(struct jsonw *w, struct instance_summary i,
@@ -258,7 +258,7 @@ static struct span explanation(struct response_writer *t, const struct catalog_i
         buf_text(&b, ": ");
         buf_span(&b, reason);
     }
-    if (catalog_instance_is_provisional(i))
+    if (catalog_instance_has_uncommitted_writes(i))
         buf_text(&b, " (provisional: not committed yet, so other members may differ)");
     return arena_take(t->arena, &b);
 }
