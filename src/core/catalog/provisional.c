@@ -12,14 +12,14 @@ static int compare(const void *key, const struct tree_node *node)
 
 static const struct tree_type groups = { .compare = compare };
 
-bool no_quorum_writes_op_is_last_writer_wins(enum catalog_op op)
+bool provisional_writes_op_is_last_writer_wins(enum catalog_op op)
 {
     return op == CATALOG_REGISTER || op == CATALOG_DEREGISTER || op == CATALOG_MAINTAIN;
 }
 
-struct span no_quorum_writes_build_store_key_for_op(enum catalog_op op,
-                                                    const struct catalog_key_parts *key_parts,
-                                                    struct arena *arena)
+struct span provisional_writes_build_store_key_for_op(enum catalog_op op,
+                                                      const struct catalog_key_parts *key_parts,
+                                                      struct arena *arena)
 {
     const char *prefix = op == CATALOG_MAINTAIN       ? CATALOG_MAINTENANCES
                          : op == CATALOG_CHECK_UPDATE ? CATALOG_HEALTH
@@ -28,7 +28,7 @@ struct span no_quorum_writes_build_store_key_for_op(enum catalog_op op,
                              key_parts->id, arena);
 }
 
-int64_t no_quorum_writes_get_committed_key_revision(const struct provisional *p, struct span key)
+int64_t provisional_writes_get_committed_key_revision(const struct provisional *p, struct span key)
 {
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
     return v ? v->mod_revision : 0;
@@ -42,7 +42,8 @@ static struct span name_of(struct provisional *p, const struct catalog_key_parts
 }
 
 struct provisional_instance_writes *
-no_quorum_writes_find_for_instance(struct provisional *p, const struct catalog_key_parts *key_parts)
+provisional_writes_find_for_instance(struct provisional *p,
+                                     const struct catalog_key_parts *key_parts)
 {
     if (!p->groups.root)
         return NULL;
@@ -62,14 +63,14 @@ static struct provisional_instance_writes *open_group(struct provisional *p,
     return g;
 }
 
-void no_quorum_writes_refresh_catalog_instance(struct provisional *p,
-                                               struct provisional_instance_writes *writes)
+void provisional_writes_refresh_catalog_instance(struct provisional *p,
+                                                 struct provisional_instance_writes *writes)
 {
     struct span name = span_of(writes->name, writes->size);
     if (writes->entries.n) {
         writes->stale = !p->now.kv;
         if (p->now.kv)
-            no_quorum_writes_replay_onto_catalog(p, writes, false);
+            provisional_writes_replay_onto_catalog(p, writes, false);
         return;
     }
     CHECK(p->stats.groups > 0);
@@ -82,8 +83,8 @@ void no_quorum_writes_refresh_catalog_instance(struct provisional *p,
 
 /* ---- entries ---- */
 
-void no_quorum_writes_remove_write(struct provisional *p,
-                                   struct provisional_instance_writes *writes, size_t index)
+void provisional_writes_remove_write(struct provisional *p,
+                                     struct provisional_instance_writes *writes, size_t index)
 {
     CHECK(index < writes->entries.n);
     struct provisional_entry *e = writes->entries.items[index];
@@ -168,7 +169,7 @@ static void supersede(struct provisional *p, struct provisional_instance_writes 
             needless = keeps_registration = false;
         if (old->verdict ? needless || e->op == CATALOG_REGISTER
                          : needless && may_replace(p, old, e))
-            no_quorum_writes_remove_write(p, g, at);
+            provisional_writes_remove_write(p, g, at);
     }
 }
 
@@ -194,19 +195,19 @@ static bool is_known(struct provisional *p, struct provisional_instance_writes *
             continue;
         if (!e->estimated || head->estimated)
             return true;
-        no_quorum_writes_remove_write(p, g, i);
+        provisional_writes_remove_write(p, g, i);
         break;
     }
     return false;
 }
 
-enum err no_quorum_writes_add_encoded_write(struct provisional *p, struct provisional_entry head,
-                                            struct span body)
+enum err provisional_writes_add_encoded_write(struct provisional *p, struct provisional_entry head,
+                                              struct span body)
 {
     struct provisional_write b;
-    if (!no_quorum_write_decode(body, &p->scratch, &b))
+    if (!provisional_write_decode(body, &p->scratch, &b))
         return ERR_CORRUPT;
-    struct provisional_instance_writes *g = no_quorum_writes_find_for_instance(p, &b.place);
+    struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, &b.place);
     if (is_full(p, g, head.verdict))
         return ERR_JOURNAL_FULL;
     if (g && is_known(p, g, &head))
@@ -236,7 +237,7 @@ enum err no_quorum_writes_add_encoded_write(struct provisional *p, struct provis
     g->entries.items[at] = e;
     for (size_t younger = 0; younger < g->entries.n; younger++)
         supersede(p, g, g->entries.n - 1 - younger);
-    no_quorum_writes_refresh_catalog_instance(p, g);
+    provisional_writes_refresh_catalog_instance(p, g);
     return ERR_OK;
 }
 
@@ -245,17 +246,17 @@ static enum err add(struct provisional *p, struct provisional_entry head,
 {
     struct buf body;
     buf_open(&body, p->alloc);
-    no_quorum_write_encode(b, &body);
+    provisional_write_encode(b, &body);
     head.id = prng_next(&p->prng);
-    head.seen = no_quorum_writes_get_committed_key_revision(
-        p, no_quorum_writes_build_store_key_for_op(b->write.op, &b->place, &p->scratch));
-    enum err e = no_quorum_writes_add_encoded_write(p, head, buf_all(&body));
+    head.seen = provisional_writes_get_committed_key_revision(
+        p, provisional_writes_build_store_key_for_op(b->write.op, &b->place, &p->scratch));
+    enum err e = provisional_writes_add_encoded_write(p, head, buf_all(&body));
     buf_close(&body);
     return e == ERR_CORRUPT ? ERR_BAD_REQUEST : e;
 }
 
-enum err no_quorum_writes_add_write(struct provisional *p, const struct catalog_write *w,
-                                    const struct provisional_origin *o)
+enum err provisional_writes_add_write(struct provisional *p, const struct catalog_write *w,
+                                      const struct provisional_origin *o)
 {
     struct provisional_write b = { .write = *w,
                                    .place = catalog_key_parts_for_write(p->catalog, w, &p->scratch),
@@ -274,10 +275,10 @@ enum err no_quorum_writes_add_write(struct provisional *p, const struct catalog_
                &b);
 }
 
-bool no_quorum_writes_exist_for_instance(struct provisional *p, const struct catalog_write *w)
+bool provisional_writes_exist_for_instance(struct provisional *p, const struct catalog_write *w)
 {
     struct catalog_key_parts at = catalog_key_parts_for_write(p->catalog, w, &p->scratch);
-    return no_quorum_writes_find_for_instance(p, &at) != NULL;
+    return provisional_writes_find_for_instance(p, &at) != NULL;
 }
 
 /* ---- heartbeats and local probe results (verdicts) ---- */
@@ -289,11 +290,11 @@ static struct catalog_key_parts place_of(const struct catalog_instance *i)
                                        catalog_instance_id(i) };
 }
 
-void no_quorum_writes_record_instance_heartbeat(struct provisional *p,
-                                                const struct catalog_instance *i)
+void provisional_writes_record_instance_heartbeat(struct provisional *p,
+                                                  const struct catalog_instance *i)
 {
     struct catalog_key_parts at = place_of(i);
-    struct provisional_instance_writes *g = no_quorum_writes_find_for_instance(p, &at);
+    struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, &at);
     if (!g)
         return;
     g->alive_ms = p->now.clock_ms;
@@ -301,8 +302,8 @@ void no_quorum_writes_record_instance_heartbeat(struct provisional *p,
      * heartbeat has arrived, drop the results of those probes. */
     for (size_t k = g->entries.n; k-- > 0;)
         if (g->entries.items[k]->verdict &&
-            no_quorum_write_decode_pending_entry(p, g->entries.items[k]).write.on)
-            no_quorum_writes_remove_write(p, g, k);
+            provisional_write_decode_pending_entry(p, g->entries.items[k]).write.on)
+            provisional_writes_remove_write(p, g, k);
 }
 
 static bool is_last_healthy(const struct catalog_instance *i)
@@ -324,8 +325,8 @@ static const struct provisional_entry *find_verdict(const struct provisional_ins
     return NULL;
 }
 
-void no_quorum_writes_record_probe_result(struct provisional *p, const struct catalog_instance *i,
-                                          const struct catalog_probe_report *report, bool trusted)
+void provisional_writes_record_probe_result(struct provisional *p, const struct catalog_instance *i,
+                                            const struct catalog_probe_report *report, bool trusted)
 {
     struct catalog_record r;
     size_t at;
@@ -337,7 +338,7 @@ void no_quorum_writes_record_probe_result(struct provisional *p, const struct ca
                                               .status = report->status,
                                               .text = report->output,
                                               .on = report->look } };
-    struct provisional_instance_writes *g = no_quorum_writes_find_for_instance(p, &b.place);
+    struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, &b.place);
     const struct provisional_entry *old = find_verdict(g, slot_of(&b.write), &at);
     struct provisional_entry head = { .verdict = true, .accepted_ms = p->now.clock_ms };
     /* report->look means that the instance's port was probed only because its heartbeat is overdue.
@@ -345,7 +346,7 @@ void no_quorum_writes_record_probe_result(struct provisional *p, const struct ca
     bool open_port = report->look && report->status != CATALOG_CRITICAL;
     if (open_port || report->status == c->status) {
         if (old && (open_port || old->failures))
-            no_quorum_writes_remove_write(p, g, at);
+            provisional_writes_remove_write(p, g, at);
         return;
     }
     if (report->status == CATALOG_CRITICAL) {
@@ -360,7 +361,7 @@ void no_quorum_writes_record_probe_result(struct provisional *p, const struct ca
 
 /* ---- all groups ---- */
 
-void no_quorum_writes_show_in_catalog(struct provisional *p, bool has_leader)
+void provisional_writes_show_in_catalog(struct provisional *p, bool has_leader)
 {
     VEC(struct provisional_instance_writes *) stale = { 0 };
     struct tree_path path;
@@ -369,14 +370,14 @@ void no_quorum_writes_show_in_catalog(struct provisional *p, bool has_leader)
          (g = (struct provisional_instance_writes *)tree_path_next(&path));) {
         for (size_t k = g->entries.n; has_leader && k-- > 0;)
             if (g->entries.items[k]->verdict)
-                no_quorum_writes_remove_write(p, g, k);
+                provisional_writes_remove_write(p, g, k);
         if (!has_leader)
             g->waiting_ms = PROVISIONAL_NEVER;
         if (g->stale)
             VEC_PUSH(&stale, p->alloc, g);
     }
     for (size_t i = 0; i < stale.n; i++) {
-        no_quorum_writes_refresh_catalog_instance(p, stale.items[i]);
+        provisional_writes_refresh_catalog_instance(p, stale.items[i]);
         arena_reset(&p->scratch);
     }
     VEC_CLOSE(&stale, p->alloc);
@@ -389,7 +390,7 @@ static void drop_shadows(struct tree_node *node, void *context)
     g->stale = true;
 }
 
-void no_quorum_writes_prepare_for_catalog_rebuild(struct provisional *p)
+void provisional_writes_prepare_for_catalog_rebuild(struct provisional *p)
 {
     tree_walk(&p->groups, drop_shadows, p->catalog);
     map_close(&p->arrivals);
@@ -399,7 +400,7 @@ void no_quorum_writes_prepare_for_catalog_rebuild(struct provisional *p)
 
 /* ---- open and close ---- */
 
-struct provisional *no_quorum_writes_open(struct catalog *c, uint64_t random)
+struct provisional *provisional_writes_open(struct catalog *c, uint64_t random)
 {
     struct provisional *p = mem_zero(c->alloc, sizeof(*p));
     p->catalog = c;
@@ -412,15 +413,15 @@ struct provisional *no_quorum_writes_open(struct catalog *c, uint64_t random)
     return p;
 }
 
-void no_quorum_writes_close(struct provisional *p)
+void provisional_writes_close(struct provisional *p)
 {
     p->now.kv = NULL;
     while (p->groups.root) {
         struct provisional_instance_writes *g =
             (struct provisional_instance_writes *)p->groups.root;
         while (g->entries.n)
-            no_quorum_writes_remove_write(p, g, g->entries.n - 1);
-        no_quorum_writes_refresh_catalog_instance(p, g);
+            provisional_writes_remove_write(p, g, g->entries.n - 1);
+        provisional_writes_refresh_catalog_instance(p, g);
     }
     map_close(&p->arrivals);
     buf_close(&p->round);
@@ -428,18 +429,18 @@ void no_quorum_writes_close(struct provisional *p)
     mem_free(p->alloc, p, sizeof(*p));
 }
 
-void no_quorum_writes_set_store_and_clocks(struct provisional *p, struct provisional_context now)
+void provisional_writes_set_store_and_clocks(struct provisional *p, struct provisional_context now)
 {
     p->now = now;
     arena_reset(&p->scratch);
 }
 
-void no_quorum_writes_set_local_member_index(struct provisional *p, uint8_t position)
+void provisional_writes_set_local_member_index(struct provisional *p, uint8_t position)
 {
     p->catalog->overlay.place = position;
 }
 
-const struct provisional_stats *no_quorum_writes_get_stats(const struct provisional *p)
+const struct provisional_stats *provisional_writes_get_stats(const struct provisional *p)
 {
     return &p->stats;
 }

@@ -28,12 +28,12 @@ struct provisional_context {
 };
 
 /* The returned object must be closed before the catalog. */
-struct provisional *no_quorum_writes_open(struct catalog *c, uint64_t random_seed);
-void no_quorum_writes_close(struct provisional *p);
+struct provisional *provisional_writes_open(struct catalog *c, uint64_t random_seed);
+void provisional_writes_close(struct provisional *p);
 /* Sets the store and the clocks. Call it before any other function. */
-void no_quorum_writes_set_store_and_clocks(struct provisional *p, struct provisional_context now);
+void provisional_writes_set_store_and_clocks(struct provisional *p, struct provisional_context now);
 /* Sets this member's 1-based position in the member list. */
-void no_quorum_writes_set_local_member_index(struct provisional *p, uint8_t position);
+void provisional_writes_set_local_member_index(struct provisional *p, uint8_t position);
 
 struct provisional_stats {
     /* Count and size of the client writes; local probe results are not included. */
@@ -43,7 +43,7 @@ struct provisional_stats {
     /* Number of times that an instance's pending writes have been merged into the store. */
     uint64_t merges;
 };
-const struct provisional_stats *no_quorum_writes_get_stats(const struct provisional *p);
+const struct provisional_stats *provisional_writes_get_stats(const struct provisional *p);
 
 /* ---- accepting writes ---- */
 
@@ -63,19 +63,20 @@ struct provisional_origin {
     struct span credential; /* identifies the author's credential; empty if there is none */
 };
 /* Adds a client write. Returns ERR_JOURNAL_FULL if a limit is reached. */
-enum err no_quorum_writes_add_write(struct provisional *p, const struct catalog_write *w,
-                                    const struct provisional_origin *o) MUST_CHECK;
+enum err provisional_writes_add_write(struct provisional *p, const struct catalog_write *w,
+                                      const struct provisional_origin *o) MUST_CHECK;
 /* True if the instance that this write refers to already has provisional writes pending. */
-bool no_quorum_writes_exist_for_instance(struct provisional *p, const struct catalog_write *w);
+bool provisional_writes_exist_for_instance(struct provisional *p, const struct catalog_write *w);
 /* Records a heartbeat or a passed check for the instance. Does not update the index. */
-void no_quorum_writes_record_instance_heartbeat(struct provisional *p,
-                                                const struct catalog_instance *i);
+void provisional_writes_record_instance_heartbeat(struct provisional *p,
+                                                  const struct catalog_instance *i);
 /* Records the result of a probe that ran while this member had no leader. Such a result, called a
  * verdict, is visible only on this member and is never stored, copied or merged. A failure changes
  * the check's status only if the previous probe failed too and `trusted` is set. The caller clears
  * `trusted` if this member's own network is the likely cause. */
-void no_quorum_writes_record_probe_result(struct provisional *p, const struct catalog_instance *i,
-                                          const struct catalog_probe_report *report, bool trusted);
+void provisional_writes_record_probe_result(struct provisional *p, const struct catalog_instance *i,
+                                            const struct catalog_probe_report *report,
+                                            bool trusted);
 
 /* ---- tracking the committed state ---- */
 
@@ -84,63 +85,64 @@ void no_quorum_writes_record_probe_result(struct provisional *p, const struct ca
  *
  * For each committed write that this member received from a client, appends the time since then to
  * `write_ages_out`. The caller sends these times to the other members. */
-void no_quorum_writes_on_kv_changes_committed(struct provisional *p,
-                                              const struct kv_change *changes, size_t n,
-                                              bool just_committed, struct buf *write_ages_out);
-void no_quorum_writes_prepare_for_catalog_rebuild(
+void provisional_writes_on_kv_changes_committed(struct provisional *p,
+                                                const struct kv_change *changes, size_t n,
+                                                bool just_committed, struct buf *write_ages_out);
+void provisional_writes_prepare_for_catalog_rebuild(
     struct provisional *p); /* call after catalog_begin_rebuild */
 /* Updates the catalog to show the writes that were accepted without a quorum and are not committed
  * yet. If `has_leader` is set, drops the health check results that this member has recorded only
  * locally. */
-void no_quorum_writes_show_in_catalog(struct provisional *p, bool has_leader);
+void provisional_writes_show_in_catalog(struct provisional *p, bool has_leader);
 
 /* ---- encoding of entries, for the journal and for other members ---- */
 
 /* Encodes the entries whose sequence number exceeds `after_sequence`, up to about max_bytes.
  * Returns the value of `after_sequence` for the next call. */
-uint64_t no_quorum_writes_encode_pending(const struct provisional *p, uint64_t after_sequence,
-                                         size_t max_bytes, struct buf *out);
+uint64_t provisional_writes_encode_pending(const struct provisional *p, uint64_t after_sequence,
+                                           size_t max_bytes, struct buf *out);
 /* Decodes a list of writes that were accepted without a quorum, and adds those that this member
  * lacks. Each write stores its age, to which `since_ms`, the time since the list was encoded, is
  * added. Set `estimated` if `since_ms` was measured with a wall clock. On ERR_CORRUPT or
  * ERR_JOURNAL_FULL, the writes before the error are kept. */
-enum err no_quorum_writes_load_entries(struct provisional *p, struct span in, int64_t since_ms,
-                                       bool estimated) MUST_CHECK;
+enum err provisional_writes_load_entries(struct provisional *p, struct span in, int64_t since_ms,
+                                         bool estimated) MUST_CHECK;
 
 /* ---- ages of committed versions: how long ago the client write behind each was accepted ---- */
 
 /* Records when a client's registry write was accepted, so that it can be ordered against writes
  * accepted without a quorum. Call it once the write has committed or turned out to change nothing.
  * If `write_ages_out` is not NULL, appends a report of the write's age for the other members. */
-void no_quorum_writes_record_write_accept_time(struct provisional *p, enum catalog_op op,
+void provisional_writes_record_write_accept_time(struct provisional *p, enum catalog_op op,
+                                                 const struct catalog_key_parts *key_parts,
+                                                 int64_t accepted_ms, struct buf *write_ages_out);
+/* Records the time at which a client's update of a TTL check was accepted. */
+void provisional_writes_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
                                                const struct catalog_key_parts *key_parts,
                                                int64_t accepted_ms, struct buf *write_ages_out);
-/* Records the time at which a client's update of a TTL check was accepted. */
-void no_quorum_writes_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
-                                             const struct catalog_key_parts *key_parts,
-                                             int64_t accepted_ms, struct buf *write_ages_out);
 /* Records the time at which a client's write defined or replaced checks or maintenance. w->record
  * may be NULL. */
-void no_quorum_writes_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
-                                             const struct catalog_key_parts *key_parts,
-                                             int64_t accepted_ms);
+void provisional_writes_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
+                                               const struct catalog_key_parts *key_parts,
+                                               int64_t accepted_ms);
 /* Makes the next merge into the store cover only the pending writes that exist now. Call it before
  * requesting the Raft read index for that merge. The merge checks each write's permissions again,
  * and this order ensures that the check sees every revocation that was acknowledged before the
  * write was accepted. */
-void no_quorum_writes_set_cutoff_for_next_merge(struct provisional *p);
+void provisional_writes_set_cutoff_for_next_merge(struct provisional *p);
 /* Starts committing the next batch of registry writes that were accepted without a quorum.
  * Resolving their conflicts with committed writes requires knowing which came later. So this
  * appends a request to `peer_request`, which asks the other members how long ago they accepted each
  * possibly conflicting write. */
-void no_quorum_writes_begin_merge_into_store(struct provisional *p, struct buf *peer_request);
-void no_quorum_writes_encode_write_ages_for_peer(const struct provisional *p, struct span request,
-                                                 struct buf *out);
-/* Processes another member's response to the request from no_quorum_writes_begin_merge_into_store,
- * which says how long ago each conflicting write was accepted. `response_age_ms` is the time that
- * has passed since that member computed the response. */
-void no_quorum_writes_record_write_ages_from_peer(struct provisional *p, struct span response,
-                                                  int64_t response_age_ms);
+void provisional_writes_begin_merge_into_store(struct provisional *p, struct buf *peer_request);
+void provisional_writes_encode_write_ages_for_peer(const struct provisional *p, struct span request,
+                                                   struct buf *out);
+/* Processes another member's response to the request from
+ * provisional_writes_begin_merge_into_store, which says how long ago each conflicting write was
+ * accepted. `response_age_ms` is the time that has passed since that member computed the
+ * response. */
+void provisional_writes_record_write_ages_from_peer(struct provisional *p, struct span response,
+                                                    int64_t response_age_ms);
 
 /* ---- merging ---- */
 
@@ -167,10 +169,10 @@ struct provisional_authorizer {
 };
 /* Builds the transaction that merges the next instance's pending writes in the current batch.
  * Returns false if the batch is finished. */
-bool no_quorum_writes_build_next_merge_txn(struct provisional *p,
-                                           const struct provisional_authorizer *authorizer,
-                                           struct arena *arena, struct provisional_merge *out);
+bool provisional_writes_build_next_merge_txn(struct provisional *p,
+                                             const struct provisional_authorizer *authorizer,
+                                             struct arena *arena, struct provisional_merge *out);
 /* Forgets an instance's writes that were accepted without a quorum, up to `up_to_sequence`. Call it
  * once the transaction that commits them was applied, or turned out to be empty. */
-void no_quorum_writes_remove_merged(struct provisional *p, struct span instance_key,
-                                    uint64_t up_to_sequence);
+void provisional_writes_remove_merged(struct provisional *p, struct span instance_key,
+                                      uint64_t up_to_sequence);

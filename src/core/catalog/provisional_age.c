@@ -37,9 +37,9 @@ static void note_arrival(struct provisional *p, uint64_t id, struct provisional_
         map_set(&p->arrivals, id, (void *)((uintptr_t)(a.at_ms + BIAS) << 1 | a.exact));
 }
 
-struct provisional_write_time no_quorum_writes_get_write_accept_time(const struct provisional *p,
-                                                                     struct span key,
-                                                                     int64_t revision)
+struct provisional_write_time provisional_writes_get_write_accept_time(const struct provisional *p,
+                                                                       struct span key,
+                                                                       int64_t revision)
 {
     return get_arrival(p, version_id(key, revision));
 }
@@ -58,9 +58,9 @@ static uint64_t event_id(const struct catalog_key_parts *at, struct span id, int
     return catalog_stable_hash(id, host + at->agent.len);
 }
 
-bool no_quorum_health_status_is_superseded(const struct provisional *p,
-                                           const struct provisional_entry *e,
-                                           const struct provisional_write *b)
+bool provisional_health_status_is_superseded(const struct provisional *p,
+                                             const struct provisional_entry *e,
+                                             const struct provisional_write *b)
 {
     int64_t newest_ms = e->accepted_ms;
     bool differs = false;
@@ -74,9 +74,9 @@ bool no_quorum_health_status_is_superseded(const struct provisional *p,
     return differs;
 }
 
-void no_quorum_writes_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
-                                             const struct catalog_key_parts *key_parts,
-                                             int64_t accepted_ms)
+void provisional_writes_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
+                                               const struct catalog_key_parts *key_parts,
+                                               int64_t accepted_ms)
 {
     struct provisional_write_time a = { accepted_ms, true };
     if (w->op == CATALOG_CHECK_ADD)
@@ -113,9 +113,9 @@ static size_t list_overrides(const struct provisional_write *b, bool registered,
     return n;
 }
 
-bool no_quorum_health_check_edit_is_obsolete(const struct provisional *p,
-                                             const struct provisional_entry *e,
-                                             const struct provisional_write *b, bool registered)
+bool provisional_health_check_edit_is_obsolete(const struct provisional *p,
+                                               const struct provisional_entry *e,
+                                               const struct provisional_write *b, bool registered)
 {
     uint64_t ids[2];
     for (size_t i = list_overrides(b, registered, ids); i-- > 0;)
@@ -157,22 +157,22 @@ static void write_age(const struct provisional *p, uint64_t id, struct buf *out)
     buf_u8(out, a.exact);
 }
 
-void no_quorum_writes_record_write_accept_time(struct provisional *p, enum catalog_op op,
-                                               const struct catalog_key_parts *key_parts,
-                                               int64_t accepted_ms, struct buf *write_ages_out)
+void provisional_writes_record_write_accept_time(struct provisional *p, enum catalog_op op,
+                                                 const struct catalog_key_parts *key_parts,
+                                                 int64_t accepted_ms, struct buf *write_ages_out)
 {
-    if (!no_quorum_writes_op_is_last_writer_wins(op))
+    if (!provisional_writes_op_is_last_writer_wins(op))
         return;
-    struct span key = no_quorum_writes_build_store_key_for_op(op, key_parts, &p->scratch);
-    uint64_t id = version_id(key, no_quorum_writes_get_committed_key_revision(p, key));
+    struct span key = provisional_writes_build_store_key_for_op(op, key_parts, &p->scratch);
+    uint64_t id = version_id(key, provisional_writes_get_committed_key_revision(p, key));
     note_arrival(p, id, (struct provisional_write_time){ accepted_ms, true });
     if (write_ages_out)
         write_age(p, id, write_ages_out);
 }
 
-void no_quorum_writes_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
-                                             const struct catalog_key_parts *key_parts,
-                                             int64_t accepted_ms, struct buf *write_ages_out)
+void provisional_writes_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
+                                               const struct catalog_key_parts *key_parts,
+                                               int64_t accepted_ms, struct buf *write_ages_out)
 {
     uint64_t id = event_id(key_parts, w->check_id, (int)w->status);
     note_arrival(p, id, (struct provisional_write_time){ accepted_ms, true });
@@ -183,11 +183,11 @@ void no_quorum_writes_record_ttl_update_time(struct provisional *p, const struct
 static void request_age(struct provisional *p, enum catalog_op op,
                         const struct catalog_key_parts *at, struct buf *out)
 {
-    struct span key = no_quorum_writes_build_store_key_for_op(op, at, &p->scratch);
-    buf_u64(out, version_id(key, no_quorum_writes_get_committed_key_revision(p, key)));
+    struct span key = provisional_writes_build_store_key_for_op(op, at, &p->scratch);
+    buf_u64(out, version_id(key, provisional_writes_get_committed_key_revision(p, key)));
 }
 
-void no_quorum_writes_begin_merge_into_store(struct provisional *p, struct buf *peer_request)
+void provisional_writes_begin_merge_into_store(struct provisional *p, struct buf *peer_request)
 {
     struct tree_path path;
     buf_reset(&p->round);
@@ -195,12 +195,12 @@ void no_quorum_writes_begin_merge_into_store(struct provisional *p, struct buf *
     tree_path_open(&p->groups, &path);
     for (struct provisional_instance_writes *g;
          (g = (struct provisional_instance_writes *)tree_path_next(&path));) {
-        if (!no_quorum_writes_are_ready_to_merge(p, g))
+        if (!provisional_writes_are_ready_to_merge(p, g))
             continue;
         buf_sized(&p->round, span_of(g->name, g->size));
         for (size_t i = 0; i < g->entries.n; i++) {
             struct provisional_write b =
-                no_quorum_write_decode_pending_entry(p, g->entries.items[i]);
+                provisional_write_decode_pending_entry(p, g->entries.items[i]);
             request_age(p, CATALOG_REGISTER, &b.place, peer_request);
             request_age(p, CATALOG_MAINTAIN, &b.place, peer_request);
             for (int s = 0; b.write.op == CATALOG_CHECK_UPDATE && s <= CATALOG_CRITICAL; s++)
@@ -211,7 +211,7 @@ void no_quorum_writes_begin_merge_into_store(struct provisional *p, struct buf *
             struct span gone = catalog_find_newest_tombstone_key(p->catalog, &b.place);
             if (i == 0 && gone.len)
                 buf_u64(peer_request,
-                        version_id(gone, no_quorum_writes_get_committed_key_revision(p, gone)));
+                        version_id(gone, provisional_writes_get_committed_key_revision(p, gone)));
         }
         arena_reset(&p->scratch);
         if (peer_request->len >= PROVISIONAL_ROUND_MAX * sizeof(uint64_t) * 2)
@@ -219,15 +219,15 @@ void no_quorum_writes_begin_merge_into_store(struct provisional *p, struct buf *
     }
 }
 
-void no_quorum_writes_encode_write_ages_for_peer(const struct provisional *p, struct span question,
-                                                 struct buf *out)
+void provisional_writes_encode_write_ages_for_peer(const struct provisional *p,
+                                                   struct span question, struct buf *out)
 {
     for (uint64_t id; span_u64(&question, &id);)
         write_age(p, id, out);
 }
 
-void no_quorum_writes_record_write_ages_from_peer(struct provisional *p, struct span answer,
-                                                  int64_t response_age_ms)
+void provisional_writes_record_write_ages_from_peer(struct provisional *p, struct span answer,
+                                                    int64_t response_age_ms)
 {
     struct decoder t = { .rest = answer };
     while (t.rest.len) {
@@ -242,9 +242,9 @@ void no_quorum_writes_record_write_ages_from_peer(struct provisional *p, struct 
 
 /* ---- committed changes ---- */
 
-bool no_quorum_writes_only_health_checks_changed(struct provisional *p,
-                                                 const struct kv_version *before,
-                                                 const struct kv_version *v)
+bool provisional_writes_only_health_checks_changed(struct provisional *p,
+                                                   const struct kv_version *before,
+                                                   const struct kv_version *v)
 {
     if (!before || span_starts(kv_value(v), SPAN(CATALOG_LATE)))
         return false;
@@ -275,9 +275,9 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
     size_t done = SIZE_MAX;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
-        struct provisional_write b = no_quorum_write_decode_pending_entry(p, e);
-        if (!no_quorum_writes_op_is_last_writer_wins(e->op) ||
-            !span_equal(no_quorum_writes_build_store_key_for_op(e->op, &b.place, &p->scratch),
+        struct provisional_write b = provisional_write_decode_pending_entry(p, e);
+        if (!provisional_writes_op_is_last_writer_wins(e->op) ||
+            !span_equal(provisional_writes_build_store_key_for_op(e->op, &b.place, &p->scratch),
                         kv_key(v)))
             continue;
         if (done != SIZE_MAX)
@@ -288,7 +288,7 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
     if (done == SIZE_MAX)
         return;
     *a = (struct provisional_write_time){ g->entries.items[done]->accepted_ms, true };
-    no_quorum_writes_remove_write(p, g, done);
+    provisional_writes_remove_write(p, g, done);
     p->stats.merges++;
 }
 
@@ -302,9 +302,9 @@ static void rebase_check_updates(struct provisional *p, struct provisional_insta
                                  const struct kv_version *v, const struct catalog_key_parts *at)
 {
     struct span health =
-        no_quorum_writes_build_store_key_for_op(CATALOG_CHECK_UPDATE, at, &p->scratch);
+        provisional_writes_build_store_key_for_op(CATALOG_CHECK_UPDATE, at, &p->scratch);
     bool own = false;
-    if (v->tombstone || no_quorum_writes_get_committed_key_revision(p, health) != v->mod_revision)
+    if (v->tombstone || provisional_writes_get_committed_key_revision(p, health) != v->mod_revision)
         return;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
@@ -323,7 +323,7 @@ static void on_new_version(struct provisional *p, struct provisional_instance_wr
     struct provisional_write_time a = { fresh ? p->now.clock_ms - late_ms : PROVISIONAL_NEVER,
                                         false };
     bool edits_checks =
-        is_record && no_quorum_writes_only_health_checks_changed(p, c->replaced, c->now);
+        is_record && provisional_writes_only_health_checks_changed(p, c->replaced, c->now);
     if (edits_checks)
         a = get_arrival(p, old);
     map_remove(&p->arrivals, old);
@@ -338,16 +338,16 @@ static void on_new_version(struct provisional *p, struct provisional_instance_wr
         write_age(p, version_id(key, c->now->mod_revision), ages);
 }
 
-void no_quorum_writes_on_kv_changes_committed(struct provisional *p,
-                                              const struct kv_change *changes, size_t n, bool fresh,
-                                              struct buf *write_ages_out)
+void provisional_writes_on_kv_changes_committed(struct provisional *p,
+                                                const struct kv_change *changes, size_t n,
+                                                bool fresh, struct buf *write_ages_out)
 {
     for (size_t i = 0; i < n; i++) {
         struct catalog_key_parts at;
         enum catalog_key_kind kind = catalog_classify_key(kv_key(changes[i].now), &at);
         if (kind == CATALOG_KEY_KINDS)
             continue;
-        struct provisional_instance_writes *g = no_quorum_writes_find_for_instance(p, &at);
+        struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, &at);
         if (g && p->now.kv)
             rebase_check_updates(p, g, changes[i].now, &at);
         if (kind != CATALOG_KEY_HEALTH)
@@ -355,11 +355,11 @@ void no_quorum_writes_on_kv_changes_committed(struct provisional *p,
         if (kind == CATALOG_KEY_RECORD && p->now.kv)
             forget_events(p, changes[i].replaced, &at);
         if (kind == CATALOG_KEY_RECORD && changes[i].now->tombstone)
-            map_remove(&p->arrivals, version_id(no_quorum_writes_build_store_key_for_op(
+            map_remove(&p->arrivals, version_id(provisional_writes_build_store_key_for_op(
                                                     CATALOG_MAINTAIN, &at, &p->scratch),
                                                 0));
         if (g)
-            no_quorum_writes_refresh_catalog_instance(p, g);
+            provisional_writes_refresh_catalog_instance(p, g);
         arena_reset(&p->scratch);
     }
 }

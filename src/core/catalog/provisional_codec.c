@@ -26,7 +26,7 @@ static void write_record(const struct catalog_write *w, struct buf *out)
     buf_close(&json);
 }
 
-void no_quorum_write_encode(const struct provisional_write *b, struct buf *out)
+void provisional_write_encode(const struct provisional_write *b, struct buf *out)
 {
     const struct catalog_write *w = &b->write;
     bool of_check = w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_CHECK_UPDATE;
@@ -69,7 +69,7 @@ static bool is_valid_key(const struct catalog_key_parts *at, struct arena *arena
            span_equal(back.id, at->id);
 }
 
-bool no_quorum_write_decode(struct span in, struct arena *arena, struct provisional_write *out)
+bool provisional_write_decode(struct span in, struct arena *arena, struct provisional_write *out)
 {
     struct decoder t = { .rest = in, .arena = arena };
     struct catalog_write *w = &out->write;
@@ -93,16 +93,16 @@ bool no_quorum_write_decode(struct span in, struct arena *arena, struct provisio
            is_valid_key(&out->place, arena);
 }
 
-struct provisional_write no_quorum_write_decode_pending_entry(struct provisional *p,
-                                                              const struct provisional_entry *e)
+struct provisional_write provisional_write_decode_pending_entry(struct provisional *p,
+                                                                const struct provisional_entry *e)
 {
     struct provisional_write b;
-    CHECK(no_quorum_write_decode(span_of(e->body, e->size), &p->scratch, &b));
+    CHECK(provisional_write_decode(span_of(e->body, e->size), &p->scratch, &b));
     return b;
 }
 
-uint64_t no_quorum_writes_encode_pending(const struct provisional *p, uint64_t after_sequence,
-                                         size_t max_bytes, struct buf *out)
+uint64_t provisional_writes_encode_pending(const struct provisional *p, uint64_t after_sequence,
+                                           size_t max_bytes, struct buf *out)
 {
     const struct provisional_entry *e = NULL;
     for (const struct provisional_entry *x = p->last; x && x->number > after_sequence;
@@ -119,8 +119,8 @@ uint64_t no_quorum_writes_encode_pending(const struct provisional *p, uint64_t a
     return e ? e->number - 1 : p->stats.newest;
 }
 
-enum err no_quorum_writes_load_entries(struct provisional *p, struct span in, int64_t since_ms,
-                                       bool estimated)
+enum err provisional_writes_load_entries(struct provisional *p, struct span in, int64_t since_ms,
+                                         bool estimated)
 {
     struct decoder t = { .rest = in };
     enum err e = ERR_OK;
@@ -134,7 +134,7 @@ enum err no_quorum_writes_load_entries(struct provisional *p, struct span in, in
         if (t.bad || age > CATALOG_AGE_MS_MAX)
             return ERR_CORRUPT;
         head.accepted_ms = p->now.clock_ms - since_ms - (int64_t)age;
-        e = no_quorum_writes_add_encoded_write(p, head, body);
+        e = provisional_writes_add_encoded_write(p, head, body);
         arena_reset(&p->scratch);
     }
     return e;

@@ -28,20 +28,20 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     buf_open(&saved, &heap);
     struct kv *kv = kv_open(&heap);
     struct catalog *c = catalog_open(&heap);
-    struct provisional *p = no_quorum_writes_open(c, 1);
-    no_quorum_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1000, 1000 });
-    enum err e = no_quorum_writes_load_entries(p, span_of(data, size), 0, false);
+    struct provisional *p = provisional_writes_open(c, 1);
+    provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1000, 1000 });
+    enum err e = provisional_writes_load_entries(p, span_of(data, size), 0, false);
     CHECK(e == ERR_OK || e == ERR_CORRUPT || e == ERR_JOURNAL_FULL);
-    no_quorum_writes_encode_pending(p, 0, SIZE_MAX, &saved);
-    CHECK(no_quorum_writes_load_entries(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
-    no_quorum_writes_record_write_ages_from_peer(p, span_of(data, size), 0);
-    no_quorum_writes_encode_write_ages_for_peer(p, span_of(data, size), &saved);
+    provisional_writes_encode_pending(p, 0, SIZE_MAX, &saved);
+    CHECK(provisional_writes_load_entries(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
+    provisional_writes_record_write_ages_from_peer(p, span_of(data, size), 0);
+    provisional_writes_encode_write_ages_for_peer(p, span_of(data, size), &saved);
     buf_reset(&saved);
-    no_quorum_writes_set_cutoff_for_next_merge(p);
-    no_quorum_writes_begin_merge_into_store(p, &saved);
-    while (no_quorum_writes_build_next_merge_txn(p, &authorizer, &arena, &m))
-        no_quorum_writes_remove_merged(p, m.group, m.newest);
-    no_quorum_writes_close(p);
+    provisional_writes_set_cutoff_for_next_merge(p);
+    provisional_writes_begin_merge_into_store(p, &saved);
+    while (provisional_writes_build_next_merge_txn(p, &authorizer, &arena, &m))
+        provisional_writes_remove_merged(p, m.group, m.newest);
+    provisional_writes_close(p);
     catalog_close(c);
     kv_close(kv);
     buf_close(&saved);

@@ -4,19 +4,19 @@
 
 enum { HISTORY_MAX = 32 }; /* maximum number of versions searched in a record's history */
 
-int64_t no_quorum_write_accepted_at_unix_ms(const struct provisional *p,
-                                            const struct provisional_entry *e)
+int64_t provisional_write_accepted_at_unix_ms(const struct provisional *p,
+                                              const struct provisional_entry *e)
 {
     return p->now.wall_ms - (p->now.clock_ms - e->accepted_ms);
 }
 
-bool no_quorum_writes_is_stored_version_newer(const struct provisional *p,
-                                              const struct kv_version *v,
-                                              const struct provisional_entry *e)
+bool provisional_writes_is_stored_version_newer(const struct provisional *p,
+                                                const struct kv_version *v,
+                                                const struct provisional_entry *e)
 {
     struct span rest;
     return kv_updated_ms(v) - catalog_parse_commit_delay_ms(kv_value(v), &rest) >
-           no_quorum_write_accepted_at_unix_ms(p, e);
+           provisional_write_accepted_at_unix_ms(p, e);
 }
 
 /* Returns the key's version before v, or NULL if there is none or it is compacted. */
@@ -26,20 +26,20 @@ static const struct kv_version *previous_version(const struct provisional *p,
     return kv_get(p->now.kv, kv_key(v), v->mod_revision - 1);
 }
 
-const struct kv_version *no_quorum_writes_find_last_registration_version(struct provisional *p,
-                                                                         const struct kv_version *v)
+const struct kv_version *
+provisional_writes_find_last_registration_version(struct provisional *p, const struct kv_version *v)
 {
     for (int n = 0; n < HISTORY_MAX; n++) {
         const struct kv_version *before = previous_version(p, v);
-        if (!no_quorum_writes_only_health_checks_changed(p, before, v))
+        if (!provisional_writes_only_health_checks_changed(p, before, v))
             break;
         v = before;
     }
     return v;
 }
 
-bool no_quorum_writes_history_has_health_check_edit(const struct provisional_history *h,
-                                                    struct span check_id)
+bool provisional_writes_history_has_health_check_edit(const struct provisional_history *h,
+                                                      struct span check_id)
 {
     for (const struct provisional_edit *x = h->edits; x; x = x->next)
         if (span_equal(x->check, check_id))
@@ -75,7 +75,7 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
 {
     for (size_t k = 0; k < a->n_checks; k++) {
         const struct catalog_check *c = &a->checks[k], *other = catalog_record_find_check(b, c->id);
-        if (no_quorum_writes_history_has_health_check_edit(h, c->id) ||
+        if (provisional_writes_history_has_health_check_edit(h, c->id) ||
             (other && is_same_definition(p, *c, *other)))
             continue;
         struct provisional_edit *edit = ARENA_NEW(&p->scratch, struct provisional_edit);
@@ -87,12 +87,12 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
 static const struct kv_version *committed(struct provisional *p, enum catalog_op op,
                                           const struct catalog_key_parts *at)
 {
-    return kv_get(p->now.kv, no_quorum_writes_build_store_key_for_op(op, at, &p->scratch), 0);
+    return kv_get(p->now.kv, provisional_writes_build_store_key_for_op(op, at, &p->scratch), 0);
 }
 
 struct catalog_key_parts
-no_quorum_write_key_parts_with_committed_service(struct provisional *p,
-                                                 struct catalog_key_parts key_parts)
+provisional_write_key_parts_with_committed_service(struct provisional *p,
+                                                   struct catalog_key_parts key_parts)
 {
     const struct catalog_agent *a =
         catalog_find_agent_in_escaped_ns(p->catalog, key_parts.ns, key_parts.agent);
@@ -121,10 +121,11 @@ static bool is_deregistration(const struct provisional_entry *e, const struct ca
 }
 
 struct provisional_history
-no_quorum_writes_read_instance_history(struct provisional *p, const struct provisional_entry *e,
-                                       const struct catalog_key_parts *key_parts)
+provisional_writes_read_instance_history(struct provisional *p, const struct provisional_entry *e,
+                                         const struct catalog_key_parts *key_parts)
 {
-    struct catalog_key_parts now = no_quorum_write_key_parts_with_committed_service(p, *key_parts);
+    struct catalog_key_parts now =
+        provisional_write_key_parts_with_committed_service(p, *key_parts);
     const struct kv_version *v = committed(p, CATALOG_REGISTER, &now), *before;
     const struct kv_version *own = committed(p, CATALOG_REGISTER, key_parts);
     const struct kv_version *health = committed(p, CATALOG_CHECK_UPDATE, &now);
@@ -148,9 +149,10 @@ no_quorum_writes_read_instance_history(struct provisional *p, const struct provi
          * after the uncommitted write `e`. If `e` is a registration, stop at the first version that
          * changed more than health checks. `e` has already won its conflict with that version, so
          * the version counts as older whatever its timestamp says. */
-        if (e->op == CATALOG_REGISTER && !no_quorum_writes_only_health_checks_changed(p, before, v))
+        if (e->op == CATALOG_REGISTER &&
+            !provisional_writes_only_health_checks_changed(p, before, v))
             break;
-        if (!no_quorum_writes_is_stored_version_newer(p, v, e))
+        if (!provisional_writes_is_stored_version_newer(p, v, e))
             continue;
         struct catalog_record old = read_or_empty(p, before), next = read_or_empty(p, v);
         if (catalog_is_tombstone(kv_value(v)) && is_deregistration(e, key_parts, &old))

@@ -94,33 +94,33 @@ struct provisional {
 
 /* provisional.c */
 struct provisional_instance_writes *
-no_quorum_writes_find_for_instance(struct provisional *p,
-                                   const struct catalog_key_parts *key_parts);
+provisional_writes_find_for_instance(struct provisional *p,
+                                     const struct catalog_key_parts *key_parts);
 /* Adds an entry with the fields of `head` and a copy of the encoded write `body`. */
-enum err no_quorum_writes_add_encoded_write(struct provisional *p, struct provisional_entry head,
-                                            struct span body) MUST_CHECK;
-void no_quorum_writes_remove_write(struct provisional *p,
-                                   struct provisional_instance_writes *writes, size_t index);
+enum err provisional_writes_add_encoded_write(struct provisional *p, struct provisional_entry head,
+                                              struct span body) MUST_CHECK;
+void provisional_writes_remove_write(struct provisional *p,
+                                     struct provisional_instance_writes *writes, size_t index);
 /* Updates the catalog to show one instance's writes that were accepted without a quorum. Frees
  * `writes` if it is empty. */
-void no_quorum_writes_refresh_catalog_instance(struct provisional *p,
-                                               struct provisional_instance_writes *writes);
+void provisional_writes_refresh_catalog_instance(struct provisional *p,
+                                                 struct provisional_instance_writes *writes);
 /* Returns the store key that an operation writes, and on which it may conflict with a committed
  * write. */
-struct span no_quorum_writes_build_store_key_for_op(enum catalog_op op,
-                                                    const struct catalog_key_parts *key_parts,
-                                                    struct arena *arena);
+struct span provisional_writes_build_store_key_for_op(enum catalog_op op,
+                                                      const struct catalog_key_parts *key_parts,
+                                                      struct arena *arena);
 /* Returns the key's committed revision, or 0 if the key is absent. */
-int64_t no_quorum_writes_get_committed_key_revision(const struct provisional *p, struct span key);
+int64_t provisional_writes_get_committed_key_revision(const struct provisional *p, struct span key);
 /* True for operations whose conflicts are resolved by last-writer-wins. The other operations are
  * partial edits, which are applied on top of the instance's current record. */
-bool no_quorum_writes_op_is_last_writer_wins(enum catalog_op op);
+bool provisional_writes_op_is_last_writer_wins(enum catalog_op op);
 
 /* provisional_codec.c */
-void no_quorum_write_encode(const struct provisional_write *b, struct buf *out);
-bool no_quorum_write_decode(struct span in, struct arena *arena, struct provisional_write *out);
-struct provisional_write no_quorum_write_decode_pending_entry(struct provisional *p,
-                                                              const struct provisional_entry *e);
+void provisional_write_encode(const struct provisional_write *b, struct buf *out);
+bool provisional_write_decode(struct span in, struct arena *arena, struct provisional_write *out);
+struct provisional_write provisional_write_decode_pending_entry(struct provisional *p,
+                                                                const struct provisional_entry *e);
 
 /* provisional_age.c */
 struct provisional_write_time {
@@ -129,24 +129,24 @@ struct provisional_write_time {
     int64_t at_ms;
     bool exact;    /* true if the time comes from the member that accepted the write */
 };
-struct provisional_write_time no_quorum_writes_get_write_accept_time(const struct provisional *p,
-                                                                     struct span key,
-                                                                     int64_t revision);
+struct provisional_write_time provisional_writes_get_write_accept_time(const struct provisional *p,
+                                                                       struct span key,
+                                                                       int64_t revision);
 /* True if a client has updated the check since the pending update `e` was accepted, and the newest
  * such update reported a different status than `e`. */
-bool no_quorum_health_status_is_superseded(const struct provisional *p,
-                                           const struct provisional_entry *e,
-                                           const struct provisional_write *b);
+bool provisional_health_status_is_superseded(const struct provisional *p,
+                                             const struct provisional_entry *e,
+                                             const struct provisional_write *b);
 /* True if the pending write `e` is obsolete, because a later write has defined or replaced the same
  * check or maintenance setting. */
-bool no_quorum_health_check_edit_is_obsolete(const struct provisional *p,
-                                             const struct provisional_entry *e,
-                                             const struct provisional_write *b, bool registered);
+bool provisional_health_check_edit_is_obsolete(const struct provisional *p,
+                                               const struct provisional_entry *e,
+                                               const struct provisional_write *b, bool registered);
 /* True if version `v` of an instance's record differs from the previous version, `before`, only in
  * its health checks. `before` may be NULL. */
-bool no_quorum_writes_only_health_checks_changed(struct provisional *p,
-                                                 const struct kv_version *before,
-                                                 const struct kv_version *v);
+bool provisional_writes_only_health_checks_changed(struct provisional *p,
+                                                   const struct kv_version *before,
+                                                   const struct kv_version *v);
 
 /* provisional_history.c */
 struct provisional_edit {
@@ -165,36 +165,37 @@ struct provisional_history {
     bool health_changed;
 };
 struct provisional_history
-no_quorum_writes_read_instance_history(struct provisional *p, const struct provisional_entry *e,
-                                       const struct catalog_key_parts *key_parts);
+provisional_writes_read_instance_history(struct provisional *p, const struct provisional_entry *e,
+                                         const struct catalog_key_parts *key_parts);
 /* Returns `key_parts` with its service name replaced by the one that the instance has in the
  * committed store. The names differ if the same instance ID was registered again under another
  * service. */
 struct catalog_key_parts
-no_quorum_write_key_parts_with_committed_service(struct provisional *p,
-                                                 struct catalog_key_parts key_parts);
-bool no_quorum_writes_history_has_health_check_edit(const struct provisional_history *h,
-                                                    struct span check_id);
+provisional_write_key_parts_with_committed_service(struct provisional *p,
+                                                   struct catalog_key_parts key_parts);
+bool provisional_writes_history_has_health_check_edit(const struct provisional_history *h,
+                                                      struct span check_id);
 /* Goes back from version `v` of an instance's record, past the versions that only edited health
  * checks. Returns the first version that changed anything else, which can be `v` itself. */
 const struct kv_version *
-no_quorum_writes_find_last_registration_version(struct provisional *p, const struct kv_version *v);
-int64_t no_quorum_write_accepted_at_unix_ms(const struct provisional *p,
-                                            const struct provisional_entry *e);
+provisional_writes_find_last_registration_version(struct provisional *p,
+                                                  const struct kv_version *v);
+int64_t provisional_write_accepted_at_unix_ms(const struct provisional *p,
+                                              const struct provisional_entry *e);
 /* True if the committed version `v` has a later timestamp than the pending write `e`. This compares
  * the wall clocks of two members. So use it only if it is unknown how long ago the write of `v` was
  * accepted. */
-bool no_quorum_writes_is_stored_version_newer(const struct provisional *p,
-                                              const struct kv_version *v,
-                                              const struct provisional_entry *e);
+bool provisional_writes_is_stored_version_newer(const struct provisional *p,
+                                                const struct kv_version *v,
+                                                const struct provisional_entry *e);
 
 /* Applies one instance's uncommitted writes on top of the committed catalog, in memory. If
  * `only_winning_writes` is set, skips those that lose a conflict with a committed write. */
-void no_quorum_writes_replay_onto_catalog(struct provisional *p,
-                                          struct provisional_instance_writes *writes,
-                                          bool only_winning_writes);
+void provisional_writes_replay_onto_catalog(struct provisional *p,
+                                            struct provisional_instance_writes *writes,
+                                            bool only_winning_writes);
 /* True if the instance's writes that were accepted without a quorum can be committed or dropped
  * now. False while they wait for a heartbeat or a passing check to show that the instance is still
  * alive. */
-bool no_quorum_writes_are_ready_to_merge(const struct provisional *p,
-                                         const struct provisional_instance_writes *writes);
+bool provisional_writes_are_ready_to_merge(const struct provisional *p,
+                                           const struct provisional_instance_writes *writes);

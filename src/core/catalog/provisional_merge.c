@@ -17,8 +17,8 @@ static bool was_written_later(const struct provisional *p, struct span key,
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
     if (!v)
         return false;
-    int64_t at_ms = no_quorum_writes_get_write_accept_time(p, key, v->mod_revision).at_ms;
-    return at_ms == PROVISIONAL_NEVER ? no_quorum_writes_is_stored_version_newer(p, v, e)
+    int64_t at_ms = provisional_writes_get_write_accept_time(p, key, v->mod_revision).at_ms;
+    return at_ms == PROVISIONAL_NEVER ? provisional_writes_is_stored_version_newer(p, v, e)
                                       : at_ms > e->accepted_ms;
 }
 
@@ -31,8 +31,8 @@ static bool has_only_later_check_edits(struct provisional *p, struct span key,
     if (e->op != CATALOG_REGISTER)
         return false;
     const struct kv_version *v =
-        no_quorum_writes_find_last_registration_version(p, kv_get(p->now.kv, key, 0));
-    return v->mod_revision <= e->seen || !no_quorum_writes_is_stored_version_newer(p, v, e);
+        provisional_writes_find_last_registration_version(p, kv_get(p->now.kv, key, 0));
+    return v->mod_revision <= e->seen || !provisional_writes_is_stored_version_newer(p, v, e);
 }
 
 /* Returns the time of the instance's last heartbeat, passed check or client write. */
@@ -73,8 +73,8 @@ static enum provisional_fate compete(struct provisional *p,
                                      const struct provisional_instance_writes *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
 {
-    int64_t revision = no_quorum_writes_get_committed_key_revision(p, key);
-    struct provisional_write_time a = no_quorum_writes_get_write_accept_time(p, key, revision);
+    int64_t revision = provisional_writes_get_committed_key_revision(p, key);
+    struct provisional_write_time a = provisional_writes_get_write_accept_time(p, key, revision);
     bool unchanged = revision == e->seen;
     bool recent = !e->estimated && p->now.clock_ms - e->accepted_ms < CATALOG_TOMBSTONE_MS;
     *sure = a.at_ms > e->accepted_ms && (a.exact || !unchanged);
@@ -120,25 +120,25 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
 {
     if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
         return false;
-    if (no_quorum_health_check_edit_is_obsolete(p, e, b, registered))
+    if (provisional_health_check_edit_is_obsolete(p, e, b, registered))
         return true;
-    struct provisional_history h = no_quorum_writes_read_instance_history(p, e, &b->place);
+    struct provisional_history h = provisional_writes_read_instance_history(p, e, &b->place);
     struct span record =
-        no_quorum_writes_build_store_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
+        provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
     if (e->op == CATALOG_MAINTAIN)
         return h.deregistered && was_written_later(p, record, e);
     struct span id = e->op == CATALOG_CHECK_ADD ? b->write.check->id : b->write.check_id;
     if (is_check_edit(e))
-        return h.deregistered || no_quorum_writes_history_has_health_check_edit(&h, id);
+        return h.deregistered || provisional_writes_history_has_health_check_edit(&h, id);
     /* Drop an uncommitted status update if its health check has since been removed or redefined.
      * Look for that in the past versions of the instance's registration. The key that stores the
      * check results would not show it, because redefining a check resets its status without writing
      * that key. */
     if ((h.deregistered && !registered) ||
-        (no_quorum_writes_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
+        (provisional_writes_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
         return true;
     const struct catalog_check *c = catalog_record_find_check(&h.record, id);
-    return h.health_changed && c && c->since_ms > no_quorum_write_accepted_at_unix_ms(p, e);
+    return h.health_changed && c && c->since_ms > provisional_write_accepted_at_unix_ms(p, e);
 }
 
 /* True if a pending check update is younger than both its check's TTL and one hour. After the TTL,
@@ -146,13 +146,13 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
 static bool is_within_ttl(struct provisional *p, const struct provisional_instance_writes *g,
                           const struct provisional_entry *e, const struct provisional_write *b)
 {
-    struct provisional_history h = no_quorum_writes_read_instance_history(p, e, &b->place);
+    struct provisional_history h = provisional_writes_read_instance_history(p, e, &b->place);
     const struct catalog_check *c = catalog_record_find_check(&h.record, b->write.check_id);
     for (size_t i = 0; g->entries.items[i] != e; i++) {
         if (g->entries.items[i]->op != CATALOG_CHECK_ADD)
             continue;
         const struct catalog_check *added =
-            no_quorum_write_decode_pending_entry(p, g->entries.items[i]).write.check;
+            provisional_write_decode_pending_entry(p, g->entries.items[i]).write.check;
         c = span_equal(added->id, b->write.check_id) ? added : c;
     }
     int64_t age_ms = p->now.clock_ms - e->accepted_ms;
@@ -169,15 +169,15 @@ static bool is_stale_update(struct provisional *p, const struct provisional_inst
 {
     if (e->op != CATALOG_CHECK_UPDATE)
         return false;
-    struct span key = no_quorum_writes_build_store_key_for_op(e->op, &b->place, &p->scratch);
-    if (e->verdict || no_quorum_health_status_is_superseded(p, e, b))
+    struct span key = provisional_writes_build_store_key_for_op(e->op, &b->place, &p->scratch);
+    if (e->verdict || provisional_health_status_is_superseded(p, e, b))
         return true;
     if (registered)
         return false;
-    if (no_quorum_writes_get_committed_key_revision(p, key) == e->seen)
+    if (provisional_writes_get_committed_key_revision(p, key) == e->seen)
         return e->estimated && !is_within_ttl(p, g, e, b);
     struct span record =
-        no_quorum_writes_build_store_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
+        provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
     return !is_within_ttl(p, g, e, b) || was_written_later(p, record, e);
 }
 
@@ -192,15 +192,15 @@ static bool decide(struct provisional *p, struct provisional_instance_writes *g,
     bool registered = false, waits = false, sure;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
-        struct provisional_write b = no_quorum_write_decode_pending_entry(p, e);
-        struct span key = no_quorum_writes_build_store_key_for_op(e->op, &b.place, &p->scratch);
+        struct provisional_write b = provisional_write_decode_pending_entry(p, e);
+        struct span key = provisional_writes_build_store_key_for_op(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
         if (merging &&
             (is_stale_update(p, g, e, &b, registered) || is_outdated(p, g, e, &b, registered))) {
             e->fate = PROVISIONAL_LOSES;
             continue;
         }
-        if (!no_quorum_writes_op_is_last_writer_wins(e->op) ||
+        if (!provisional_writes_op_is_last_writer_wins(e->op) ||
             (registered && e->op == CATALOG_DEREGISTER))
             continue;
         e->fate = compete(p, g, e, key, &sure);
@@ -213,8 +213,8 @@ static bool decide(struct provisional *p, struct provisional_instance_writes *g,
     return waits;
 }
 
-bool no_quorum_writes_are_ready_to_merge(const struct provisional *p,
-                                         const struct provisional_instance_writes *writes)
+bool provisional_writes_are_ready_to_merge(const struct provisional *p,
+                                           const struct provisional_instance_writes *writes)
 {
     if (writes->waiting_ms == PROVISIONAL_NEVER)
         return true;
@@ -238,7 +238,7 @@ static void authorize(struct provisional *p, const struct provisional_entry *e,
     if (!p->authorizer || p->refused.entry || e->verdict)
         return;
     p->refused.access = (struct provisional_access){ b->author, b->credential, key,
-                                                     no_quorum_write_accepted_at_unix_ms(p, e) };
+                                                     provisional_write_accepted_at_unix_ms(p, e) };
     p->refused.err = p->authorizer->authorize(p->authorizer->context, &p->refused.access);
     if (p->refused.err != ERR_OK)
         p->refused.entry = e;
@@ -276,7 +276,7 @@ static struct catalog_write_context scope_of(struct provisional *p,
                                            .kv = p->now.kv,
                                            .ns = at->ns,
                                            .agent = at->agent,
-                                           .now_ms = no_quorum_write_accepted_at_unix_ms(p, e),
+                                           .now_ms = provisional_write_accepted_at_unix_ms(p, e),
                                            .arena = &p->scratch };
 }
 
@@ -387,7 +387,7 @@ static void apply(struct provisional *p, struct provisional_instance_writes *g,
     if (merging && foreign && e->op != CATALOG_DEREGISTER)
         e->fate = PROVISIONAL_LOSES;
     enum err err = foreign ? ERR_INSTANCE_NOT_FOUND : build_txn(&x, e, w, &t);
-    if (merging && err == ERR_OK && no_quorum_writes_op_is_last_writer_wins(e->op) &&
+    if (merging && err == ERR_OK && provisional_writes_op_is_last_writer_wins(e->op) &&
         !keep_later_writes(p, g, e, &b->place, &t)) {
         e->fate = PROVISIONAL_LOSES;
         return;
@@ -398,16 +398,16 @@ static void apply(struct provisional *p, struct provisional_instance_writes *g,
     struct catalog_write shown = *w;
     if (!merging && w->replace &&
         was_written_later(
-            p, no_quorum_writes_build_store_key_for_op(CATALOG_MAINTAIN, &b->place, x.arena), e))
+            p, provisional_writes_build_store_key_for_op(CATALOG_MAINTAIN, &b->place, x.arena), e))
         shown.on = false;
     if (err == ERR_OK) {
         authorize_txn(p, e, b, &t);
         apply_to_overlay(p, g, &x, &shown, &t);
     }
-    if (no_quorum_writes_op_is_last_writer_wins(e->op) &&
+    if (provisional_writes_op_is_last_writer_wins(e->op) &&
         (err == ERR_OK || e->op == CATALOG_DEREGISTER))
         rewrite_winner(p, g, &x, e,
-                       no_quorum_writes_build_store_key_for_op(e->op, &b->place, x.arena));
+                       provisional_writes_build_store_key_for_op(e->op, &b->place, x.arena));
     catalog_reindex_overlay_keys(p->catalog, x.kv, g->shadows);
 }
 
@@ -419,10 +419,10 @@ static bool was_deregistered_later(struct provisional *p, const struct provision
 {
     struct span gone = catalog_find_newest_tombstone_key(p->catalog, own);
     if (!gone.len ||
-        span_equal(gone, no_quorum_writes_build_store_key_for_op(e->op, own, &p->scratch)))
+        span_equal(gone, provisional_writes_build_store_key_for_op(e->op, own, &p->scratch)))
         return false;
     const struct kv_version *v = kv_get(
-        p->now.kv, no_quorum_writes_build_store_key_for_op(e->op, committed, &p->scratch), 0);
+        p->now.kv, provisional_writes_build_store_key_for_op(e->op, committed, &p->scratch), 0);
     return (!v || catalog_is_tombstone(kv_value(v))) && was_written_later(p, gone, e);
 }
 
@@ -437,7 +437,7 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
         e->fate = PROVISIONAL_LOSES;
         return;
     }
-    struct provisional_history h = no_quorum_writes_read_instance_history(p, e, committed);
+    struct provisional_history h = provisional_writes_read_instance_history(p, e, committed);
     struct provisional_write later = { .place = b->place, .write.id = b->write.id };
     apply(p, g, e, b, true);
     if (e->fate != PROVISIONAL_WINS || b->write.anew)
@@ -456,7 +456,7 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
         later.write.status = c->status;
         later.write.text = c->output;
         step.accepted_ms =
-            e->accepted_ms + (c->since_ms - no_quorum_write_accepted_at_unix_ms(p, e));
+            e->accepted_ms + (c->since_ms - provisional_write_accepted_at_unix_ms(p, e));
         if (step.accepted_ms > e->accepted_ms && !c->held)
             apply(p, g, &step, &later, true);
     }
@@ -471,7 +471,7 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
                                       const struct catalog_key_parts *committed)
 {
     struct provisional_entry step = { .op = CATALOG_MAINTAIN, .accepted_ms = e->accepted_ms };
-    struct span key = no_quorum_writes_build_store_key_for_op(step.op, committed, &p->scratch);
+    struct span key = provisional_writes_build_store_key_for_op(step.op, committed, &p->scratch);
     if (e->fate != PROVISIONAL_WINS || !was_written_later(p, key, e))
         return;
     b.write.op = step.op;
@@ -491,7 +491,7 @@ static void end_earlier_maintenance(struct provisional *p, struct provisional_in
         !(e->op == CATALOG_REGISTER && b.write.replace && b.write.on))
         return;
     struct provisional_entry off = { .op = CATALOG_MAINTAIN, .accepted_ms = e->accepted_ms };
-    struct span key = no_quorum_writes_build_store_key_for_op(off.op, &b.place, &p->scratch);
+    struct span key = provisional_writes_build_store_key_for_op(off.op, &b.place, &p->scratch);
     if (!catalog_get_key_from_overlay_or_store(p->catalog, p->now.kv, key) ||
         was_written_later(p, key, e))
         return;
@@ -506,7 +506,7 @@ static void end_earlier_maintenance(struct provisional *p, struct provisional_in
 static void hide(struct provisional *p, struct provisional_instance_writes *g,
                  const struct provisional_entry *e)
 {
-    struct provisional_write b = no_quorum_write_decode_pending_entry(p, e);
+    struct provisional_write b = provisional_write_decode_pending_entry(p, e);
     struct catalog_write_context x = scope_of(p, e, &b.place);
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     struct txn t;
@@ -523,9 +523,9 @@ static bool is_committed_id(const struct provisional *p, const struct catalog_ke
     return i && i->record && !kv_version_is_outside_store(i->record);
 }
 
-void no_quorum_writes_replay_onto_catalog(struct provisional *p,
-                                          struct provisional_instance_writes *writes,
-                                          bool only_winning_writes)
+void provisional_writes_replay_onto_catalog(struct provisional *p,
+                                            struct provisional_instance_writes *writes,
+                                            bool only_winning_writes)
 {
     struct catalog_key_parts committed = { .id = SPAN_NONE };
     bool renamed = false;
@@ -534,13 +534,14 @@ void no_quorum_writes_replay_onto_catalog(struct provisional *p,
     bool waits = decide(p, writes, only_winning_writes) && writes->waiting_ms != PROVISIONAL_NEVER;
     for (size_t k = 0; k < writes->entries.n; k++) {
         struct provisional_entry *e = writes->entries.items[k];
-        struct provisional_write b = no_quorum_write_decode_pending_entry(p, e);
+        struct provisional_write b = provisional_write_decode_pending_entry(p, e);
         /* Look up the instance's committed service name before replaying the first pending write,
          * because a replayed registration can change the name. */
         if (k == 0)
-            committed = no_quorum_write_key_parts_with_committed_service(p, b.place);
-        authorize(p, e, &b,
-                  no_quorum_writes_build_store_key_for_op(CATALOG_REGISTER, &b.place, &p->scratch));
+            committed = provisional_write_key_parts_with_committed_service(p, b.place);
+        authorize(
+            p, e, &b,
+            provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b.place, &p->scratch));
         if (only_winning_writes && e->fate == PROVISIONAL_LOSES)
             end_earlier_maintenance(p, writes, e, b);
         if (e->fate == PROVISIONAL_LOSES || (only_winning_writes && e->fate == PROVISIONAL_WAITS))
@@ -620,7 +621,7 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
                                        .newest = p->round_newest,
                                        .txn.arena = arena };
     p->authorizer = authorizer;
-    no_quorum_writes_replay_onto_catalog(p, g, true);
+    provisional_writes_replay_onto_catalog(p, g, true);
     p->authorizer = NULL;
     if (p->refused.entry)
         return;
@@ -630,7 +631,7 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
     for (size_t i = 0; i < g->entries.n; i++)
         if (is_check_edit(g->entries.items[i]) && g->entries.items[i]->fate == PROVISIONAL_WINS)
             check_late_ms =
-                delay_ms(p, no_quorum_write_accepted_at_unix_ms(p, g->entries.items[i]));
+                delay_ms(p, provisional_write_accepted_at_unix_ms(p, g->entries.items[i]));
     for (const struct catalog_overlay_entry *s = g->shadows; s && fits; s = s->next)
         fits = write_shadow(p, s, check_late_ms, &out->txn);
     if (!fits)
@@ -638,13 +639,13 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
     for (size_t i = 0; i < g->entries.n; i++) {
         const struct provisional_entry *e = g->entries.items[i];
         if (fits && e->fate == PROVISIONAL_WINS)
-            out->author = arena_copy(arena, no_quorum_write_decode_pending_entry(p, e).author);
+            out->author = arena_copy(arena, provisional_write_decode_pending_entry(p, e).author);
         else
             out->losers += !e->verdict;
     }
 }
 
-void no_quorum_writes_set_cutoff_for_next_merge(struct provisional *p)
+void provisional_writes_set_cutoff_for_next_merge(struct provisional *p)
 {
     p->round_newest = p->stats.newest;
 }
@@ -672,9 +673,9 @@ static void drop_refused_entry(struct provisional *p, struct provisional_instanc
         at++;
     authorizer->dropped(authorizer->context, &p->refused.access, p->refused.err);
     p->refused.entry = NULL;
-    no_quorum_writes_remove_write(p, g, at);
+    provisional_writes_remove_write(p, g, at);
     p->stats.merges++;
-    no_quorum_writes_refresh_catalog_instance(p, g);
+    provisional_writes_refresh_catalog_instance(p, g);
 }
 
 enum merge_step { MERGE_PLANNED, MERGE_POSTPONED, MERGE_DROPPED_ENTRY };
@@ -705,13 +706,13 @@ static enum merge_step plan_batch_entries(struct provisional *p,
     if (begins_wait)
         g->waiting_ms = p->now.clock_ms;
     if (begins_wait || covered < all)
-        no_quorum_writes_refresh_catalog_instance(p, g);
+        provisional_writes_refresh_catalog_instance(p, g);
     return waits ? MERGE_POSTPONED : MERGE_PLANNED;
 }
 
-bool no_quorum_writes_build_next_merge_txn(struct provisional *p,
-                                           const struct provisional_authorizer *authorizer,
-                                           struct arena *arena, struct provisional_merge *out)
+bool provisional_writes_build_next_merge_txn(struct provisional *p,
+                                             const struct provisional_authorizer *authorizer,
+                                             struct arena *arena, struct provisional_merge *out)
 {
     struct span rest = span_from(buf_all(&p->round), p->round_at), name;
     while (span_sized(&rest, SIZE_MAX, &name)) {
@@ -729,8 +730,8 @@ bool no_quorum_writes_build_next_merge_txn(struct provisional *p,
     return false;
 }
 
-void no_quorum_writes_remove_merged(struct provisional *p, struct span instance_key,
-                                    uint64_t up_to_sequence)
+void provisional_writes_remove_merged(struct provisional *p, struct span instance_key,
+                                      uint64_t up_to_sequence)
 {
     struct provisional_instance_writes *g =
         (struct provisional_instance_writes *)tree_find(&p->groups, &instance_key);
@@ -738,8 +739,8 @@ void no_quorum_writes_remove_merged(struct provisional *p, struct span instance_
         return;
     for (size_t i = g->entries.n; i-- > 0;)
         if (g->entries.items[i]->number <= up_to_sequence)
-            no_quorum_writes_remove_write(p, g, i);
+            provisional_writes_remove_write(p, g, i);
     g->waiting_ms = PROVISIONAL_NEVER;
     p->stats.merges++;
-    no_quorum_writes_refresh_catalog_instance(p, g);
+    provisional_writes_refresh_catalog_instance(p, g);
 }

@@ -14,7 +14,7 @@ static size_t fill(size_t writes, size_t step, size_t text_bytes, int64_t stamp)
     alloc_heap(&heap);
     struct kv *kv = kv_open(&heap);
     struct catalog *c = catalog_open(&heap);
-    struct provisional *p = no_quorum_writes_open(c, 1);
+    struct provisional *p = provisional_writes_open(c, 1);
     for (; taken < writes; taken++) {
         snprintf(id, sizeof(id), "%zu", taken * step);
         struct catalog_write w = { .op = CATALOG_DEREGISTER,
@@ -24,12 +24,12 @@ static size_t fill(size_t writes, size_t step, size_t text_bytes, int64_t stamp)
                                    .id = span_text(id),
                                    .text = span_of(text, text_bytes) };
         catalog_clear_blocking_query_wake_list(c);
-        no_quorum_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1 });
-        if (no_quorum_writes_add_write(p, &w, &(struct provisional_origin){ .stamp = stamp }) !=
+        provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1 });
+        if (provisional_writes_add_write(p, &w, &(struct provisional_origin){ .stamp = stamp }) !=
             ERR_OK)
             break;
     }
-    no_quorum_writes_close(p);
+    provisional_writes_close(p);
     catalog_close(c);
     kv_close(kv);
     return taken;
@@ -73,18 +73,18 @@ TEST(provisional_merge_omits_writes_after_its_read_index)
     buf_open(&question, &heap);
     struct kv *kv = kv_open(&heap);
     struct catalog *c = catalog_open(&heap);
-    struct provisional *p = no_quorum_writes_open(c, 1);
-    no_quorum_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1 });
-    EXPECT(no_quorum_writes_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 0 }) ==
+    struct provisional *p = provisional_writes_open(c, 1);
+    provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1, 1 });
+    EXPECT(provisional_writes_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 0 }) ==
            ERR_OK);
-    no_quorum_writes_set_cutoff_for_next_merge(p);
-    EXPECT(no_quorum_writes_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 1 }) ==
+    provisional_writes_set_cutoff_for_next_merge(p);
+    EXPECT(provisional_writes_add_write(p, &w, &(struct provisional_origin){ .accepted_ms = 1 }) ==
            ERR_OK);
-    no_quorum_writes_begin_merge_into_store(p, &question);
-    EXPECT(no_quorum_writes_build_next_merge_txn(p, &authorizer, &arena, &m));
-    no_quorum_writes_remove_merged(p, m.group, m.newest);
-    EXPECT(authorized[0] && !authorized[1] && no_quorum_writes_get_stats(p)->entries == 1);
-    no_quorum_writes_close(p);
+    provisional_writes_begin_merge_into_store(p, &question);
+    EXPECT(provisional_writes_build_next_merge_txn(p, &authorizer, &arena, &m));
+    provisional_writes_remove_merged(p, m.group, m.newest);
+    EXPECT(authorized[0] && !authorized[1] && provisional_writes_get_stats(p)->entries == 1);
+    provisional_writes_close(p);
     catalog_close(c);
     kv_close(kv);
     buf_close(&question);

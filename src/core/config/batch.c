@@ -260,7 +260,8 @@ void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct
     out->n_compares = 2;
 }
 
-void batch_build_delete_txn(const struct batch *b, struct arena *arena, struct kv_txn *out)
+void batch_build_txn_to_delete_its_records(const struct batch *b, struct arena *arena,
+                                           struct kv_txn *out)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 3);
     for (enum batch_key_kind p = BATCH_HEAD; p <= BATCH_DONE_KEYS; p++) {

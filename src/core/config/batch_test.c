@@ -89,7 +89,7 @@ TEST(batch_is_written_step_by_step)
     EXPECT(batch_changes_remaining(kv, b.id, &arena) == 0 && kv_get(kv, key_at(MANY - 1), 0));
     EXPECT(kv_count(kv, key_at(0), key_at(MANY)) == MANY &&
            batch_next_id(&(struct config_callbacks){ 0 }, kv, &arena) == 2);
-    batch_build_delete_txn(&b, &arena, &txn);
+    batch_build_txn_to_delete_its_records(&b, &arena, &txn);
     EXPECT(write(&txn, "ann") && !batch_find(kv, 1, &arena, &b));
     EXPECT(teardown());
 }

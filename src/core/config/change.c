@@ -178,7 +178,7 @@ static bool covers_key(const struct change_set *c, struct span key, struct arena
            !import_key_is_protected_from_deletion(c->import, span_from(key, prefix.len));
 }
 
-int64_t change_set_find_continuing_rollout(const struct change_set *c, struct arena *arena)
+int64_t change_set_find_rollout_left_running(const struct change_set *c, struct arena *arena)
 {
     /* The writes of a dry run have not ended the rollouts that they would end. */
     if (!c->world || !c->world->rollouts || (c->dry_run && c->n && c->consent->now))

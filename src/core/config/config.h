@@ -492,7 +492,7 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
 void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena);
 /* Returns the ID of an active rollout that changes a key which the request covers but has left as
  * it is stored, or 0. Call it after the write, which may have ended the rollout. */
-int64_t change_set_find_continuing_rollout(const struct change_set *c, struct arena *arena);
+int64_t change_set_find_rollout_left_running(const struct change_set *c, struct arena *arena);
 /* True if the changes are too many or too large for one transaction. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
 /* Runs all stages: plans the changes (or performs the draft action), drops those that have no
@@ -679,7 +679,8 @@ enum err batch_validate_step(const struct config_callbacks *author, const struct
  * undone. Resuming the batch would then write only a part of its changes. */
 bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *arena);
 /* Builds the transaction that deletes a batch and all its keys. */
-void batch_build_delete_txn(const struct batch *b, struct arena *arena, struct kv_txn *out);
+void batch_build_txn_to_delete_its_records(const struct batch *b, struct arena *arena,
+                                           struct kv_txn *out);
 
 /* Predicts whether prefix quotas accept every transaction that stores or applies a batch. It works
  * on a copy of the quotas and reserves nothing, so later writes can still stop the batch. */

@@ -348,7 +348,7 @@ static void on_tick(struct node *n)
         if (all[i].state == BATCH_STORING ? age_ms < STORING_MS
                                           : all[i].state == BATCH_RUNNING || ended <= BATCHES_KEPT)
             continue;
-        batch_build_delete_txn(&all[i], &n->turn, &r.txn);
+        batch_build_txn_to_delete_its_records(&all[i], &n->turn, &r.txn);
         if (replica_propose(n, &r, NULL, 0) == ERR_OK)
             audit_log_internal_write(n, &r, "retention");
         return;

@@ -367,7 +367,7 @@ int node_run_snapshot_command(int argc, char **argv)
 {
     struct alloc heap;
     struct machine m;
-    terminal_enable_escaping(); /* member names are untrusted text */
+    terminal_start_escaping_control_characters(); /* member names are untrusted text */
     alloc_heap(&heap);
     machine_open(&m, &heap);
     int result = strcmp(argv[0], "status") == 0 ? status(&m, argc, argv) : restore(&m, argc, argv);

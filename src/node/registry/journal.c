@@ -48,8 +48,8 @@ static size_t load_batch(struct node *n, struct span in)
         !span_take(&in, size, &entries) || crc != checksum(n, batch, size))
         return 0;
     int64_t since_ms = now > written_ms ? (int64_t)(now - written_ms) : 0;
-    enum err e =
-        no_quorum_writes_load_entries(registry_get_no_quorum_writes(n), entries, since_ms, true);
+    enum err e = provisional_writes_load_entries(registry_get_provisional_writes(n), entries,
+                                                 since_ms, true);
     return e == ERR_OK ? padded(HEAD + size) : 0;
 }
 
@@ -62,7 +62,7 @@ static void load(struct node *n, struct span all)
     }
     slog(damaged ? SLOG_WARN : SLOG_INFO, "read the journal of provisional registry writes",
          "entries=%zu damaged_blocks=%zu",
-         no_quorum_writes_get_stats(registry_get_no_quorum_writes(n))->entries, damaged);
+         provisional_writes_get_stats(registry_get_provisional_writes(n))->entries, damaged);
     /* Force the next write to replace the whole journal file, which may end in a partly written
      * batch. The file is replaced whenever `merges` differs from the real number of merges, so set
      * it to an impossible value. */
@@ -188,7 +188,7 @@ static void make_batch(struct node *n, uint64_t after, struct buf *out)
     CHECK(out->len == 0); /* The header is patched at fixed offsets. */
     buf_u64(out, 0);
     buf_u64(out, (uint64_t)loop_wall_now_ms());
-    no_quorum_writes_encode_pending(registry_get_no_quorum_writes(n), after, SIZE_MAX, out);
+    provisional_writes_encode_pending(registry_get_provisional_writes(n), after, SIZE_MAX, out);
     size_t end = out->len;
     memset(buf_room(out, BLOCK), 0, BLOCK);
     out->len = 4;
@@ -202,7 +202,7 @@ void registry_journal_start_disk_write(struct node *n)
 {
     struct registry_journal *j = journal_of(n);
     const struct provisional_stats *s =
-        no_quorum_writes_get_stats(registry_get_no_quorum_writes(n));
+        provisional_writes_get_stats(registry_get_provisional_writes(n));
     if (j->busy || j->ended || j->failed || (j->newest == s->newest && j->merges == s->merges))
         return;
     if (j->merges != s->merges || j->size > 2 * s->bytes + SLACK)
@@ -219,7 +219,7 @@ void registry_journal_start_disk_write(struct node *n)
 
 void registry_journal_await_sync(struct node *n, struct journal_wait *w)
 {
-    w->number = no_quorum_writes_get_stats(registry_get_no_quorum_writes(n))->newest;
+    w->number = provisional_writes_get_stats(registry_get_provisional_writes(n))->newest;
     link_wait(&journal_of(n)->waits, w);
     registry_journal_start_disk_write(n);
 }

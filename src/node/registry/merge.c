@@ -25,8 +25,8 @@ static struct merging *merging_of(struct node *n)
 static void end_group(struct node *n, struct span group, uint64_t newest, size_t losers)
 {
     n->metrics.provisional_dropped += losers;
-    no_quorum_writes_remove_merged(registry_get_mutable_no_quorum_writes(n), group, newest);
-    registry_notify_watchers_of_no_quorum_writes(n);
+    provisional_writes_remove_merged(registry_get_mutable_provisional_writes(n), group, newest);
+    registry_notify_watchers_of_provisional_writes(n);
 }
 
 static void on_replied(struct waiter *t, const struct reply *reply)
@@ -57,8 +57,9 @@ static void propose(struct node *n, const struct provisional_merge *m)
 }
 
 /* Authorizes a write that was accepted without a quorum again, before it is committed. This member
- * has obtained a read index since accepting the write (no_quorum_writes_set_cutoff_for_next_merge).
- * It therefore knows every revocation that was acknowledged before the write was accepted. */
+ * has obtained a read index since accepting the write
+ * (provisional_writes_set_cutoff_for_next_merge). It therefore knows every revocation that was
+ * acknowledged before the write was accepted. */
 static enum err authorize(void *context, const struct provisional_access *a)
 {
     struct node *n = context;
@@ -88,9 +89,9 @@ static void propose_all(struct node *n)
     struct provisional_merge m;
     merging_of(n)->phase = MERGE_IDLE;
     for (bool more = true; more;) {
-        more = no_quorum_writes_build_next_merge_txn(registry_get_mutable_no_quorum_writes(n),
-                                                     &authorizer, &n->turn, &m);
-        registry_notify_watchers_of_no_quorum_writes(n);
+        more = provisional_writes_build_next_merge_txn(registry_get_mutable_provisional_writes(n),
+                                                       &authorizer, &n->turn, &m);
+        registry_notify_watchers_of_provisional_writes(n);
         if (more && m.txn.n_ops)
             propose(n, &m);
         else if (more)
@@ -129,7 +130,8 @@ static void on_read_index(struct waiter *t, enum err e)
     if (e != ERR_OK || !registry_catalog(m->node))
         return;
     buf_reset(&m->question);
-    no_quorum_writes_begin_merge_into_store(registry_get_no_quorum_writes(m->node), &m->question);
+    provisional_writes_begin_merge_into_store(registry_get_provisional_writes(m->node),
+                                              &m->question);
     m->since_ms = loop_lasting_ms();
     m->applied = m->node->machine.applied_index;
     if (!m->question.len)
@@ -138,7 +140,7 @@ static void on_read_index(struct waiter *t, enum err e)
     request_ages(m->node);
 }
 
-void registry_continue_committing_no_quorum_writes(struct node *n)
+void registry_continue_committing_provisional_writes(struct node *n)
 {
     static const struct waiter_ops ops = { .read = on_read_index };
     struct merging *m = merging_of(n);
@@ -150,10 +152,10 @@ void registry_continue_committing_no_quorum_writes(struct node *n)
     } else if (m->phase == MERGE_AWAITS_AGES) {
         request_ages(n);
     } else if (m->phase == MERGE_IDLE && !m->proposals &&
-               !registry_no_quorum_write_queue_is_empty(n)) {
+               !registry_provisional_write_queue_is_empty(n)) {
         m->phase = MERGE_AWAITS_INDEX;
         m->waiter.ops = &ops;
-        no_quorum_writes_set_cutoff_for_next_merge(registry_get_no_quorum_writes(n));
+        provisional_writes_set_cutoff_for_next_merge(registry_get_provisional_writes(n));
         forward_await_read_index(n, &m->waiter, 0);
     }
 }
@@ -165,10 +167,10 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     /* Tell the requesting member if we have not reached its applied index yet. Our reply may then
      * be incomplete, so it will repeat the request. */
     bool behind = n->machine.applied_index < a->applied;
-    struct provisional *writes = registry_get_no_quorum_writes(n);
+    struct provisional *writes = registry_get_provisional_writes(n);
     int64_t wall_ms = loop_wall_now_ms();
     buf_open(&ages, &n->alloc);
-    no_quorum_writes_encode_write_ages_for_peer(writes, a->versions, &ages);
+    provisional_writes_encode_write_ages_for_peer(writes, a->versions, &ages);
     if (peers_protocol_version(n, to) >= peer_since(f.type)) {
         f.arrivals_dated = (struct peer_arrivals_dated){
             .asked_ms = a->asked_ms, .wall_ms = wall_ms, .behind = behind, .ages = buf_all(&ages)
@@ -205,8 +207,8 @@ static void receive_ages(struct node *n, uint64_t from, const struct peer_arriva
     struct partition_peer *p = registry_find_peer_partition_recovery_state(n, from);
     if (!p || (a->asked_ms && (uint64_t)loop_lasting_ms() - a->asked_ms > PARTITION_REPLY_MS))
         return;
-    no_quorum_writes_record_write_ages_from_peer(registry_get_no_quorum_writes(n), a->ages,
-                                                 since_ms);
+    provisional_writes_record_write_ages_from_peer(registry_get_provisional_writes(n), a->ages,
+                                                   since_ms);
     if (a->asked_ms && !a->behind)
         p->answered_ms = (int64_t)a->asked_ms;
 }

@@ -31,16 +31,16 @@ bool registry_is_accepting_writes_without_quorum(const struct node *n)
            registry_supports_writes_without_quorum(n);
 }
 
-bool registry_no_quorum_write_queue_is_empty(const struct node *n)
+bool registry_provisional_write_queue_is_empty(const struct node *n)
 {
-    return no_quorum_writes_get_stats(state(n)->entries)->groups == 0;
+    return provisional_writes_get_stats(state(n)->entries)->groups == 0;
 }
 
-struct provisional *registry_get_no_quorum_writes(struct node *n)
+struct provisional *registry_get_provisional_writes(struct node *n)
 {
     struct provisional_context now = { registry_catalog(n) ? n->machine.kv : NULL,
                                        loop_lasting_ms(), loop_wall_ms(n->loop) };
-    no_quorum_writes_set_store_and_clocks(state(n)->entries, now);
+    provisional_writes_set_store_and_clocks(state(n)->entries, now);
     return state(n)->entries;
 }
 
@@ -50,24 +50,24 @@ static void arm_timer(struct node *n)
         loop_timer_set(n->loop, &state(n)->timer, loop_now_ms(n->loop) + PARTITION_TICK_MS);
 }
 
-struct provisional *registry_get_mutable_no_quorum_writes(struct node *n)
+struct provisional *registry_get_mutable_provisional_writes(struct node *n)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
     if (self)
-        no_quorum_writes_set_local_member_index(state(n)->entries,
-                                                (uint8_t)(self - replica_cluster(n)->members + 1));
+        provisional_writes_set_local_member_index(
+            state(n)->entries, (uint8_t)(self - replica_cluster(n)->members + 1));
     registry_advance_clock_excluding_stalls(n);
     catalog_set_replaying_log(n->state.registry->catalog, false);
     catalog_clear_blocking_query_wake_list(n->state.registry->catalog);
-    return registry_get_no_quorum_writes(n);
+    return registry_get_provisional_writes(n);
 }
 
-void registry_notify_watchers_of_no_quorum_writes(struct node *n)
+void registry_notify_watchers_of_provisional_writes(struct node *n)
 {
     const struct catalog_invalidated_query *touched;
     if (catalog_get_blocking_queries_to_wake(n->state.registry->catalog, &touched))
         subsystems_on_catalog_changed(n, n->state.registry->catalog);
-    if (!registry_no_quorum_write_queue_is_empty(n))
+    if (!registry_provisional_write_queue_is_empty(n))
         arm_timer(n);
 }
 
@@ -118,9 +118,9 @@ static void send_entries(struct node *n, uint64_t to, const struct peer_journal_
     buf_open(&entries, &n->alloc);
     f.journal.asked_ms = a->asked_ms;
     f.journal.process = state(n)->process;
-    f.journal.last = no_quorum_writes_encode_pending(registry_get_no_quorum_writes(n),
-                                                     a->process == state(n)->process ? a->after : 0,
-                                                     COPY_BYTES, &entries);
+    f.journal.last = provisional_writes_encode_pending(
+        registry_get_provisional_writes(n), a->process == state(n)->process ? a->after : 0,
+        COPY_BYTES, &entries);
     f.journal.entries = buf_all(&entries);
     if (entries.len && entries.len <= PEER_ANSWER_MAX)
         registry_send_to_peer(n, to, &f);
@@ -132,9 +132,9 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     uint64_t took_ms = (uint64_t)loop_lasting_ms() - j->asked_ms;
     if (!p || took_ms > PARTITION_REPLY_MS)
         return;
-    enum err e = no_quorum_writes_load_entries(registry_get_mutable_no_quorum_writes(n), j->entries,
-                                               (int64_t)took_ms / 2, false);
-    registry_notify_watchers_of_no_quorum_writes(n);
+    enum err e = provisional_writes_load_entries(registry_get_mutable_provisional_writes(n),
+                                                 j->entries, (int64_t)took_ms / 2, false);
+    registry_notify_watchers_of_provisional_writes(n);
     /* Only log a failure to copy the peer's provisional writes. They are not lost, because the
      * member that accepted them still has them. */
     if (e != ERR_OK)
@@ -152,7 +152,7 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
  * sent it after the partition ended, all delayed frames have already arrived. */
 static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
 {
-    return !registry_no_quorum_write_queue_is_empty(n) &&
+    return !registry_provisional_write_queue_is_empty(n) &&
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
@@ -202,10 +202,11 @@ void registry_timestamp_write_for_conflict_check(struct node *n, const struct ca
                                                  const struct catalog_key_parts *key_parts,
                                                  int64_t accepted_ms, bool write_was_noop)
 {
-    no_quorum_writes_record_check_edit_time(registry_get_no_quorum_writes(n), w, key_parts,
-                                            accepted_ms);
-    no_quorum_writes_record_write_accept_time(registry_get_no_quorum_writes(n), w->op, key_parts,
-                                              accepted_ms, write_was_noop ? &state(n)->ages : NULL);
+    provisional_writes_record_check_edit_time(registry_get_provisional_writes(n), w, key_parts,
+                                              accepted_ms);
+    provisional_writes_record_write_accept_time(registry_get_provisional_writes(n), w->op,
+                                                key_parts, accepted_ms,
+                                                write_was_noop ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
@@ -232,8 +233,8 @@ void registry_timestamp_ttl_update_for_conflict_check(struct node *n, const stru
                                                       int64_t accepted_ms)
 {
     bool shares = w->status != CATALOG_PASSING && lacks_a_member(n);
-    no_quorum_writes_record_ttl_update_time(registry_get_no_quorum_writes(n), w, key_parts,
-                                            accepted_ms, shares ? &state(n)->ages : NULL);
+    provisional_writes_record_ttl_update_time(registry_get_provisional_writes(n), w, key_parts,
+                                              accepted_ms, shares ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
@@ -261,8 +262,8 @@ void registry_record_heartbeat_for_no_quorum_writes(struct node *n,
                                                     const struct catalog_instance *i)
 {
     state(n)->good += !replica_leader_id(n);
-    if (!registry_no_quorum_write_queue_is_empty(n))
-        no_quorum_writes_record_instance_heartbeat(registry_get_no_quorum_writes(n), i);
+    if (!registry_provisional_write_queue_is_empty(n))
+        provisional_writes_record_instance_heartbeat(registry_get_provisional_writes(n), i);
 }
 
 bool registry_try_handle_probe_result_locally(struct node *n, const struct catalog_instance *i,
@@ -272,15 +273,15 @@ bool registry_try_handle_probe_result_locally(struct node *n, const struct catal
     bool good = report->status != CATALOG_CRITICAL,
          uncommitted = kv_version_is_outside_store(i->record);
     if (good && !report->look && uncommitted)
-        no_quorum_writes_record_instance_heartbeat(registry_get_no_quorum_writes(n), i);
+        provisional_writes_record_instance_heartbeat(registry_get_provisional_writes(n), i);
     if (!registry_is_accepting_writes_without_quorum(n))
         return uncommitted;
     *(good ? &p->good : &p->bad) += 1;
     /* Trust a failed probe only while at most half of the probes fail. Beyond that, this member's
      * own network is the more likely cause. */
-    no_quorum_writes_record_probe_result(registry_get_mutable_no_quorum_writes(n), i, report,
-                                         p->bad <= p->good);
-    registry_notify_watchers_of_no_quorum_writes(n);
+    provisional_writes_record_probe_result(registry_get_mutable_provisional_writes(n), i, report,
+                                           p->bad <= p->good);
+    registry_notify_watchers_of_provisional_writes(n);
     return true;
 }
 
@@ -295,14 +296,14 @@ static void tick(void *context)
     struct partition *p = state(n);
     if (!registry_catalog(n) || n->state.stopping)
         return;
-    no_quorum_writes_show_in_catalog(registry_get_mutable_no_quorum_writes(n),
-                                     replica_leader_id(n) != 0);
-    registry_notify_watchers_of_no_quorum_writes(n);
+    provisional_writes_show_in_catalog(registry_get_mutable_provisional_writes(n),
+                                       replica_leader_id(n) != 0);
+    registry_notify_watchers_of_provisional_writes(n);
     p->journal.failed = false;
     registry_journal_start_disk_write(n);
     if (replica_leader_id(n)) {
         p->good = p->bad = 0;
-        registry_continue_committing_no_quorum_writes(n);
+        registry_continue_committing_provisional_writes(n);
         return;
     }
     p->no_leader_ms = loop_lasting_ms();
@@ -319,7 +320,7 @@ static void each_second(struct node *n)
         p->good = (p->good + 1) / 2;
         p->bad /= 2;
     }
-    if (!replica_leader_id(n) || !registry_no_quorum_write_queue_is_empty(n) || p->journal.failed)
+    if (!replica_leader_id(n) || !registry_provisional_write_queue_is_empty(n) || p->journal.failed)
         arm_timer(n);
 }
 
@@ -327,29 +328,29 @@ static void each_second(struct node *n)
 
 static void changed(struct node *n, const struct machine_done *d)
 {
-    if (!registry_supports_writes_without_quorum(n) && registry_no_quorum_write_queue_is_empty(n))
+    if (!registry_supports_writes_without_quorum(n) && registry_provisional_write_queue_is_empty(n))
         return;
     bool fresh = replica_is_caught_up(n) && !may_be_delayed(n, state(n)->merging.since_ms);
-    no_quorum_writes_on_kv_changes_committed(registry_get_no_quorum_writes(n), d->own, d->n_own,
-                                             fresh, &state(n)->ages);
+    provisional_writes_on_kv_changes_committed(registry_get_provisional_writes(n), d->own, d->n_own,
+                                               fresh, &state(n)->ages);
     send_ages(n);
-    if (!registry_no_quorum_write_queue_is_empty(n))
+    if (!registry_provisional_write_queue_is_empty(n))
         arm_timer(n);
 }
 
 static void rebuild(struct node *n)
 {
-    no_quorum_writes_prepare_for_catalog_rebuild(state(n)->entries);
+    provisional_writes_prepare_for_catalog_rebuild(state(n)->entries);
 }
 
 static void measure(struct node *n, struct gauges *g)
 {
-    g->provisional_entries = (double)no_quorum_writes_get_stats(state(n)->entries)->entries;
+    g->provisional_entries = (double)provisional_writes_get_stats(state(n)->entries)->entries;
 }
 
 static void health(struct node *n, struct buf *out)
 {
-    size_t entries = no_quorum_writes_get_stats(state(n)->entries)->entries;
+    size_t entries = provisional_writes_get_stats(state(n)->entries)->entries;
     if (entries)
         buf_format(out, "services: %zu provisional writes wait to be merged\n", entries);
 }
@@ -360,7 +361,7 @@ static bool open(struct node *n)
 {
     struct registry *d = n->state.registry;
     struct partition *p = d->partition = mem_zero(&n->alloc, sizeof(*p));
-    p->entries = no_quorum_writes_open(d->catalog, loop_random());
+    p->entries = provisional_writes_open(d->catalog, loop_random());
     p->process = loop_random() | 1;
     p->timer = (struct loop_timer){ .callback = tick, .context = n };
     p->journal.node = p->merging.node = n;
@@ -376,7 +377,7 @@ static void close(struct node *n)
 {
     struct partition *p = state(n);
     loop_timer_clear(n->loop, &p->timer);
-    no_quorum_writes_close(p->entries);
+    provisional_writes_close(p->entries);
     buf_close(&p->journal.batch);
     buf_close(&p->merging.question);
     buf_close(&p->ages);

@@ -62,7 +62,7 @@ struct merging {
     size_t proposals; /* proposals in flight */
 };
 
-void registry_continue_committing_no_quorum_writes(struct node *n);
+void registry_continue_committing_provisional_writes(struct node *n);
 bool registry_exchange_write_ages_with_peer(struct node *n, uint64_t from,
                                             const struct peer_frame *f);
 
@@ -106,12 +106,12 @@ struct partition {
 
 /* True if the cluster has other members and its version supports provisional writes. */
 bool registry_supports_writes_without_quorum(const struct node *n);
-struct provisional *registry_get_no_quorum_writes(struct node *n);
-/* Like registry_get_no_quorum_writes, for operations that change the catalog.
- * registry_notify_watchers_of_no_quorum_writes must follow. */
-struct provisional *registry_get_mutable_no_quorum_writes(struct node *n);
-void registry_notify_watchers_of_no_quorum_writes(struct node *n);
-bool registry_no_quorum_write_queue_is_empty(const struct node *n);
+struct provisional *registry_get_provisional_writes(struct node *n);
+/* Like registry_get_provisional_writes, for operations that change the catalog.
+ * registry_notify_watchers_of_provisional_writes must follow. */
+struct provisional *registry_get_mutable_provisional_writes(struct node *n);
+void registry_notify_watchers_of_provisional_writes(struct node *n);
+bool registry_provisional_write_queue_is_empty(const struct node *n);
 /* Returns the state for peer `member_id`, or NULL if `member_id` is our own id or does not belong
  * to a member. */
 struct partition_peer *registry_find_peer_partition_recovery_state(struct node *n,

@@ -128,9 +128,9 @@ static bool rebuild(struct node *n)
         if (!loop_left(n->loop))
             return true;
     update_member_nodes(n);
-    no_quorum_writes_show_in_catalog(registry_get_mutable_no_quorum_writes(n),
-                                     replica_leader_id(n) != 0);
-    registry_notify_watchers_of_no_quorum_writes(n);
+    provisional_writes_show_in_catalog(registry_get_mutable_provisional_writes(n),
+                                       replica_leader_id(n) != 0);
+    registry_notify_watchers_of_provisional_writes(n);
     return false;
 }
 

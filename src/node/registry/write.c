@@ -172,16 +172,16 @@ static void add_to_journal(struct registry_work *w)
      * partition, which can heal before this member notices that it has lost its leader. Skip this
      * if there is a quorum, and the write is journaled only so that it does not overtake the
      * instance's earlier uncommitted writes. */
-    if (!no_quorum_writes_exist_for_instance(registry_get_no_quorum_writes(n), &w->ask) ||
+    if (!provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
     enum err e =
-        no_quorum_writes_add_write(registry_get_mutable_no_quorum_writes(n), &w->ask, &origin);
+        provisional_writes_add_write(registry_get_mutable_provisional_writes(n), &w->ask, &origin);
     if (e == ERR_JOURNAL_FULL && !registry_is_accepting_writes_without_quorum(n)) {
         await_journal_room(w);
         return;
     }
-    registry_notify_watchers_of_no_quorum_writes(n);
+    registry_notify_watchers_of_provisional_writes(n);
     audit_log_sensitive_read(w->call, "provisional", names, &w->instance.key, 1, e);
     w->stored.stored = stored;
     if (e != ERR_OK) {
@@ -230,7 +230,7 @@ static bool journals_repeat(const struct registry_work *w)
     enum { LONG_TTL_MS = 60000, SHARE = 10 };
     struct node *n = w->call->node;
     const struct provisional_stats *used =
-        no_quorum_writes_get_stats(registry_get_no_quorum_writes(n));
+        provisional_writes_get_stats(registry_get_provisional_writes(n));
     size_t at = 0;
     const struct catalog_instance *i =
         catalog_find_instance_for_write(registry_catalog(n), &w->ask, &at, &n->turn);
@@ -327,8 +327,8 @@ static bool must_be_provisional(const struct registry_work *w)
     return may_be_provisional(w) &&
            (w->call->provisional || w->commit.barrier_skipped ||
             registry_is_accepting_writes_without_quorum(n) ||
-            (!registry_no_quorum_write_queue_is_empty(n) &&
-             no_quorum_writes_exist_for_instance(registry_get_no_quorum_writes(n), &w->ask)));
+            (!registry_provisional_write_queue_is_empty(n) &&
+             provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask)));
 }
 
 static void refused(struct call_request *request, enum err e)

@@ -469,7 +469,7 @@ static bool store(struct large *x)
     }
     if (is_outdated(x->call, x->plan)) {
         x->phase = DISCARDING;
-        batch_build_delete_txn(&now, &n->turn, &txn);
+        batch_build_txn_to_delete_its_records(&now, &n->turn, &txn);
         return propose(x, &txn);
     }
     x->told = true;

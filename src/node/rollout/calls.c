@@ -29,7 +29,7 @@ static void on_call_gone(struct call_request *request)
     for (size_t i = 0; i < s->n_calls; i++)
         if (s->calls[i] == request)
             s->calls[i] = s->calls[--s->n_calls];
-    rollout_client_list_query_close(&a->census);
+    client_census_close(&a->census);
     for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
         rollout_gate_cancel_query(&a->gates[i]);
 }
@@ -82,8 +82,8 @@ static void respond_rollout(struct request_state *a, const struct rollout *r, in
     struct rollout_live_status told = { .status = status };
     struct http_answer out;
     if (a->census && r->state.phase < ROLLOUT_DONE) {
-        told.census = rollout_client_list_get_clients(a->census);
-        told.report = rollout_client_list_get_gate_status_json(a->census);
+        told.census = client_census_get_clients(a->census);
+        told.report = client_census_get_gate_status_json(a->census);
         told.n_regions =
             rollout_load_region_reports(call->node, r->id, &call->arena, &told.regions);
     }
@@ -241,7 +241,7 @@ static void try_gates(void *context)
                 ? rollout_make_gate_result(ROLLOUT_HOLDS,
                                            "flags go by users, so $in and $out have no hosts")
                 : rollout_gate_start_query(a->call->node, g, r, i,
-                                           rollout_client_list_get_clients(a->census), true);
+                                           client_census_get_clients(a->census), true);
         if (!g->job) {
             on_gate_trial(g, said);
             return;
@@ -257,16 +257,16 @@ static void fix_waves(void *context)
     struct request_state *a = context;
     struct call *call = a->call;
     const char *why;
-    enum err e = rollout_expand_requested_waves(
-        &a->settled, rollout_client_list_get_clients(a->census),
-        rollout_list_region_names(call->node, &call->arena), &call->arena, &why);
+    enum err e = rollout_expand_requested_waves(&a->settled, client_census_get_clients(a->census),
+                                                rollout_list_region_names(call->node, &call->arena),
+                                                &call->arena, &why);
     if (e != ERR_OK) {
         reject(a, e, why);
         return;
     }
-    rollout_client_list_query_close(&a->census);
-    a->census = rollout_client_list_query_open(
-        call->node, 0, rollout_plan_encode(&a->settled, &call->arena), try_gates, a);
+    client_census_close(&a->census);
+    a->census = client_census_open(call->node, 0, rollout_plan_encode(&a->settled, &call->arena),
+                                   try_gates, a);
 }
 
 static void start(struct request_state *a)
@@ -279,7 +279,7 @@ static void start(struct request_state *a)
     else if (a->request.user.len > CONFIG_AUTHOR_MAX)
         reject(a, ERR_AUTHOR_LONG, NULL);
     else if (validate_start(a))
-        a->census = rollout_client_list_query_open(a->call->node, 0, a->asked, fix_waves, a);
+        a->census = client_census_open(a->call->node, 0, a->asked, fix_waves, a);
 }
 
 /* ---- existing rollouts ---- */
@@ -327,7 +327,7 @@ static void show_rollout(struct request_state *a)
     if (e != ERR_OK)
         reject(a, e, NULL);
     else if (!a->census && r->state.phase < ROLLOUT_DONE)
-        a->census = rollout_client_list_query_open(a->call->node, r->id, r->text, resume, a);
+        a->census = client_census_open(a->call->node, r->id, r->text, resume, a);
     else
         respond_rollout(a, r, 200);
 }

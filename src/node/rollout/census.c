@@ -86,9 +86,8 @@ static void on_timer(void *context)
         finish(c);
 }
 
-struct client_census *rollout_client_list_query_open(struct node *n, int64_t rollout_id,
-                                                     struct span plan, void (*done)(void *context),
-                                                     void *context)
+struct client_census *client_census_open(struct node *n, int64_t rollout_id, struct span plan,
+                                         void (*done)(void *context), void *context)
 {
     struct rollouts *all = n->state.rollouts;
     const struct cluster *cluster = replica_cluster(n);
@@ -120,7 +119,7 @@ struct client_census *rollout_client_list_query_open(struct node *n, int64_t rol
     return c;
 }
 
-void rollout_client_list_query_close(struct client_census **owner)
+void client_census_close(struct client_census **owner)
 {
     struct client_census *c = *owner;
     if (!c)
@@ -136,12 +135,12 @@ void rollout_client_list_query_close(struct client_census **owner)
     mem_free(&c->node->alloc, c, sizeof(*c));
 }
 
-const struct rollout_census *rollout_client_list_get_clients(const struct client_census *c)
+const struct rollout_census *client_census_get_clients(const struct client_census *c)
 {
     return &c->clients;
 }
 
-struct span rollout_client_list_get_gate_status_json(const struct client_census *c)
+struct span client_census_get_gate_status_json(const struct client_census *c)
 {
     return c->report;
 }
@@ -178,7 +177,7 @@ static void on_page(struct client_census *c, struct asked *m, const struct peer_
     loop_timer_set(c->node->loop, &c->timer, c->heard_ms);
 }
 
-bool rollout_client_list_handle_peer_frame(struct node *n, uint64_t from,
+bool client_census_exchange_page_with_peer(struct node *n, uint64_t from,
                                            const struct peer_frame *f)
 {
     if (f->type == PEER_CENSUS && has_state(n))

@@ -123,7 +123,7 @@ static void propose(struct driver *d, const struct rollout *r, struct rollout_st
     }
     if (replica_propose(n, &request, NULL, 0) != ERR_OK)
         return;
-    rollout_audit_state_transition(n, &request, r, rollout_client_list_get_clients(d->census));
+    rollout_audit_state_transition(n, &request, r, client_census_get_clients(d->census));
     d->proposed_on = r->state_revision;
     d->proposed_ms = now;
     if (!again)
@@ -181,7 +181,7 @@ static void on_census_done(void *context)
     struct driver *d = context;
     struct node *n = d->node;
     const struct rollout *r = rollout_of(d);
-    struct rollout_inputs f = { .census = rollout_client_list_get_clients(d->census),
+    struct rollout_inputs f = { .census = client_census_get_clients(d->census),
                                 .now_ms = loop_now_ms(n->loop),
                                 .wall_ms = loop_wall_ms(n->loop),
                                 .tracks = n->machine.level >= MACHINE_LEVEL_ROSTER,
@@ -203,7 +203,7 @@ static void on_census_done(void *context)
     }
     loop_timer_set(n->loop, &d->timer,
                    f.now_ms + n->params.rollout_step_ms + (int64_t)f.census->n / CLIENTS_PER_MS);
-    rollout_client_list_query_close(&d->census);
+    client_census_close(&d->census);
 }
 
 static void on_timer(void *context)
@@ -211,7 +211,7 @@ static void on_timer(void *context)
     struct driver *d = context;
     const struct rollout *r = rollout_of(d);
     if (r)
-        d->census = rollout_client_list_query_open(d->node, d->id, r->text, on_census_done, d);
+        d->census = client_census_open(d->node, d->id, r->text, on_census_done, d);
     else
         rollout_start_or_stop_control_loops(d->node);
 }
@@ -230,7 +230,7 @@ static void drop(struct driver **at)
 {
     struct driver *d = *at;
     *at = d->next;
-    rollout_client_list_query_close(&d->census);
+    client_census_close(&d->census);
     for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
         rollout_gate_cancel_query(&d->asks[i]);
     loop_timer_clear(d->node->loop, &d->timer);

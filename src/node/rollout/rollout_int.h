@@ -43,15 +43,14 @@ void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id,
 
 /* Starts a census, which collects the rollout's clients from all members. The callback is called
  * once, in a later loop iteration, unless the census is closed first. */
-struct client_census *rollout_client_list_query_open(struct node *n, int64_t rollout_id,
-                                                     struct span plan, void (*done)(void *context),
-                                                     void *context);
+struct client_census *client_census_open(struct node *n, int64_t rollout_id, struct span plan,
+                                         void (*done)(void *context), void *context);
 /* Frees the census and sets *c to NULL. Does nothing if *c is already NULL. */
-void rollout_client_list_query_close(struct client_census **c);
-const struct rollout_census *rollout_client_list_get_clients(const struct client_census *c);
+void client_census_close(struct client_census **c);
+const struct rollout_census *client_census_get_clients(const struct client_census *c);
 /* Returns the leader's gate status as JSON; empty if none arrived. */
-struct span rollout_client_list_get_gate_status_json(const struct client_census *c);
-bool rollout_client_list_handle_peer_frame(struct node *n, uint64_t from,
+struct span client_census_get_gate_status_json(const struct client_census *c);
+bool client_census_exchange_page_with_peer(struct node *n, uint64_t from,
                                            const struct peer_frame *f);
 
 /* ---- gate.c ---- */

@@ -80,5 +80,5 @@ const struct subsystem rollouts_subsystem = { .name = "rollouts",
                                               .ours_alone = true,
                                               .dropped = rollout_close_control_loops,
                                               .tick = on_tick,
-                                              .frame = rollout_client_list_handle_peer_frame,
+                                              .frame = client_census_exchange_page_with_peer,
                                               .measure = measure };

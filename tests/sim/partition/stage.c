@@ -123,7 +123,7 @@ static bool is_settled(struct node *n)
     for (int m = 0; m < MEMBERS; m++)
         level = level && (!member(m)->up ||
                           member(m)->node->machine.applied_index == n->machine.applied_index);
-    return level && is_led(n) && registry_no_quorum_write_queue_is_empty(n);
+    return level && is_led(n) && registry_provisional_write_queue_is_empty(n);
 }
 
 void heal(void)
@@ -279,7 +279,8 @@ int port_in(int m, int instance, const char *service)
 
 size_t pending_at(int m)
 {
-    return no_quorum_writes_get_stats(member(m)->node->state.registry->partition->entries)->entries;
+    return provisional_writes_get_stats(member(m)->node->state.registry->partition->entries)
+        ->entries;
 }
 
 uint64_t index_at(int m)
