@@ -8,6 +8,8 @@ from lib.protocols import Exchange
 IMPORT = "/v1/import?format=json&prefix=app/&replace=true"
 QUOTA = "/v1/quotas/prefix/confman/config/default/app/"
 FILLER = {"k%04d" % i: i for i in range(9000)}
+FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
+FLAGS = dict.fromkeys(["a", "z", *list(FILLER)[:400]], FLAG)
 AT_MOST_10 = dict(properties=dict(p=dict(maximum=10)))
 
 
@@ -90,11 +92,35 @@ class BatchValidation(unittest.TestCase):
         self.assertEqual(self.resolved("app/a"), dict(z=dict(p=6)))
 
     def test_a_value_that_was_invalid_before_does_not_stop_the_batch(self):
-        self.put("app/z", 50)
-        self.put("other", dict(p="${app/z}"))
-        self.call("PUT", "/v1/schemas/other", AT_MOST_10)
-        self.call("POST", IMPORT, dict(FILLER, z=60))
-        self.assertEqual(self.resolved("other"), dict(p=60))
+        self.call("POST", IMPORT, dict(a=50, z=5))
+        self.put("other", ["${app/a}", "${app/z}"])
+        self.call("PUT", "/v1/schemas/other", dict(items=dict(maximum=10)))
+        self.call("POST", IMPORT, dict(FILLER, a=5, z=60))
+        self.assertEqual(self.resolved("other"), [5, 60])
+
+    def test_thousands_of_validated_configs_refer_to_a_later_key(self):
+        hosts = ["h%d.example" % i for i in range(100)]
+        self.call("PUT", "/v1/schemas/app/s/", dict(properties=dict(
+            hosts=dict(type="array", items=dict(type="string", pattern="^[a-z0-9.]+$")))))
+        services = {"s/%d" % i: dict(hosts="${app/z}") for i in range(2500)}
+        self.call("POST", IMPORT, dict(services, z=hosts))
+        self.assertEqual(self.resolved("app/s/0"), dict(hosts=hosts))
+
+    def test_a_rollback_restores_a_flag_whose_prerequisite_was_missing(self):
+        self.call("PUT", "/v1/flags/a", dict(FLAG, prerequisites=[dict(flag="z", variant="on")]))
+        revision = self.call("PUT", "/v1/config/other", dict(value=1))["revision"]
+        self.call("POST", "/v1/import?format=flags", dict(flags=FLAGS))
+        done = self.call("POST", "/v1/rollback", dict(everything=True, revision=revision))
+        self.assertEqual(done["changed"], len(FLAGS))
+
+    def test_an_undo_that_a_rollout_would_override_is_refused(self):
+        old = dict(FLAG, defaultVariant="off")
+        for flags in dict(a=old), FLAGS, dict(a=old):
+            self.call("POST", "/v1/import?format=flags", dict(flags=flags))
+        self.call("POST", "/v1/rollouts", dict(changes=[dict(kind="flag", key="a", value=FLAG)],
+                                               waves=[dict(percent=50)], bake_s=3600))
+        refusal = self.call("POST", "/v1/rollback", dict(batch=1), status=[409])
+        self.assertEqual(refusal["code"], "rollout_under_way")
 
     def test_references_to_every_later_key(self):
         values = {"z%03d" % i: i for i in range(333)}
@@ -110,6 +136,7 @@ class BatchValidation(unittest.TestCase):
     def test_an_undone_batch_cannot_be_resumed(self):
         for after in 40, 8000:
             self.setUp()
+            self.put("app/k0001", "1")  # The batch changes only its type.
             self.interrupt(after=after)
             undo = self.call("POST", "/v1/rollback", dict(batch=1))
             refusal = self.call("POST", "/v1/batches/1:resume", status=[409])

@@ -82,6 +82,7 @@ static bool read_head(const struct kv_version *v, struct arena *arena, struct ba
                            .unchanged = jdoc_get_uint(head, "unchanged", 0),
                            .removed = jdoc_get_uint(head, "removed", 0),
                            .undoes = jdoc_get_uint(head, "undoes", 0),
+                           .validated_revision = jdoc_get_uint(head, "validated_revision", 0),
                            .head = v };
     const struct jdoc *now = jdoc_get(head, "now");
     out->without_now = jdoc_is(now, JDOC_BOOL) && !now->truth;
@@ -215,6 +216,7 @@ static struct span head_text(const struct batch *b, struct arena *arena)
     jsonw_put_number(&w, "unchanged", b->unchanged);
     jsonw_put_number_if_set(&w, "removed", b->removed);
     jsonw_put_number_if_set(&w, "undoes", b->undoes);
+    jsonw_put_number_if_set(&w, "validated_revision", b->validated_revision);
     if (b->without_now)
         jsonw_put_bool(&w, "now", false);
     if (b->without_force)
@@ -405,83 +407,102 @@ bool batch_build_txn_to_apply_staged_changes(const struct batch *b, const struct
     return good;
 }
 
+/* Reads one entry of a completed step, which has no values. */
+static bool read_written_key(struct span *data, struct change *x)
+{
+    uint8_t deleted = 0;
+    bool good = span_u8(data, &deleted) && span_sized(data, data->len, &x->key);
+    x->deletes = deleted;
+    return good && is_batch_writable(x->key);
+}
+
 bool batch_for_each_written_key(const struct kv_version *completed_step,
                                 void (*visit)(void *context, struct span key, bool deleted),
                                 void *context)
 {
-    struct span data = kv_value(completed_step), key;
+    struct span data = kv_value(completed_step);
+    struct change x;
     size_t n;
-    uint8_t deleted;
     bool good = read_step_header(&data, &n);
     for (size_t i = 0; good && i < n; i++) {
-        good =
-            span_u8(&data, &deleted) && span_sized(&data, data.len, &key) && is_batch_writable(key);
+        good = read_written_key(&data, &x);
         if (good)
-            visit(context, key, deleted);
+            visit(context, x.key, x.deletes);
     }
     return good;
 }
 
-/* ---- looking up a key in the pending steps ---- */
+/* ---- finding the step that writes a key ---- */
 
-/* A node of a binary search tree that finds which of a batch's transactions (steps) writes a given
- * key. A batch is sorted by key, so the order of its steps is also key order. Nodes are loaded on
- * first use, so a lookup reads only a few steps. */
+/* A node of a binary search tree over step numbers. It holds the first stored step at or after its
+ * number. The tree also orders keys, because a batch is sorted by key. Nodes are loaded on first
+ * use, so a lookup reads only a few steps. */
 struct step_node {
-    /* The encoded changes of one transaction (step) of the batch. It is the step with this node's
-     * number or, if that one is no longer pending, the next pending step. */
-    struct span changes;
-    struct span first_key; /* the first key in `changes`; empty if no such step exists */
+    struct span changes;   /* the step's encoded changes */
+    struct span first_key; /* the first key in `changes`; empty if there is no such step */
+    int64_t revision;      /* the revision of the step's record */
     struct step_node *lower, *higher;
+};
+
+struct step_tree {
+    enum batch_key_kind kind;
+    bool (*read)(struct span *data, struct change *x);
+    struct step_node *root;
 };
 
 struct pending_writes {
     const struct batch *batch;
     const struct kv *kv;
     struct arena *arena;
-    struct step_node *root;
+    struct step_tree pending, completed;
 };
 
 struct pending_writes *batch_index_pending_writes(const struct batch *b, const struct kv *kv,
                                                   struct arena *arena)
 {
     struct pending_writes *index = ARENA_NEW(arena, struct pending_writes);
-    *index = (struct pending_writes){ .batch = b, .kv = kv, .arena = arena };
+    *index = (struct pending_writes){ .batch = b,
+                                      .kv = kv,
+                                      .arena = arena,
+                                      .pending = { BATCH_OPEN, read_change, NULL },
+                                      .completed = { BATCH_DONE_KEYS, read_written_key, NULL } };
     return index;
 }
 
-static struct step_node *load_step_node(const struct pending_writes *index, int64_t step)
+static struct step_node *load_step_node(const struct pending_writes *index,
+                                        const struct step_tree *tree, int64_t step)
 {
     struct step_node *node = ARENA_NEW(index->arena, struct step_node);
-    struct span from = key_of(BATCH_OPEN, index->batch->id, step, index->arena);
-    const struct kv_version *stored;
+    struct kv_range range = batch_key_range(tree->kind, index->batch->id, index->arena);
+    struct kv_range_result found;
     struct change first;
     size_t n;
-    if (!batch_list_pending_steps(index->kv, index->batch->id, from, 1, index->arena, &stored))
+    range.key = key_of(tree->kind, index->batch->id, step, index->arena);
+    range.limit = 1;
+    if (kv_range(index->kv, &range, index->arena, &found) != ERR_OK || !found.n)
         return node;
-    struct span data = kv_value(stored);
+    struct span data = kv_value(found.items[0]);
     if (!read_step_header(&data, &n))
         return node;
     node->changes = data;
-    if (read_change(&data, &first))
+    node->revision = found.items[0]->mod_revision;
+    if (tree->read(&data, &first))
         node->first_key = first.key;
     return node;
 }
 
-bool batch_find_pending_write(struct pending_writes *index, struct span key, bool *puts,
-                              struct typed_value *out)
+/* Returns the step that has a change of the key, and sets *x to that change. Returns NULL if no
+ * step in the tree has one. */
+static const struct step_node *find_step(const struct pending_writes *index, struct step_tree *tree,
+                                         struct span key, struct change *x)
 {
-    struct step_node **link = &index->root;
-    struct span changes = SPAN_NONE;
-    struct change x;
-    /* Binary search for the batch's transaction (step) that would contain the key. The total number
-     * of changes serves as the upper limit for step numbers, because every step has at least one
-     * change. */
+    struct step_node **link = &tree->root, *step = NULL;
+    /* Every step has at least one change, so step numbers are below the number of changes. */
     for (int64_t low = 0, high = index->batch->changes; low < high;) {
         int64_t middle = low + (high - low) / 2;
-        struct step_node *node = *link = *link ? *link : load_step_node(index, middle);
+        struct step_node *node = *link = *link ? *link : load_step_node(index, tree, middle);
         if (node->first_key.len && span_compare(node->first_key, key) <= 0) {
-            changes = node->changes;
+            step = node;
             low = middle + 1;
             link = &node->higher;
         } else {
@@ -489,23 +510,47 @@ bool batch_find_pending_write(struct pending_writes *index, struct span key, boo
             link = &node->lower;
         }
     }
-    for (size_t i = 0; i < CHANGES_MAX && read_change(&changes, &x); i++) {
-        if (!span_equal(x.key, key))
-            continue;
-        *puts = !x.deletes;
-        if (*puts)
-            *out = (struct typed_value){ x.value, x.type };
-        return true;
-    }
-    return false;
+    struct span changes = step ? step->changes : SPAN_NONE;
+    for (size_t i = 0; i < CHANGES_MAX && tree->read(&changes, x); i++)
+        if (span_equal(x->key, key))
+            return step;
+    return NULL;
 }
 
-bool batch_author_wrote_key_after_batch_creation(const struct pending_writes *index,
-                                                 struct span key)
+bool batch_find_pending_write(struct pending_writes *index, struct span key, bool *puts,
+                              struct typed_value *out)
 {
-    const struct kv_version *head = index->batch->head, *v = kv_get(index->kv, key, 0);
-    return v && v->mod_revision > kv_create_revision(head) &&
-           span_equal(kv_author(index->kv, v), kv_author(index->kv, head));
+    struct change x;
+    if (!find_step(index, &index->pending, key, &x))
+        return false;
+    *puts = !x.deletes;
+    if (*puts)
+        *out = (struct typed_value){ x.value, x.type };
+    return true;
+}
+
+bool batch_wrote_current_value(struct pending_writes *index, struct span key)
+{
+    const struct kv_version *now = kv_get(index->kv, key, 0);
+    struct change x;
+    const struct step_node *step = find_step(index, &index->completed, key, &x);
+    return step && (now ? now->mod_revision == step->revision : x.deletes);
+}
+
+bool batch_key_was_changed_by_others(struct pending_writes *index, struct span key)
+{
+    const struct kv_version *then, *now = kv_get(index->kv, key, 0);
+    int64_t created = kv_create_revision(index->batch->head);
+    int64_t since = index->batch->validated_revision;
+    struct change x;
+    /* If the home region has moved, the stored revision is another region's. */
+    if (!since || since > created)
+        since = created;
+    if ((now && now->mod_revision <= since) || find_step(index, &index->pending, key, &x))
+        return false;
+    if (find_step(index, &index->completed, key, &x))
+        return !batch_wrote_current_value(index, key);
+    return now || kv_get_from_retained_history(index->kv, key, since, &then) != ERR_OK || then;
 }
 
 /* ---- quotas ---- */

@@ -5,14 +5,13 @@
  * step is therefore validated against the batch's final state. This covers every value, because the
  * last write to the keys that it depends on is either such a step or an ordinary validated
  * write. */
-#include "core/config/impact.h"
+#include "core/config/check_int.h"
 
 enum err batch_validate_step(const struct config_callbacks *author, const struct batch *b,
                              const struct kv *kv, const struct kv_txn *step, struct arena *arena,
                              struct config_errors *errors)
 {
-    struct config_write_options options = { .batch_revision = kv_create_revision(b->head),
-                                            .confirmed = true,
+    struct config_write_options options = { .confirmed = true,
                                             .forced = !b->without_force,
                                             .now = !b->without_now,
                                             .accepted = !span_is(b->kind, "import"),
@@ -33,28 +32,79 @@ enum err batch_validate_step(const struct config_callbacks *author, const struct
     return e;
 }
 
+/* ---- detecting other clients' writes ---- */
+
+struct input_check {
+    struct pending_writes *batch;
+    struct arena *arena;
+    bool changed;
+};
+
+/* Checks a config, and the record that names the parent of the config's environment. */
+static void check_input(void *context, struct span key)
+{
+    struct input_check *c = context;
+    struct span environment, name;
+    config_split_key(key, &environment, &name);
+    c->changed =
+        c->changed || batch_key_was_changed_by_others(c->batch, key) ||
+        batch_key_was_changed_by_others(c->batch, environment_record_key(c->arena, environment));
+}
+
+bool batch_value_was_changed_by_others(const struct impact *m, const struct impact_value *v,
+                                       struct arena *arena)
+{
+    const struct impact_environment *e = v->environment;
+    struct input_check c = { .batch = m->txn->pending, .arena = arena };
+    struct config_callbacks anybody = { .provides = m->world->provides,
+                                        .context = m->world->context };
+    struct resolve_context r = { .world = &anybody,
+                                 .kv = m->kv,
+                                 .txn = m->txn,
+                                 .arena = arena,
+                                 .on_lookup = check_input,
+                                 .on_lookup_context = &c };
+    struct typed_value value = v->stored[IMPACT_AFTER];
+    struct span source = v->source[IMPACT_AFTER], key = SPAN_NONE;
+    for (size_t i = 0; i < e->levels[IMPACT_AFTER] && !span_equal(key, source); i++) {
+        key = config_build_store_key(arena, e->chain[IMPACT_AFTER][i]->name, v->name);
+        check_input(&c, key);
+    }
+    return resolve(&r, source, e->name, value.value, value.type, &value.value) != ERR_OK ||
+           c.changed;
+}
+
+/* ---- detecting an undo ---- */
+
 struct completed_step {
     const struct kv *kv;
     int64_t revision;
-    bool in_effect; /* true if at least one key is still as the step left it */
+    size_t kept, lost; /* keys that still have the step's result, and keys that do not */
 };
 
-static void check_key(void *context, struct span key, bool deleted)
+static bool has_same_value_at(const struct kv *kv, struct span key, const struct kv_version *now,
+                              int64_t revision)
 {
-    struct completed_step *step = context;
-    const struct kv_version *written, *now = kv_get(step->kv, key, 0);
-    if (deleted || !now)
-        step->in_effect |= deleted && !now;
-    else if (now->mod_revision <= step->revision)
-        step->in_effect = true;
-    else if (kv_get_from_retained_history(step->kv, key, step->revision, &written) == ERR_OK)
-        step->in_effect |= written && span_equal(kv_value(written), kv_value(now));
+    const struct kv_version *then;
+    return kv_get_from_retained_history(kv, key, revision, &then) == ERR_OK &&
+           (then && now ? then->type == now->type && span_equal(kv_value(then), kv_value(now))
+                        : then == now);
 }
 
-/* True if the bulk write `b` has been undone, or is being undone. An undo that fits in one
- * transaction leaves no record, so this also checks whether any change from the first transaction
- * of `b` is still in effect. Checking that one is enough, because every undo starts with its
- * keys. */
+static void count_key(void *context, struct span key, bool deleted)
+{
+    struct completed_step *step = context;
+    const struct kv_version *now = kv_get(step->kv, key, 0);
+    bool kept = deleted ? !now
+                        : now && (now->mod_revision <= step->revision ||
+                                  has_same_value_at(step->kv, key, now, step->revision));
+    step->lost += !kept;
+    /* An undo skips a key whose value the step did not change, so that key proves nothing. */
+    step->kept += kept && !has_same_value_at(step->kv, key, now, step->revision - 1);
+}
+
+/* An undo that fits in one transaction leaves no record, so this function looks for its effect.
+ * Checking the batch's first step is enough, because every undo begins with the first keys. */
 bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *arena)
 {
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);
@@ -68,5 +118,5 @@ bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *
     if (kv_range(kv, &first, arena, &found) != ERR_OK || !found.n)
         return false;
     struct completed_step step = { .kv = kv, .revision = found.items[0]->mod_revision };
-    return batch_for_each_written_key(found.items[0], check_key, &step) && !step.in_effect;
+    return batch_for_each_written_key(found.items[0], count_key, &step) && step.lost && !step.kept;
 }

@@ -335,18 +335,6 @@ static bool was_invalid(struct validator *c, const struct impact_value *v,
                    (parent.len && violates(c, schema, IMPACT_BEFORE, source, parent, value)));
 }
 
-/* True if `v` matched the schema, or did not exist, before the current bulk write (batch) began. A
- * batch spans several transactions, and its earlier ones may have made `v` invalid. That must not
- * count as an existing violation, which would excuse an invalid final value. */
-static bool was_valid_before_batch(struct validator *c, const struct impact_value *v,
-                                   const struct schema *schema)
-{
-    struct typed_value old;
-    enum err e = impact_resolve_config_at_past_revision(&c->impact, v, c->consent->batch_revision,
-                                                        c->scratch, &old);
-    return e == ERR_OK ? !is_invalid(c, schema, old) : e != ERR_COMPACTED;
-}
-
 static void refuse_schema_author(struct validator *c, const struct impact_value *v)
 {
     struct span text = arena_format_span(
@@ -365,9 +353,10 @@ static void enforce_schema(struct validator *c, const struct impact_value *v, st
     if (!schema ||
         !violates(c, schema, IMPACT_AFTER, v->source[IMPACT_AFTER], v->environment->name,
                   v->stored[IMPACT_AFTER]) ||
-        (was_invalid(c, v, schema) &&
-         !(c->consent->batch_revision && v->source[IMPACT_BEFORE].len &&
-           was_valid_before_batch(c, v, schema))))
+        c->impact.over)
+        return;
+    /* An invalid value may stay invalid, except in a batch, whose own steps may have broken it. */
+    if (!c->impact.txn->pending && was_invalid(c, v, schema))
         return;
     struct config_error f = fault_about(c, v);
     f.by = span_equal(f.key, v->name) ? "schema" : NULL;
@@ -377,6 +366,16 @@ static void enforce_schema(struct validator *c, const struct impact_value *v, st
                           f.by ? "the resolved value" : "a config that depends on this change",
                           SPAN_ARG(f.environment));
     add_error(c, ERR_SCHEMA_VIOLATED, &f);
+}
+
+/* True in a step of a batch if the planner's validation of `v` against this schema still holds.
+ * Repeating it could exceed the step's budget, because thousands of values can depend on a key. */
+static bool batch_has_checked(struct validator *c, const struct kv_version *schema,
+                              const struct impact_value *v)
+{
+    struct pending_writes *batch = c->impact.txn->pending;
+    return batch && !batch_key_was_changed_by_others(batch, kv_key(schema)) &&
+           !batch_value_was_changed_by_others(&c->impact, v, c->scratch);
 }
 
 static void enforce_schemas(struct validator *c, const struct impact_value *v)
@@ -393,7 +392,7 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
         const struct kv_version *rule =
             config_find_schema_or_guard(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
         impact_analysis_consume_cpu_budget(&c->impact, IMPACT_LOOKUP_COST);
-        if (!rule)
+        if (!rule || batch_has_checked(c, rule, v))
             continue;
         if (schema_author_is_caller_with_limited_read_access(&c->impact, rule) &&
             schema_validation_would_leak_value(&c->impact, v, c->scratch))

@@ -178,8 +178,6 @@ struct config_write_options {
     /* True for a step of a batch that has passed batch_validate_step. References and schemas are
      * then not checked, because values may be invalid until later steps are written. */
     bool batch_step;
-    /* In batch_validate_step, the revision at which the batch was created; otherwise 0. */
-    int64_t batch_revision;
     bool confirmed; /* the caller confirmed a mass deletion */
     bool forced;    /* the caller allows deleting keys that are still referenced */
     /* True to validate the write as a proposed draft. It then needs no approvals, and the caller
@@ -608,6 +606,8 @@ struct batch {
     /* True if the request did not set force=true, which allows deleting referenced keys. It is
      * false in a batch that an earlier release stored. */
     bool without_force;
+    /* The revision at which the planner began to validate the changes; 0 if it was not stored. */
+    int64_t validated_revision;
     const struct kv_version *head; /* the batch's metadata in the store */
 };
 /* A batch has three kinds of keys: its metadata (the head), its pending steps and its completed

@@ -369,10 +369,11 @@ struct pending_writes *batch_index_pending_writes(const struct batch *b, const s
 /* True if a pending step puts or deletes the key. For a put, sets *puts to true and fills *out. */
 bool batch_find_pending_write(struct pending_writes *index, struct span key, bool *puts,
                               struct typed_value *out);
-/* True if the key's current value was written after the batch (a large import or rollback) was
- * created, and by the user who created the batch. */
-bool batch_author_wrote_key_after_batch_creation(const struct pending_writes *index,
-                                                 struct span key);
+/* True if a completed step wrote the key, and nobody has changed it since. */
+bool batch_wrote_current_value(struct pending_writes *index, struct span key);
+/* True if someone else may have changed the key since the batch was planned, and no pending step
+ * will overwrite that change. */
+bool batch_key_was_changed_by_others(struct pending_writes *index, struct span key);
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
 

@@ -225,7 +225,9 @@ static void undo_key(void *context, struct span key, bool deleted)
     enum err e = kv_get_from_retained_history(g->kv, key, g->undone_revision - 1, &was);
     if (e != ERR_OK)
         g->err = e;
-    if (e != ERR_OK || equal(was, now))
+    bool same = e == ERR_OK && equal(was, now);
+    if (e != ERR_OK ||
+        (same && !(was && change_would_end_active_rollout(g->c, key, kv_value(was), &g->scratch))))
         return;
     if (g->c->environment.len && !is_in_environment(key, g->c->environment)) {
         if (!g->c->n_faults)
@@ -236,7 +238,7 @@ static void undo_key(void *context, struct span key, bool deleted)
         return;
     }
     bool own = deleted ? !now : now && now->mod_revision == g->undone_revision;
-    if (!own && !g->c->consent->forced)
+    if (!same && !own && !g->c->consent->forced)
         add_conflict_error(g, key);
     else
         add_change(g, key, was, now != NULL);

@@ -163,30 +163,6 @@ bool impact_resolve_config(struct impact *m, enum impact_side side, struct span 
     return e == ERR_OK;
 }
 
-enum err impact_resolve_config_at_past_revision(struct impact *m, const struct impact_value *v,
-                                                int64_t revision, struct arena *arena,
-                                                struct typed_value *out)
-{
-    struct config_callbacks anybody = { .provides = m->world->provides,
-                                        .context = m->world->context };
-    struct resolve_context r = {
-        .world = &anybody, .kv = m->kv, .arena = arena, .revision = revision
-    };
-    struct span chain[ENVIRONMENT_LEVELS_MAX];
-    size_t n = environment_load_ancestry(m->kv, v->environment->name, 0, arena, chain);
-    const struct kv_version *old = NULL;
-    enum err e = ERR_OK;
-    for (size_t i = 0; i < n && !old && e == ERR_OK; i++)
-        e = kv_get_from_retained_history(m->kv, config_build_store_key(arena, chain[i], v->name),
-                                         revision, &old);
-    if (e != ERR_OK || !old)
-        return e == ERR_OK ? ERR_NOT_FOUND : e;
-    out->type = old->type;
-    e = resolve(&r, kv_key(old), v->environment->name, kv_value(old), old->type, &out->value);
-    impact_analysis_consume_cpu_budget(m, kv_value(old).len + resolve_reset_limits(&r));
-    return e;
-}
-
 static size_t count_values(const struct jdoc *v)
 {
     size_t n = 1;

@@ -166,11 +166,6 @@ void impact_mark_changes_affecting_value(struct impact_value *v, const struct ch
 /* Resolves a config regardless of the caller's permissions. Secrets stay unresolved. */
 bool impact_resolve_config(struct impact *m, enum impact_side side, struct span source,
                            struct span environment, struct typed_value *value, struct arena *arena);
-/* Resolves the config `v` as it was at an earlier revision. Errors: ERR_NOT_FOUND, ERR_COMPACTED
- * and reference errors. */
-enum err impact_resolve_config_at_past_revision(struct impact *m, const struct impact_value *v,
-                                                int64_t revision, struct arena *arena,
-                                                struct typed_value *out) MUST_CHECK;
 /* Returns the store key of a config or flag, or that of the environment's shared rules. */
 struct span impact_build_store_key(enum reference_kind kind, struct span environment,
                                    struct span name, struct arena *arena);

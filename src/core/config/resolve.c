@@ -158,8 +158,7 @@ static bool may_read(struct resolve_context *r, struct span key)
     if (!r->world->permits || r->world->permits(r->world->context, &q) == ERR_OK)
         return true;
     /* Like a transaction, a batch needs no read permission to refer to its own writes. */
-    return r->txn && r->txn->pending &&
-           batch_author_wrote_key_after_batch_creation(r->txn->pending, key);
+    return r->txn && r->txn->pending && batch_wrote_current_value(r->txn->pending, key);
 }
 
 static const char *why_missing(struct span environment)

@@ -296,6 +296,7 @@ static void arrange_done(struct job *job)
     struct large *x = (struct large *)((char *)job - offsetof(struct large, job));
     if (!finish_job(x))
         return;
+    x->batch.validated_revision = kv_revision(x->node->machine.kv);
     if (is_outdated(x->call, x->plan))
         start_over(x);
     else if (!change_set_exceeds_one_txn(x->call->rest->change))
@@ -428,6 +429,7 @@ static void describe_batch(struct large *x)
                         .log = c->log,
                         .changes = (int64_t)c->n,
                         .unchanged = (int64_t)c->unchanged,
+                        .validated_revision = x->batch.validated_revision,
                         .undoes = c->undoes };
     for (size_t i = 0; i < c->n; i++)
         x->batch.removed += c->items[i].deletes;
