@@ -190,10 +190,9 @@ struct catalog_instance {
     uint8_t own;
     uint8_t n_checks;
     bool hidden;
-    uint8_t
-        /* Why a check's status change is being delayed (enum catalog_status_delay_reason); the
-         * highest value among the checks. */
-        held;
+    /* Why a check's status change is being delayed (enum catalog_status_delay_reason); the highest
+     * value among the checks. */
+    uint8_t held;
     /* True if the instance has exactly one check, with the ID "service:<instance ID>". */
     bool plain;
     /* True if the instance's registered name and its Eureka VIP addresses (alternative lookup

@@ -259,9 +259,9 @@ void catalog_build_txn_to_sync_consul_indexes(struct catalog *c, struct txn *out
         if (map_get(&c->overlay.marks, mark_key(ns, ALL_SERVICES)))
             continue;
         const struct catalog_ns *in = catalog_find_or_add_namespace(c, ns);
-        /* Raise X-Consul-Index for the list of services on all members. That index is the revision
-         * of the key that stores a hash of the list, so rewrite that key with its current value. If
-         * the hash is outdated, the leader corrects it later. */
+        /* Raise X-Consul-Index for the list of services on all members. That index is derived from
+         * the revision of the key that stores a hash of the list, so rewrite that key with its
+         * current value. If the hash is outdated, the leader corrects it later. */
         if (span_equal(service, ALL_SERVICES) && floor_is_ahead(f, in->list))
             catalog_add_service_list_hash_to_txn(in, in->told, out);
         if (floor_is_ahead(f, lowest_revision(in, service)))

@@ -272,9 +272,9 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
                                      struct arena *arena);
 /* Counts a key that is not written because it is already stored as requested. */
 void change_set_count_unchanged_key(struct change_set *c, struct span key);
-/* Returns the keys of the flags that a scheduled draft will enable or delete when it is published.
- * If an operator switches such a flag off in an emergency, the draft could later undo that. Defined
- * in draft.c. */
+/* Returns the keys of the flags that a scheduled draft will delete or write in the enabled state,
+ * even if they are enabled already. If an operator switches such a flag off in an emergency, the
+ * draft could later undo that. Defined in draft.c. */
 struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);
 /* Removes the changes that would write a key's current value again, like change_set_drop_noops.
  * Such a change is kept if it ends a running rollout, as a direct write to one of the rollout's

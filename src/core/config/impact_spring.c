@@ -478,7 +478,7 @@ void impact_finish_spring_client_analysis(struct impact *m)
             visit_overrides(m, v);
     }
     remove_views(m);
-    /* Iteration over guards uses this cache to skip the ones already visited. Clear it, or the
-     * caller's own iteration would skip the guards that this analysis has visited. */
+    /* Iteration over guards uses this cache to mark the ones already visited as `repeated`. Clear
+     * it, or the caller would mistake the guards that this analysis has visited for duplicates. */
     m->guard_cache = NULL;
 }

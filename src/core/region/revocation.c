@@ -421,7 +421,7 @@ bool revocation_cascade_will_delete_conflict_winner(const struct region_state *s
  * policy's final rules, which keep restricting those tokens (node/vault/policy.c).
  *
  * The region that deleted the policy wrote a placeholder too. But that one may hold older rules, or
- * may have been discarded when that region was removed by force. */
+ * may have been discarded when that region was expelled. */
 static void reserve_policy_name(struct region_state *s, const struct region_entry *deletion,
                                 struct span last_text)
 {

@@ -55,7 +55,8 @@ struct hash_run {
  * This keeps old and new records with equal numbers distinct. */
 struct writer_state {
     uint64_t origin, chain;
-    /* The version vector of the replication records that this writer had applied.
+    /* The version vector of the replication records that this writer had seen. It includes records
+     * that the writer had not applied yet, if anti-entropy had copied writes from them.
      *
      * If `fate` is FATE_REISSUE, this struct describes our own discarded records, which we will
      * send again. The field then holds a sequence number up to which other regions may already have

@@ -62,9 +62,9 @@ struct peer_group {
     /* The number of the last replication record that the peer region reports having written, for
      * each id that it has written under. */
     struct version_vector wrote;
-    /* The peer region's writer id while it may be sending the existing keys of a newly replicated
-     * prefix, and 0 otherwise. Its latest replication records may then hold only copies of old
-     * data, so losing them need not mean losing client writes. */
+    /* The peer region's writer id if it was still sending a prefix's existing keys when it last
+     * reported a write, and 0 otherwise. Its latest replication records may then hold only copies
+     * of old data, so losing them need not mean losing client writes. */
     uint64_t copying_origin;
     int64_t covered_ms; /* everything the peer had at this time is applied here; 0 if unknown */
 };

@@ -1,9 +1,9 @@
 /* typed: values that merge (CRDTs): counters, sets, siblings, first writer, maximum and minimum.
  *
- * Such a value is stored as several parts, each written by only one region. For example, a counter
- * has one running total per region. Parts are replicated like ordinary keys, so replication,
- * anti-entropy and recovery need no special cases for CRDTs. The key that clients read is not
- * replicated: each region recomputes it whenever a part changes. */
+ * Such a value is stored as several parts, each written under only one writer id. For example, a
+ * counter has one running total per writer id. Parts are replicated like ordinary keys, so
+ * replication, anti-entropy and recovery need no special cases for CRDTs. The key that clients read
+ * is not replicated: each region recomputes it whenever a part changes. */
 #pragma once
 #include "core/region/state_int.h"
 
@@ -20,9 +20,9 @@ enum crdt_tag {
     TAG_TRANSFER = 'g',
     TAG_MEMBER = 'm', /* an element of a set, held in `text` */
     TAG_TOTAL = 'n',  /* a counter's total: `amount` sums one writer's additions */
-    /* A counter is the sum of one running total per writing region. A reset cancels one such total.
-     * `id` identifies the total's writer, and `amount` and `serial` are copied from the total at
-     * the time of the reset. */
+    /* A counter is the sum of one running total per writer id, so a region that has changed its id
+     * can have several. A reset cancels one such total. `id` identifies the total's writer, and
+     * `amount` and `serial` are copied from the total at the time of the reset. */
     TAG_RESET = 'r',
     TAG_VALUE = 'v', /* one writer's value for the key, kept until a later write replaces it */
 };
@@ -44,7 +44,7 @@ struct crdt_part {
 };
 
 /* A CRDT key, with the contributions (parts) from which its value is computed. For a counter, these
- * include one running total per region. */
+ * include one running total per writer id. */
 struct crdt {
     struct span key;
     uint8_t type; /* the kind of CRDT (enum region_merge_policy) */

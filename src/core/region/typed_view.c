@@ -233,9 +233,9 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
     return false;
 }
 
-/* A replicated counter stores a running total for each writing region. `lost` is a discarded
- * version of one such total, and `won` is the version that survives. Returns true if `lost` was
- * reached by adding to `won`. The amount lost is then exactly their difference. */
+/* A replicated counter stores a running total for each writer id. `lost` is a discarded version of
+ * one such total, and `won` is the version that survives. Returns true if `lost` was reached by
+ * adding to `won`. The amount lost is then exactly their difference. */
 static bool continues_winner(const struct region_state *s, const struct region_entry *lost,
                              const struct region_entry *won)
 {

@@ -81,7 +81,7 @@ static void check_put(struct check *j, const struct kv_put *put)
 }
 
 /* Checks that this region may delete the key, and adds the deletion to the size of the replication
- * record. A bounded counter cannot be deleted: each region holds a share of its limit, and the
+ * record. A bounded counter cannot be deleted: each region holds a share of its value, and the
  * others would keep spending theirs. */
 static void check_key_deletion(struct check *j, struct span key)
 {

@@ -148,9 +148,8 @@ void net_adopt_socket(struct net *net, struct net_conn *c, const struct net_sock
 /* Sends the queued responses and closes finished connections, at the end of a loop iteration.
  * Returns true if more work is ready. */
 bool net_flush(struct net *net);
-bool net_did_last_flush_send_data(
-    /* True if the last net_flush sent output, or learned that a network thread had. */
-    const struct net *net);
+/* True if the last net_flush sent output, or learned that a network thread had. */
+bool net_did_last_flush_send_data(const struct net *net);
 void net_tick(struct net *net);                    /* called every second; enforces timeouts */
 void net_stop_accepting_requests(struct net *net); /* stops accepting new requests */
 void net_shut_down(struct net *net); /* closes all connections and joins all threads */

@@ -37,8 +37,8 @@ enum err region_propose_command_with_seal_fingerprint(struct replication *r,
                                                       uint64_t federation_id, struct waiter *waiter)
 {
     /* A cluster on standby must not propose the command. Also refuse to apply a region table from
-     * gossip if we know that another cluster now serves our region. Applying it would make us the
-     * region's active cluster again, displacing that one. */
+     * gossip if gossip suggests that another cluster now serves our region. Applying it could make
+     * us the region's active cluster again, displacing that one. */
     if (standby_mode_is_on(r) ||
         (c.kind == REGION_DO_GOSSIP && standby_gossip_shows_cluster_replaced(r)))
         return ERR_REGION_STANDBY;
@@ -232,7 +232,7 @@ static bool is_low_on_space(const struct node *n)
            replica_store_is_nearly_full(n);
 }
 
-/* Refuses to compact history that a running anti-entropy run with another region still needs. A
+/* Refuses to compact history that an unfinished anti-entropy run with another region still needs. A
  * member that is low on space compacts anyway, so that it can keep accepting writes. From cluster
  * version MACHINE_LEVEL_RECOVERY on, the needed values are also saved outside the history.
  *

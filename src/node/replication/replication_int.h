@@ -122,8 +122,8 @@ struct remote_region {
      * silent region is heard again. If it falls far behind heard_ms, the region can connect to us
      * but we cannot connect to it. */
     int64_t reached_ms;
-    int64_t listed_ms;  /* When the region table last listed this region. */
-    int64_t relayed_ms; /* when this region's gossip last reached us through a third region, or 0 */
+    int64_t listed_ms;  /* When the region table last listed the remote region. */
+    int64_t relayed_ms; /* when a third region last relayed the remote region's gossip, or 0 */
     int64_t compared_ms;
     /* `lost` counts this remote region's records that reached no other region. `left_behind` counts
      * those that were not replicated before the region was removed.

@@ -84,7 +84,7 @@ static struct kv_range_result deletion_markers(struct node *n, struct span ring_
 /* Returns the deletion markers that apply to `ring_key`, the store path of a transit key. Each
  * marker lists the versions of a transit key that was deleted at that path. Markers for the transit
  * key that is stored there now are left out, because it has been restored. Such a marker can still
- * arrive after the restore, from a region that was removed by force. */
+ * arrive after the restore, from a region that was expelled. */
 static struct kv_range_result markers_in_force(struct node *n, struct span ring_key)
 {
     struct kv_range_result markers = deletion_markers(n, ring_key);
