@@ -29,10 +29,10 @@ class BatchValidation(unittest.TestCase):
     def resolved(self, key):
         return self.call("GET", "/v1/config/%s?resolve=true" % key)["value"]
 
-    def ended(self):
-        wait_until(lambda: self.call("GET", "/v1/batches/1")["state"] != "running", 60,
-                   "the batch ends")
-        return self.call("GET", "/v1/batches/1")
+    def ended(self, batch=1):
+        path = "/v1/batches/%d" % batch
+        wait_until(lambda: self.call("GET", path)["state"] != "running", 60, "the batch ends")
+        return self.call("GET", path)
 
     def interrupt(self, query="", after=8000, **configs):
         """Starts an import, and stops it with a quota among the keys that begin with "k"."""
@@ -71,6 +71,18 @@ class BatchValidation(unittest.TestCase):
         self.put("other", "${app/y}")
         self.resume("app/y")
 
+    def test_a_write_in_flight_cannot_close_a_cycle(self):
+        for i in range(1, 41):
+            self.put("other%d" % i, 1)
+            self.put("app/%d/z" % i, 1)
+            configs = dict.fromkeys(list(FILLER)[:130 + 40 * (i % 4)], 1)
+            self.call("POST", "/v1/import?format=json&wait=false&prefix=app/%d/" % i,
+                      dict(configs, z="${other%d}" % i), status=[202])
+            self.call("PUT", "/v1/config/other%d" % i, dict(value="${app/%d/z}" % i),
+                      status=[200, 409])
+            self.ended(i)
+            self.assertEqual(str(self.resolved("other%d" % i)), "1")
+
     def test_a_key_to_delete_gets_a_referrer(self):
         for query, why in ("", "refers to it"), ("&force=true", None):
             self.setUp()
@@ -95,7 +107,9 @@ class BatchValidation(unittest.TestCase):
         self.call("POST", IMPORT, dict(a=50, z=5))
         self.put("other", ["${app/a}", "${app/z}"])
         self.call("PUT", "/v1/schemas/other", dict(items=dict(maximum=10)))
-        self.call("POST", IMPORT, dict(FILLER, a=5, z=60))
+        self.interrupt(a=5, z=60)
+        self.call("PUT", "/v1/schemas/other", dict(items=dict(maximum=10)))  # changes nothing
+        self.resume()
         self.assertEqual(self.resolved("other"), [5, 60])
 
     def test_thousands_of_validated_configs_refer_to_a_later_key(self):

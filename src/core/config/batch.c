@@ -537,20 +537,28 @@ bool batch_wrote_current_value(struct pending_writes *index, struct span key)
     return step && (now ? now->mod_revision == step->revision : x.deletes);
 }
 
+bool batch_key_has_value_of_revision(const struct kv *kv, struct span key, int64_t revision)
+{
+    const struct kv_version *then, *now = kv_get(kv, key, 0);
+    if (now && now->mod_revision <= revision)
+        return true;
+    return kv_get_from_retained_history(kv, key, revision, &then) == ERR_OK &&
+           (then && now ? then->type == now->type && span_equal(kv_value(then), kv_value(now))
+                        : then == now);
+}
+
 bool batch_key_was_changed_by_others(struct pending_writes *index, struct span key)
 {
-    const struct kv_version *then, *now = kv_get(index->kv, key, 0);
     int64_t created = kv_create_revision(index->batch->head);
     int64_t since = index->batch->validated_revision;
     struct change x;
     /* If the home region has moved, the stored revision is another region's. */
     if (!since || since > created)
         since = created;
-    if ((now && now->mod_revision <= since) || find_step(index, &index->pending, key, &x))
+    if (find_step(index, &index->pending, key, &x))
         return false;
-    if (find_step(index, &index->completed, key, &x))
-        return !batch_wrote_current_value(index, key);
-    return now || kv_get_from_retained_history(index->kv, key, since, &then) != ERR_OK || then;
+    const struct step_node *step = find_step(index, &index->completed, key, &x);
+    return !batch_key_has_value_of_revision(index->kv, key, step ? step->revision : since);
 }
 
 /* ---- quotas ---- */

@@ -1,14 +1,27 @@
 /* Checks whether a stored batch can continue, given what other clients have written since it was
- * planned.
- *
- * A value can depend on several keys of a batch, and be invalid until all of them are written. Each
- * step is therefore validated against the batch's final state. This covers every value, because the
- * last write to the keys that it depends on is either such a step or an ordinary validated
- * write. */
+ * planned. A value can depend on several keys of a batch, and be invalid until all of them are
+ * written. Each step is therefore validated against the batch's final state. */
 #include "core/config/check_int.h"
 
+/* Further targets of one step get no compare. A range compare could cover them, but steady writes
+ * in that range would keep the step from ever being applied. */
+enum { TARGET_COMPARES_MAX = 80 };
+
+/* Makes the step fail if a write that is still in flight changes the target of a reference. */
+static void compare_targets(const struct read_set *targets, struct kv_txn *step,
+                            struct arena *arena)
+{
+    struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, step->n_compares + targets->n);
+    step->compares = memcpy(all, step->compares, step->n_compares * sizeof(*all));
+    for (size_t i = 0; i < targets->n && i < TARGET_COMPARES_MAX; i++)
+        all[step->n_compares++] = (struct kv_compare){ .key = targets->items[i].key,
+                                                       .target = KV_IF_MOD,
+                                                       .result = KV_IF_EQUAL,
+                                                       .number = targets->items[i].mod_revision };
+}
+
 enum err batch_validate_step(const struct config_callbacks *author, const struct batch *b,
-                             const struct kv *kv, const struct kv_txn *step, struct arena *arena,
+                             const struct kv *kv, struct kv_txn *step, struct arena *arena,
                              struct config_errors *errors)
 {
     struct config_write_options options = { .confirmed = true,
@@ -23,12 +36,14 @@ enum err batch_validate_step(const struct config_callbacks *author, const struct
     for (const struct kv_op *op = step->success; op < step->success + step->n_success; op++)
         if (impact_analysis_applies_to_key(op->type == KV_OP_PUT ? op->put.key : op->del.key))
             ops[txn.n_success++] = *op;
+    struct read_set targets = { .arena = arena };
     struct config_validator *validator =
-        config_validator_open(author, &options, &txn, arena, errors);
+        config_validator_open(author, &options, &txn, &targets, arena, errors);
     enum err e = ERR_OK;
     for (bool more = true; more;)
         e = config_validator_check_next_changes(validator, kv, BATCH_VALIDATED_KEYS, &more);
     config_validator_close(validator);
+    compare_targets(&targets, step, arena);
     return e;
 }
 
@@ -82,25 +97,15 @@ struct completed_step {
     size_t kept, lost; /* keys that still have the step's result, and keys that do not */
 };
 
-static bool has_same_value_at(const struct kv *kv, struct span key, const struct kv_version *now,
-                              int64_t revision)
-{
-    const struct kv_version *then;
-    return kv_get_from_retained_history(kv, key, revision, &then) == ERR_OK &&
-           (then && now ? then->type == now->type && span_equal(kv_value(then), kv_value(now))
-                        : then == now);
-}
-
 static void count_key(void *context, struct span key, bool deleted)
 {
     struct completed_step *step = context;
     const struct kv_version *now = kv_get(step->kv, key, 0);
-    bool kept = deleted ? !now
-                        : now && (now->mod_revision <= step->revision ||
-                                  has_same_value_at(step->kv, key, now, step->revision));
+    bool kept =
+        deleted ? !now : now && batch_key_has_value_of_revision(step->kv, key, step->revision);
     step->lost += !kept;
     /* An undo skips a key whose value the step did not change, so that key proves nothing. */
-    step->kept += kept && !has_same_value_at(step->kv, key, now, step->revision - 1);
+    step->kept += kept && !batch_key_has_value_of_revision(step->kv, key, step->revision - 1);
 }
 
 /* An undo that fits in one transaction leaves no record, so this function looks for its effect.

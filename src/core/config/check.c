@@ -855,18 +855,20 @@ enum err config_check_guards(const struct config_callbacks *cb,
 struct config_validator {
     struct validator checking;
     const struct kv_txn *all;
+    struct read_set *reads;
     size_t at;
 };
 
 struct config_validator *config_validator_open(const struct config_callbacks *cb,
                                                const struct config_write_options *options,
-                                               const struct kv_txn *txn, struct arena *arena,
-                                               struct config_errors *errors)
+                                               const struct kv_txn *txn, struct read_set *reads,
+                                               struct arena *arena, struct config_errors *errors)
 {
     struct config_validator *r = ARENA_NEW(arena, struct config_validator);
     r->checking =
         (struct validator){ .world = cb, .consent = options, .arena = arena, .faults = errors };
     r->all = txn;
+    r->reads = reads;
     return r;
 }
 
@@ -878,7 +880,7 @@ enum err config_validator_check_next_changes(struct config_validator *r, const s
     bool configs = false, go_on = true;
     size_t from = r->at;
     validator_open(c, kv, r->all, &scratch);
-    c->resolving.seen = NULL; /* do not record reads: this validator builds no compares */
+    c->resolving.seen = c->schemas || c->guards ? NULL : r->reads;
     for (; budget && r->at < r->all->n_success && go_on; budget--, r->at++) {
         go_on = check_op(c, &r->all->success[r->at], &configs);
         arena_reset(&scratch);

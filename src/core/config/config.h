@@ -671,9 +671,10 @@ bool batch_build_txn_to_apply_staged_changes(const struct batch *b, const struct
                                              const struct kv *kv, struct arena *arena,
                                              struct kv_txn *out);
 /* Validates the changes in `step` against the state that the batch will leave: the current store
- * plus all pending steps. Returns the errors of config_validate_txn. */
+ * plus all pending steps. Returns the errors of config_validate_txn.
+ * Adds compares for the targets of references to `step`. */
 enum err batch_validate_step(const struct config_callbacks *author, const struct batch *b,
-                             const struct kv *kv, const struct kv_txn *step, struct arena *arena,
+                             const struct kv *kv, struct kv_txn *step, struct arena *arena,
                              struct config_errors *errors) MUST_CHECK;
 /* True if the completed steps of a stopped batch have been undone or overwritten, or are being
  * undone. Resuming the batch would then write only a part of its changes. */

@@ -371,6 +371,9 @@ bool batch_find_pending_write(struct pending_writes *index, struct span key, boo
                               struct typed_value *out);
 /* True if a completed step wrote the key, and nobody has changed it since. */
 bool batch_wrote_current_value(struct pending_writes *index, struct span key);
+/* True if the key has the same value now as at `revision`, or is absent at both times. False if the
+ * history no longer shows that. */
+bool batch_key_has_value_of_revision(const struct kv *kv, struct span key, int64_t revision);
 /* True if someone else may have changed the key since the batch was planned, and no pending step
  * will overwrite that change. */
 bool batch_key_was_changed_by_others(struct pending_writes *index, struct span key);
@@ -378,12 +381,15 @@ bool batch_key_was_changed_by_others(struct pending_writes *index, struct span k
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
 
 /* An incremental validator that checks a large transaction against schemas, guards and references.
- * The transaction must be sorted by key and contain only puts and deletes. */
+ * The transaction must be sorted by key and contain only puts and deletes.
+ *
+ * `reads` may be NULL. Otherwise it receives the targets of references, unless schemas or guards
+ * exist: writes are then ordered by the key "confman/fence" instead (fence.c). */
 struct config_validator;
 struct config_validator *config_validator_open(const struct config_callbacks *cb,
                                                const struct config_write_options *options,
-                                               const struct kv_txn *txn, struct arena *arena,
-                                               struct config_errors *errors);
+                                               const struct kv_txn *txn, struct read_set *reads,
+                                               struct arena *arena, struct config_errors *errors);
 /* Validates `budget` more changes and sets *more if any remain. Each call has the same limits as a
  * single request. */
 enum err config_validator_check_next_changes(struct config_validator *r, const struct kv *kv,

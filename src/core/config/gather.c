@@ -375,7 +375,7 @@ enum err batch_planner_validate(struct batch_planner *planner, const struct kv *
         return e;
     if (!planner->review)
         planner->review = config_validator_open(planner->c->world, planner->c->consent,
-                                                &planner->all, planner->arena, errors);
+                                                &planner->all, NULL, planner->arena, errors);
     planner->at += budget;
     return config_validator_check_next_changes(planner->review, kv, budget, more);
 }

@@ -31,6 +31,7 @@ struct running {
      * concurrent changes of config dependencies (core/config/fence.c). The next transaction
      * compares that key, so it must wait until the last one is applied. */
     bool fenced;
+    bool step_failed; /* A step was not written, and must be repeated before the batch goes on. */
     int64_t id;
     struct buf from; /* The key at which the search for the batch's next stored step continues. */
     int flying;
@@ -210,8 +211,10 @@ static void on_step_reply(struct waiter *t, const struct reply *reply)
     int64_t id = f->id;
     f->id = 0;
     n->metrics.batch_steps += written;
-    if (r)
+    if (r) {
         r->flying--;
+        r->step_failed |= !written;
+    }
     if (reply->err != ERR_OK && is_transient(reply->err))
         b->again_ms = loop_now_ms(n->loop) + RETRY_MS;
     else if (reply->err != ERR_OK)
@@ -228,9 +231,12 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
     const struct kv_version *next;
     struct batch b;
     struct request request;
-    if ((r->fenced && r->flying) || loop_now_ms(n->loop) < r->again_ms ||
+    if (((r->fenced || r->step_failed) && r->flying) || loop_now_ms(n->loop) < r->again_ms ||
         !batch_find(n->machine.kv, r->id, &n->turn, &b) || b.state != BATCH_RUNNING)
         return false;
+    if (r->step_failed)
+        buf_reset(&r->from);
+    r->step_failed = false;
     if (!batch_list_pending_steps(n->machine.kv, r->id, buf_all(&r->from), 1, &n->turn, &next)) {
         if (r->flying)
             return false;
