@@ -7,6 +7,7 @@ import unittest
 import grpc
 
 from lib.etcd_api import load
+from lib.events import Events
 from lib.node import ROOT, Node, ServerTest, target
 from lib.web import curl
 
@@ -327,3 +328,58 @@ class FlagdRightsTest(unittest.TestCase):
             with self.assertRaises(grpc.RpcError) as caught:
                 list(stream)
             self.assertEqual(caught.exception.code().name, "PERMISSION_DENIED")
+
+    def write(self, *pairs):
+        self.ask("/v3/kv/txn", success=[
+            dict(request_put=dict(key=self.text("confman/" + key),
+                                  value=self.text(json.dumps(value)))) for key, value in pairs])
+
+    def events(self, path):
+        events = Events(self.node.port, path + "environment=ours", {"Authorization": self.app})
+        self.addCleanup(events.close)
+        return events
+
+    def assert_denied(self, stream):
+        with self.assertRaises(grpc.RpcError) as caught:
+            next(stream)
+        self.assertEqual(caught.exception.code().name, "PERMISSION_DENIED")
+
+    def test_sync_sends_nothing_from_an_unreadable_parent(self):
+        for parent, change in (("a", ("flag/a/hidden", FLAGS["yes"])),
+                               ("b", ("flagset/b", {"$evaluators": {"hidden": {"var": "x"}}}))):
+            self.write(("env/ours", dict(parent=parent)), (f"flag/{parent}/f", FLAGS["yes"]))
+            stream = self.call("SyncFlags", "ours", self.app)
+            next(stream)    # Nothing is inherited yet.
+            self.write(change)
+            self.assert_denied(stream)
+            self.assert_denied(self.call("SyncFlags", "ours", self.app))
+
+    def test_one_transaction_changes_the_parent_and_a_flag(self):
+        self.write(("flag/theirs/hidden", FLAGS["yes"]))
+        stream = self.call("SyncFlags", "ours", self.app)
+        next(stream)
+        self.write(("env/ours", dict(parent="theirs")), ("flag/ours/f", FLAGS["yes"]))
+        self.assert_denied(stream)
+
+    def test_events_name_only_readable_flags(self):
+        def names():
+            return set(plain(pb.EventStreamResponse.FromString(next(stream)).data)["flags"])
+
+        both = [("flag/theirs/" + name, FLAGS["yes"]) for name in ("hidden", "public")]
+        self.write(("env/ours", dict(parent="theirs")), *both)
+        self.grant("confman/flag/theirs/p", "confman/flag/theirs/q")
+        stream, ofrep = self.call("EventStream", "ours", self.app), self.events("/ofrep/v1/events?")
+        next(stream)
+        self.assertEqual(names(), {"f", "public"})
+        self.ask("/v3/auth/role/add", name="unrelated")
+        self.write(*both)
+        self.assertEqual(names(), {"public"})
+        self.assertIn("refetchEvaluation", ofrep.next()["data"])
+        self.grant("confman/flag/theirs/", "confman/flag/theirs0")
+        self.write(*both)
+        self.assertEqual(names(), {"hidden", "public"})
+        self.assertIn("refetchEvaluation", ofrep.next()["data"])
+        self.ask("/v3/auth/role/revoke", role="app", key=self.text("confman/flag/theirs/"),
+                 range_end=self.text("confman/flag/theirs0"))
+        self.assert_denied(stream)
+        self.assertIsNone(ofrep.next())

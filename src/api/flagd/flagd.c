@@ -460,27 +460,12 @@ static void tell_changed(const struct fval *flags, struct arena *arena, struct b
     pb_event_stream_response_encode(&m, out);
 }
 
-/* A change of what they share names none. */
-void flagd_events(const struct watch_batch *batch, struct arena *arena, struct buf *out)
+void flagd_events(const struct flagd_change *changes, size_t n, struct arena *arena,
+                  struct buf *out)
 {
-    struct fval_member *flags = ARENA_ARRAY(arena, struct fval_member, batch->n + 1);
-    struct fval all = { .type = FVAL_OBJECT, .members = flags };
-    for (size_t i = 0; i < batch->n; i++) {
-        const struct kv_version *v = batch->changes[i]->now;
-        struct span environment, name;
-        if (flagset_key_split(kv_key(v), &environment, &name))
-            flags[all.n++] = changed(name, v->tombstone, arena);
-    }
-    tell_changed(&all, arena, out);
-}
-
-void flagd_begun(const struct flagset *set, struct arena *arena, struct buf *out)
-{
-    size_t n = flagset_count(set);
-    n = n < FLAGD_NAMED_MAX ? n : 0;
     struct fval_member *flags = ARENA_ARRAY(arena, struct fval_member, n + 1);
     for (size_t i = 0; i < n; i++)
-        flags[i] = changed(flagset_name(set, i), false, arena);
+        flags[i] = changed(changes[i].name, changes[i].deleted, arena);
     struct fval all = { .type = FVAL_OBJECT, .n = (uint32_t)n, .members = flags };
     tell_changed(&all, arena, out);
 }

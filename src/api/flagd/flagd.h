@@ -50,13 +50,13 @@ struct flagd_call {
     enum flagset_hash hash; /* by which the client deals out users, as its selector says */
     struct fval context;
     struct request request; /* what has to be permitted: a read of the flags, or a watch of them */
-    struct request *also;   /* of a stream: n_also watches more, those that are permitted */
+    struct request *also;   /* of a stream: the watches on ancestors and shared rules */
     size_t n_also;
     struct span levels[FLAGSET_LEVELS_MAX]; /* environments that are looked through */
     size_t n_levels;
     bool ready;             /* of a stream: it has begun */
     int64_t told;           /* of a sync: the revision that was told last */
-    bool over;              /* of a sync: there is too much to tell */
+    enum err error;         /* of a sync: why the document could not be sent */
 };
 
 /* What the metadata says. */
@@ -85,11 +85,12 @@ const char *flagd_error_text(enum err e);
 /* ---- streams ---- */
 
 void flagd_ready(struct buf *out); /* the first message of an EventStream */
-/* The second: any flag may have changed while its client was away, so all are named; above the
- * bound none. */
-enum { FLAGD_NAMED_MAX = 10000 };
-void flagd_begun(const struct flagset *set, struct arena *arena, struct buf *out);
-/* Which flags have changed. */
-void flagd_events(const struct watch_batch *batch, struct arena *arena, struct buf *out);
+struct flagd_change {
+    struct span name;
+    bool deleted;
+};
+/* Encodes a configuration_change event. It may name no flag, as when a shared rule changes. */
+void flagd_events(const struct flagd_change *changes, size_t n, struct arena *arena,
+                  struct buf *out);
 /* One message of SyncFlags; document: see flagset_document. */
 void flagd_sync(struct span document, struct buf *out);

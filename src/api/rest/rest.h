@@ -101,7 +101,7 @@ struct rest_call {
     int form;               /* enum rest_watch_form of server-sent events */
     int route;              /* row of route.def; -1 for Vault's API */
     struct request request; /* for the core; for a watch, of type REQUEST_WATCH_ADD */
-    struct request *also;   /* of a watch: n_also more, those that are permitted */
+    struct request *also;   /* of a watch: those on ancestors and shared flag rules */
     size_t n_also;
     struct span part;   /* the variable part of the path, still percent-encoded */
     struct span key;    /* the config's own key, decoded */

@@ -277,10 +277,10 @@ void call_free_upgrade_request(struct call *call); /* frees call->http of an ope
 void snapshot_handle_rest(struct call *call);
 
 /* These functions write to a flagd stream. call_flagd_send_ready sends the initial messages, unless
- * they were already sent. call_flagd_send_changes reports changed flags. If the flags are too large
- * to send, the field `over` of struct flagd_call is set, and the caller must end the call. */
-void call_flagd_send_ready(struct call *call);
-void call_flagd_send_changes(struct call *call, const struct watch_batch *batch);
+ * they were already sent. call_flagd_send_changes reports changed flags. They send only what `user`
+ * may read. If they set the field `error` of struct flagd_call, the caller must end the call. */
+void call_flagd_send_ready(struct call *call, struct span user);
+void call_flagd_send_changes(struct call *call, struct span user, const struct watch_batch *batch);
 
 /* ---- node-wide operations ---- */
 

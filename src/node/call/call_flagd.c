@@ -9,6 +9,52 @@ static struct flagset *flagset_of_call(struct call *call)
     return flagsets_get(config_get_flag_cache(n), n->machine.kv, call_flagd(call)->environment);
 }
 
+static bool may_read_key(const struct node *n, struct span user, struct span key)
+{
+    return authorize_user_for_resource(n, user, call_acl_resource_for_key(CALL_READ, key)) ==
+           ERR_OK;
+}
+
+/* Returns a bit for each level of the set in which the user may not read all flags. */
+static unsigned restricted_levels(const struct node *n, struct span user, const struct flagset *set,
+                                  struct arena *arena)
+{
+    unsigned levels = 0;
+    for (size_t i = 1; i < flagset_levels(set); i++) {
+        struct span prefix = flagset_key(arena, flagset_level(set, i), SPAN_NONE);
+        struct call_resource all = call_acl_resource_for_prefix(CALL_READ, prefix, arena);
+        if (authorize_user_for_resource(n, user, all) != ERR_OK)
+            levels |= 1U << i;
+    }
+    return levels;
+}
+
+static bool may_read_flag(const struct node *n, struct span user, struct flagset *set, size_t i)
+{
+    const struct kv_version *v = flagset_find(set, flagset_name(set, i), NULL);
+    return v && may_read_key(n, user, kv_key(v));
+}
+
+/* Fails if the environment inherits a flag or shared rule that the user may not read. In a filtered
+ * document, such flags would look deleted. Each document is authorized again, because any write can
+ * change what is inherited. */
+static enum err get_document(struct call *call, struct span user, struct span *out)
+{
+    struct node *n = call->node;
+    struct flagset *set = flagset_of_call(call);
+    unsigned restricted = restricted_levels(n, user, set, &n->turn);
+    for (size_t i = 0; restricted && i < flagset_levels(set); i++) {
+        struct span rules = flagset_shared_key(&n->turn, flagset_level(set, i));
+        if ((restricted & 1U << i) && kv_get(n->machine.kv, rules, 0) &&
+            !may_read_key(n, user, rules))
+            return ERR_PERMISSION_DENIED;
+    }
+    for (size_t i = 0; restricted && i < flagset_count(set); i++)
+        if (!may_read_flag(n, user, set, i))
+            return ERR_PERMISSION_DENIED;
+    return flagset_document(set, call_flagd(call)->hash, out);
+}
+
 /* Runs every check that could refuse the call before the stream starts. */
 static void open_stream(struct call *call)
 {
@@ -21,7 +67,7 @@ static void open_stream(struct call *call)
     if (e == ERR_OK)
         e = call_admit_stream(call, &f->request);
     if (e == ERR_OK && f->ask == FLAGD_SYNC)
-        e = flagset_document(flagset_of_call(call), f->hash, &document);
+        e = get_document(call, f->request.author, &document);
     if (e != ERR_OK) {
         audit_log_request_outcome(call, &f->request, e);
         call_end(call, e);
@@ -30,9 +76,8 @@ static void open_stream(struct call *call)
     const struct hooks *hooks = call->node->subsystems.hooks;
     call->watch = hooks->watch_open(call);
     hooks->watch_request(call->watch, &f->request, ERR_OK);
-    for (size_t i = 0; i < f->n_also; i++)
-        if (call_authorize_kv_request(call, &f->also[i]) == ERR_OK)
-            hooks->watch_request(call->watch, &f->also[i], ERR_OK);
+    for (size_t i = 0; call->watch && i < f->n_also; i++)
+        hooks->watch_request(call->watch, &f->also[i], login_set_request_author(call, &f->also[i]));
 }
 
 static void run_request(struct call *call)
@@ -78,43 +123,70 @@ void call_flagd_respond(struct call *call)
 /* ---- streams ---- */
 
 /* Sends the full flag document, unless it was already sent for this revision. */
-static void send_document(struct call *call)
+static void send_document(struct call *call, struct span user)
 {
     struct flagd_call *f = call_flagd(call);
     struct span document;
     int64_t revision = kv_revision(call->node->machine.kv);
-    if (f->over || f->told == revision)
+    if (f->error != ERR_OK || f->told == revision)
         return;
-    f->over = flagset_document(flagset_of_call(call), f->hash, &document) != ERR_OK;
-    if (f->over)
+    f->error = get_document(call, user, &document);
+    if (f->error != ERR_OK)
         return; /* the code that delivers events ends the call */
     flagd_sync(document, call_message_begin(call));
     call_message_end(call);
     f->told = revision;
 }
 
-void call_flagd_send_ready(struct call *call)
+/* Reports as changed all flags that the user may read. */
+static void send_flag_names(struct call *call, struct span user)
+{
+    struct node *n = call->node;
+    struct flagset *set = flagset_of_call(call);
+    struct arena arena;
+    arena_open(&arena, &n->alloc);
+    size_t count = 0, total = flagset_count(set) < FLAGSET_FLAGS_MAX ? flagset_count(set) : 0;
+    struct flagd_change *changes = ARENA_ARRAY(&arena, struct flagd_change, total + 1);
+    unsigned restricted = restricted_levels(n, user, set, &arena);
+    for (size_t i = 0; i < total; i++)
+        if (!restricted || may_read_flag(n, user, set, i))
+            changes[count++] = (struct flagd_change){ .name = flagset_name(set, i) };
+    flagd_events(changes, count, &arena, call_message_begin(call));
+    call_message_end(call);
+    arena_close(&arena);
+}
+
+void call_flagd_send_ready(struct call *call, struct span user)
 {
     struct flagd_call *f = call_flagd(call);
     if (f->ready)
         return;
     f->ready = true;
     if (f->ask == FLAGD_SYNC) {
-        send_document(call);
+        send_document(call, user);
         return;
     }
     flagd_ready(call_message_begin(call));
     call_message_end(call);
-    flagd_begun(flagset_of_call(call), &call->node->turn, call_message_begin(call));
-    call_message_end(call);
+    /* Any flag may have changed while the client was disconnected. */
+    send_flag_names(call, user);
 }
 
-void call_flagd_send_changes(struct call *call, const struct watch_batch *batch)
+void call_flagd_send_changes(struct call *call, struct span user, const struct watch_batch *batch)
 {
     if (call_flagd(call)->ask == FLAGD_SYNC) {
-        send_document(call);
+        send_document(call, user);
         return;
     }
-    flagd_events(batch, &call->node->apply, call_message_begin(call));
+    struct node *n = call->node;
+    struct flagd_change *changes = ARENA_ARRAY(&n->apply, struct flagd_change, batch->n + 1);
+    size_t count = 0;
+    for (size_t i = 0; i < batch->n; i++) {
+        const struct kv_version *v = batch->changes[i]->now;
+        struct span environment, name;
+        if (flagset_key_split(kv_key(v), &environment, &name) && may_read_key(n, user, kv_key(v)))
+            changes[count++] = (struct flagd_change){ name, v->tombstone };
+    }
+    flagd_events(changes, count, &n->apply, call_message_begin(call));
     call_message_end(call);
 }

@@ -28,6 +28,9 @@ struct watch_stream {
     bool asked;           /* at least one request has arrived */
     bool ends;            /* end the stream once the current batches are delivered */
     enum err ends_with;
+    /* A flag stream also watches the ancestors and shared rules that its user may not read, because
+     * readable flags can depend on them. This has a bit for the ID of each such watcher. */
+    uint32_t unreadable;
     /* The client's revision if it is newer than the store's, and a read barrier from then. */
     int64_t ahead;
     uint64_t ahead_barrier;
@@ -166,9 +169,9 @@ static void send_message(struct watch_stream *s, const struct watch_batch *batch
     batch->watcher->spoke = true;
     batch->watcher->progress_due = s->progress_due = false;
     if (call_flagd(s->call)) {
-        call_flagd_send_changes(s->call, batch);
-        if (call_flagd(s->call)->over)
-            end_later(s, ERR_ANSWER_TOO_LARGE);
+        call_flagd_send_changes(s->call, s->user, batch);
+        if (call_flagd(s->call)->error != ERR_OK)
+            end_later(s, call_flagd(s->call)->error);
         return;
     }
     if (!s->etcd) {
@@ -238,7 +241,7 @@ static void answer_progress(struct watch_stream *s)
 }
 
 /* Ends the streams marked by end_later: those that were compacted, and flagd streams whose document
- * is too large. This must wait until delivery is done, because other watchers of the same stream
+ * cannot be sent. This must wait until delivery is done, because other watchers of the same stream
  * may be in the batches. */
 static void end_marked_streams(struct node *n)
 {
@@ -269,6 +272,11 @@ static bool is_ofrep(const struct watch_stream *s)
     return !s->etcd && !call_flagd(s->call) && form_of(s) == REST_REFETCH;
 }
 
+static bool is_flag_stream(const struct watch_stream *s)
+{
+    return call_flagd(s->call) || is_ofrep(s);
+}
+
 static bool affects_flags_below(const struct kv_change *c, struct span prefix)
 {
     struct keys_buffer buffer;
@@ -282,7 +290,7 @@ static void send_to_flag_streams(struct node *n, const struct kv_change *changes
         return;
     struct watch_batch b = { .changes = ARENA_ARRAY(&n->apply, const struct kv_change *, count) };
     for (struct watch_stream *s = n->state.streams->watches; s; s = s->next) {
-        b.watcher = call_flagd(s->call) || is_ofrep(s) ? s->first : NULL;
+        b.watcher = is_flag_stream(s) ? s->first : NULL;
         for (; b.watcher && !s->ends; b.watcher = b.watcher->link[1]) {
             struct span prefix, end;
             watch_range(b.watcher, &prefix, &end);
@@ -425,7 +433,7 @@ static void send_created(struct watch_stream *s, int64_t id)
         etcd_watch_created(&n->header, revision, id, call_message_begin(s->call));
         call_message_end(s->call);
     } else if (call_flagd(s->call)) {
-        call_flagd_send_ready(s->call);
+        call_flagd_send_ready(s->call, s->user);
     } else if (!s->first) { /* only for the stream's first watcher */
         call_send_text(s->call, rest_watch_encode_ready_event(revision, form_of(s), &n->turn));
     }
@@ -463,6 +471,11 @@ static const char *refusal_reason(struct watch_stream *s, const struct request *
     if (e == ERR_OK)
         e = authorize_watch(s, request->auth_revision ? request->author : SPAN_NONE, r->key,
                             r->range_end);
+    if (e == ERR_PERMISSION_DENIED && s->first && is_flag_stream(s)) {
+        CHECK(s->next_id < 32);
+        s->unreadable |= 1U << s->next_id;
+        e = ERR_OK;
+    }
     if (e == ERR_OK && s->etcd && key_is_replicated_only_to_other_regions(s->node, r->key))
         return err_native_text(ERR_REGION_ABSENT);
     /* An etcd stream carries many watches, so only the new watch is refused. */
@@ -602,7 +615,10 @@ static void reauthorize_stream(struct watch_stream *s)
         next = w->link[1];
         watch_range(w, &key, &range_end);
         enum err e = authorize_watch(s, user, key, range_end);
+        uint32_t was_unreadable = s->unreadable ? s->unreadable & 1U << w->id : 0;
         if (e == ERR_OK)
+            s->unreadable &= ~was_unreadable;
+        if (e == ERR_OK || was_unreadable)
             continue;
         bool last = !s->etcd; /* a denial ends a non-etcd stream */
         end_denied(s, w, e);
@@ -794,9 +810,6 @@ void watch_handle_rest(struct call *call)
     }
     call->watch = watch_stream_open(call);
     call_send_rest_to_store(call);
-    for (size_t i = 0; call->watch && i < call->rest->n_also; i++) {
-        struct request *r = &call->rest->also[i];
-        if (call_authorize_kv_request(call, r) == ERR_OK)
-            call_dispatch(call, r, SPAN_NONE);
-    }
+    for (size_t i = 0; call->watch && i < call->rest->n_also; i++)
+        call_dispatch(call, &call->rest->also[i], SPAN_NONE);
 }

@@ -331,7 +331,7 @@ static void plan_one(struct rest_call *c, const struct kv *kv, struct arena *are
 }
 
 /* The stream watches the flags and shared rules of every level. The caller must have the right to
- * the flags of the environment itself; levels without it are left out. */
+ * the flags of the environment itself. The events contain no names or values. */
 static void plan_events(struct rest_call *c, struct arena *arena)
 {
     const struct flag_call *f = c->flag;
