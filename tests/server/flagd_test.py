@@ -2,9 +2,11 @@
 import base64
 import json
 import os
+import time
 import unittest
 
 import grpc
+import pytest
 
 from lib.etcd_api import load
 from lib.events import Events
@@ -188,6 +190,39 @@ class FlagdTest(ServerTest):
                               {"flags": {"text": {"type": "write", "source": "confman",
                                                   "flagKey": "text"}}}))
             stream.cancel()
+
+    @pytest.mark.check
+    def test_schedules_send_events(self):
+        def open_ofrep(headers=()):
+            events = Events(self.node.port, "/ofrep/v1/events?environment=" + self.environment,
+                            headers)
+            self.addCleanup(events.close)
+            return events
+
+        def date(seconds):
+            return time.strftime("%FT%TZ", time.gmtime(seconds))
+
+        ofrep = open_ofrep()
+        stream = self.channel.unary_stream(
+            "/flagd.evaluation.v1.Service/EventStream",
+            response_deserializer=pb.EventStreamResponse.FromString)(
+                b"", timeout=60, metadata=[("flagd-selector", self.environment)])
+        self.addCleanup(stream.cancel)
+        for _ in ("ready", "all flags"):
+            next(stream)
+        for name, value, define in (
+                ("from", True, lambda t: dict(enabled=True, schedule={"from": date(t)})),
+                ("until", False, lambda t: dict(enabled=True, schedule={"until": date(t)})),
+                ("rule", True, lambda t: dict(
+                    variants=dict(on=True, off=False),
+                    targeting={"if": [{">=": [{"var": "$flagd.timestamp"}, t]}, "on", "off"]}))):
+            self.put(name, define(int(time.time()) + 1))
+            for _ in ("the write", "the schedule"):
+                self.assertEqual(set(plain(next(stream).data)["flags"]), {name})
+                last = ofrep.next()
+            self.assertEqual(self.evaluate("Boolean", name).value, value)
+            if name == "from":
+                self.assertEqual(open_ofrep({"Last-Event-ID": last["id"]}).next(), last)
 
     def sync(self, name, response, **more):
         path = "/flagd.sync.v1.FlagSyncService/" + name

@@ -59,6 +59,7 @@ static void entry_clear(struct entry *e)
     arena_close(&e->arena);
     e->compiled = false;
     e->flag = NULL;
+    e->stable = (struct flagset_period){ 0 };
 }
 
 static void entry_free(struct flagsets *f, struct entry *e)
@@ -391,6 +392,7 @@ static bool flag_changed(struct flagset *s, struct span name)
     const struct kv_version *now = find_version(s, name, &level);
     memset(s->documented, 0, sizeof(s->documented));
     s->generation = ++s->all->generation;
+    s->stable = (struct flagset_period){ 0 };
     if (!now && s->over)
         return false;
     if (!now && here) {

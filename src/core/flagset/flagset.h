@@ -105,6 +105,15 @@ struct flagset_usage {
 /* False: the flag is not counted. */
 bool flagset_usage(struct flagset *s, struct span name, int64_t now_ms, struct flagset_usage *out);
 
+/* A period in which time alone changes no result. Its bounds come from schedules, and from rules
+ * that compare $flagd.timestamp with a constant. Without a bound, they are 0 and INT64_MAX. */
+struct flagset_period {
+    int64_t from_ms, until_ms;
+};
+/* Returns the period that contains now_ms, for all flags and shared rules, or for flag i alone. */
+struct flagset_period flagset_stable_period(struct flagset *s, int64_t now_ms);
+struct flagset_period flagset_flag_stable_period(struct flagset *s, size_t i, int64_t now_ms);
+
 /* By which hash a client that evaluates by itself deals out users: flagd's core before 0.19, and
  * from then on. */
 enum flagset_hash { FLAGSET_FLAGD2, FLAGSET_FLAGD3, FLAGSET_HASHES };

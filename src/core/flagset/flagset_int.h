@@ -11,6 +11,7 @@ struct entry {
     struct arena arena; /* of what it was compiled to */
     const struct flag *flag;
     char *why;
+    struct flagset_period stable; /* cached; empty if unknown */
     struct flagset_usage usage; /* its hours end with that of last_ms */
 };
 
@@ -29,6 +30,7 @@ struct flagset {
     bool over; /* there are more than are here */
     size_t uncached_bytes; /* see flagset_uncached_compiled_bytes */
     uint64_t generation;
+    struct flagset_period stable; /* cached; empty if unknown */
     int64_t counted_since_ms;
     int64_t counting_ms; /* the time of the running evaluation; 0: it does not count */
     struct buf document[FLAGSET_HASHES];

@@ -281,6 +281,10 @@ void snapshot_handle_rest(struct call *call);
  * may read. If they set the field `error` of struct flagd_call, the caller must end the call. */
 void call_flagd_send_ready(struct call *call, struct span user);
 void call_flagd_send_changes(struct call *call, struct span user, const struct watch_batch *batch);
+/* Reports as changed the flags whose schedule starts or ends in `elapsed`, or all if it is NULL. */
+struct flagset_period;
+void call_flagd_send_names(struct call *call, struct span user,
+                           const struct flagset_period *elapsed);
 
 /* ---- node-wide operations ---- */
 

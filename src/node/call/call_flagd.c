@@ -138,8 +138,8 @@ static void send_document(struct call *call, struct span user)
     f->told = revision;
 }
 
-/* Reports as changed all flags that the user may read. */
-static void send_flag_names(struct call *call, struct span user)
+void call_flagd_send_names(struct call *call, struct span user,
+                           const struct flagset_period *elapsed)
 {
     struct node *n = call->node;
     struct flagset *set = flagset_of_call(call);
@@ -148,9 +148,13 @@ static void send_flag_names(struct call *call, struct span user)
     size_t count = 0, total = flagset_count(set) < FLAGSET_FLAGS_MAX ? flagset_count(set) : 0;
     struct flagd_change *changes = ARENA_ARRAY(&arena, struct flagd_change, total + 1);
     unsigned restricted = restricted_levels(n, user, set, &arena);
-    for (size_t i = 0; i < total; i++)
+    for (size_t i = 0; i < total; i++) {
+        if (elapsed &&
+            flagset_flag_stable_period(set, i, elapsed->until_ms).from_ms <= elapsed->from_ms)
+            continue;
         if (!restricted || may_read_flag(n, user, set, i))
             changes[count++] = (struct flagd_change){ .name = flagset_name(set, i) };
+    }
     flagd_events(changes, count, &arena, call_message_begin(call));
     call_message_end(call);
     arena_close(&arena);
@@ -169,7 +173,7 @@ void call_flagd_send_ready(struct call *call, struct span user)
     flagd_ready(call_message_begin(call));
     call_message_end(call);
     /* Any flag may have changed while the client was disconnected. */
-    send_flag_names(call, user);
+    call_flagd_send_names(call, user, NULL);
 }
 
 void call_flagd_send_changes(struct call *call, struct span user, const struct watch_batch *batch)

@@ -185,6 +185,7 @@ static void tick(struct node *n)
     }
     follow_region_table(n);
     watch_stream_end_if_ahead_of_store(n);
+    watch_stream_send_schedule_changes(n);
     subscription_tick(n);
 }
 

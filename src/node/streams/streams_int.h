@@ -71,6 +71,8 @@ void watch_stream_deliver_changes(struct node *n, const struct machine_done *d);
 void watch_stream_on_env_change(struct node *n, const struct kv_change *changes, size_t count);
 /* Sends to flag streams the changes caused by rollouts and by region-local flag overrides. */
 void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *own, size_t n_own);
+/* Called every second. Notifies flag streams of the schedules that have started or ended. */
+void watch_stream_send_schedule_changes(struct node *n);
 /* Sends history to lagging watchers. Returns true if more work is ready. */
 bool watch_stream_catch_up(struct node *n);
 /* Sends the periodic progress notifications to idle watchers. */

@@ -11,6 +11,10 @@
 #include "core/rollout/rollout.h"
 #include "node/streams/secret_rotation.h"
 
+/* A flag's schedule is reported this late, because the client may evaluate the flag on a member
+ * whose clock is behind. */
+enum { SCHEDULE_DELAY_MS = 1000 };
+
 struct watch_stream {
     struct work work;
     struct node *node;
@@ -31,6 +35,9 @@ struct watch_stream {
     /* A flag stream also watches the ancestors and shared rules that its user may not read, because
      * readable flags can depend on them. This has a bit for the ID of each such watcher. */
     uint32_t unreadable;
+    /* A flag stream has reported the schedules up to from_ms, and has none to report before
+     * until_ms. A change of the flags resets until_ms to 0. */
+    struct flagset_period schedules;
     /* The client's revision if it is newer than the store's, and a read barrier from then. */
     int64_t ahead;
     uint64_t ahead_barrier;
@@ -166,6 +173,7 @@ static void send_message(struct watch_stream *s, const struct watch_batch *batch
     struct node *n = s->node;
     int64_t revision = kv_revision(n->machine.kv);
     n->metrics.watch_events += batch->n;
+    s->schedules.until_ms = 0;
     batch->watcher->spoke = true;
     batch->watcher->progress_due = s->progress_due = false;
     if (call_flagd(s->call)) {
@@ -326,6 +334,38 @@ void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *o
         changes[count++] = own[i];
     }
     send_to_flag_streams(n, changes, count);
+}
+
+static void send_schedule_changes(struct watch_stream *s, int64_t now_ms)
+{
+    struct node *n = s->node;
+    const struct flagd_call *f = call_flagd(s->call);
+    struct flagset_period elapsed = { s->schedules.from_ms, now_ms };
+    if (f && f->ask == FLAGD_SYNC)
+        return; /* In-process providers evaluate schedules themselves. */
+    if ((elapsed.from_ms <= now_ms && now_ms < s->schedules.until_ms) || !has_queue_space(s))
+        return;
+    struct flagset *set = flagsets_get(config_get_flag_cache(n), n->machine.kv,
+                                       f ? f->environment : s->call->rest->chain[0]);
+    struct flagset_period stable = flagset_stable_period(set, now_ms);
+    s->schedules = (struct flagset_period){ now_ms, stable.until_ms };
+    if (stable.from_ms <= elapsed.from_ms)
+        return;
+    if (f)
+        call_flagd_send_names(s->call, s->user, &elapsed);
+    else
+        call_send_text(s->call, rest_watch_encode_compacted_event(kv_revision(n->machine.kv),
+                                                                  REST_REFETCH, &n->turn));
+}
+
+void watch_stream_send_schedule_changes(struct node *n)
+{
+    int64_t now_ms = loop_wall_ms(n->loop) - SCHEDULE_DELAY_MS;
+    for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
+        next = s->next;
+        if (s->first && !s->call->ended && is_flag_stream(s))
+            send_schedule_changes(s, now_ms);
+    }
 }
 
 static bool watches_secrets(const struct watch_stream *s)
@@ -507,6 +547,9 @@ static void add_watcher(struct watch_stream *s, const struct request *request, e
     struct watch_spec spec = { r->key,    r->range_end, r->start_revision, id,          r->prev_kv,
                                r->no_put, r->no_delete, r->progress,       r->fragment, s };
     send_created(s, id);
+    /* A client that resumes may have missed any past schedule. */
+    if (is_flag_stream(s) && !r->start_revision)
+        s->schedules.from_ms = loop_wall_ms(n->loop) - SCHEDULE_DELAY_MS;
     /* The client may have missed a rollout wave, which is not in the history, so tell it to fetch
      * again. */
     if (is_ofrep(s) && !s->first && r->start_revision > 0 &&

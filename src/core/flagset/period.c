@@ -1,0 +1,83 @@
+/* Finds the times at which the result of a flag can change without a write. */
+#include "core/flagset/flagset_int.h"
+
+static void add_bound(struct flagset_period *p, int64_t at_ms, int64_t now_ms)
+{
+    if (at_ms <= now_ms && at_ms > p->from_ms)
+        p->from_ms = at_ms;
+    if (at_ms > now_ms && at_ms < p->until_ms)
+        p->until_ms = at_ms;
+}
+
+static bool is_timestamp(const struct fval *v)
+{
+    const struct fval *name = fval_find(v, SPAN("var"));
+    if (name && name->type == FVAL_LIST && name->n)
+        name = &name->items[0];
+    return name && span_is(fval_span(name), "$flagd.timestamp");
+}
+
+/* Adds the constants that share an argument list with the timestamp. A rollout serves schedules in
+ * this form too. Depending on its operator, a comparison changes in that second or in the next. */
+static void add_rule_bounds(struct flagset_period *p, const struct fval *v, int64_t now_ms)
+{
+    bool timed = false;
+    for (uint32_t i = 0; v->type == FVAL_OBJECT && i < v->n; i++)
+        add_rule_bounds(p, &v->members[i].value, now_ms);
+    for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++) {
+        timed = timed || is_timestamp(&v->items[i]);
+        add_rule_bounds(p, &v->items[i], now_ms);
+    }
+    for (uint32_t i = 0; timed && i < v->n; i++) {
+        const struct fval *at = &v->items[i];
+        if (at->type == FVAL_NUMBER && at->number > 0 && at->number < 1e15) {
+            add_bound(p, (int64_t)at->number * 1000, now_ms);
+            add_bound(p, (int64_t)at->number * 1000 + 1000, now_ms);
+        }
+    }
+}
+
+static bool contains(struct span text, const char *word)
+{
+    return text.len && memmem(text.data, text.len, word, strlen(word));
+}
+
+struct flagset_period flagset_flag_stable_period(struct flagset *s, size_t i, int64_t now_ms)
+{
+    struct flagset_period *p = &s->entries.items[i]->stable;
+    if (p->from_ms <= now_ms && now_ms < p->until_ms)
+        return *p;
+    *p = (struct flagset_period){ 0, INT64_MAX };
+    struct span text = flagset_definition(s, flagset_name(s, i));
+    if (!contains(text, "schedule") && !contains(text, "timestamp") && !contains(text, "\\u00"))
+        return *p;
+    struct arena arena;
+    struct fval definition;
+    char why[FLAG_WHY_MAX];
+    int64_t at_ms;
+    arena_open(&arena, s->all->alloc);
+    if (fval_read(text, &arena, &definition, why) == ERR_OK) {
+        const struct fval *schedule = fval_find(&definition, SPAN("schedule"));
+        for (uint32_t k = 0; schedule && schedule->type == FVAL_OBJECT && k < schedule->n; k++)
+            if (flag_time_read(&schedule->members[k].value, &at_ms))
+                add_bound(p, at_ms, now_ms);
+        add_rule_bounds(p, &definition, now_ms);
+    }
+    arena_close(&arena);
+    return *p;
+}
+
+struct flagset_period flagset_stable_period(struct flagset *s, int64_t now_ms)
+{
+    struct flagset_period *p = &s->stable;
+    if (p->from_ms <= now_ms && now_ms < p->until_ms)
+        return *p;
+    *p = (struct flagset_period){ 0, INT64_MAX };
+    add_rule_bounds(p, &s->shared, now_ms);
+    for (size_t i = 0; i < s->entries.n; i++) {
+        struct flagset_period flag = flagset_flag_stable_period(s, i, now_ms);
+        add_bound(p, flag.from_ms, now_ms);
+        add_bound(p, flag.until_ms, now_ms);
+    }
+    return *p;
+}
