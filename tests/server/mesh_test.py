@@ -61,6 +61,19 @@ class Xds(ServerTest):
                 server.kill()
                 client.kill()
 
+    def test_too_many_services_end_the_stream(self):
+        self.api.register("zzz", 7)
+        for delta in (False, True):
+            s = self.stream(delta=delta)
+            got = s.fetch(ENDPOINTS, *(f"default/s{i}" for i in range(8191)), "default/zzz")
+            self.assertEqual(ports(got["default/zzz"]), [7])
+            with self.assertRaises(grpc.RpcError) as caught:
+                s.fetch(ROUTES, "default/one-more")
+            self.assertEqual(caught.exception.code().name, "RESOURCE_EXHAUSTED")
+        self.assertIn("at most 8192 services", self.node.log_tail())
+        with urllib.request.urlopen(self.node.url + "/metrics") as metrics:
+            self.assertRegex(metrics.read(), rb"confman_xds_streams_refused_total [1-9]")
+
     def test_make_before_break(self):
         for delta in (False, True):
             name = f"order{delta:d}"

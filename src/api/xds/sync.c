@@ -25,6 +25,7 @@ static struct xds_service_reference *use_of(struct xds_builder *m, struct mesh_n
         xds_acquire_cached_service(s->xds, mesh_format_name("", name, m->arena));
     struct xds_service_reference *u = map_get(&s->use_of, (uintptr_t)v);
     if (u || s->uses.n == XDS_SERVICES_MAX) {
+        s->over_limit |= !u;
         xds_release_cached_service(s->xds, v);
         return u;
     }
@@ -232,7 +233,7 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
     struct tree_path path;
     uint8_t bit = (uint8_t)(1U << type);
     bool unwanted = false;
-    if (!w->asked || !w->dirty || w->in_flight)
+    if (!w->asked || !w->dirty || w->in_flight || s->over_limit)
         return;
     w->dirty = false;
     m->type = type;
@@ -247,7 +248,7 @@ static void respond(struct xds_builder *m, enum xds_type type, bool keep)
             e->use->types |= bit;
         unwanted |= !e->hash;
     }
-    if (r.news)
+    if (r.news && !s->over_limit)
         send(m, &r);
     if (unwanted)
         xds_prune_unused_resources(s, type);
@@ -275,7 +276,7 @@ static bool has_rejected(const struct xds_watch *w)
     return false;
 }
 
-void xds_session_send_updates(struct xds_session *s, const struct xds_view *world)
+bool xds_session_send_updates(struct xds_session *s, const struct xds_view *world)
 {
     struct xds_builder m = {
         .session = s, .client = &s->client, .world = world, .arena = &s->xds->scratch
@@ -300,4 +301,5 @@ void xds_session_send_updates(struct xds_session *s, const struct xds_view *worl
         respond(&m, XDS_CLUSTER, false);
     }
     arena_reset(m.arena);
+    return !s->over_limit;
 }

@@ -13,7 +13,7 @@
 #include "core/mesh/mesh.h"
 
 enum {
-    XDS_SERVICES_MAX = 4096, /* services per stream */
+    XDS_SERVICES_MAX = XDS_NAMES_MAX, /* services per stream, over all resource types */
     /* Once an endpoints response reaches this size, the remaining services go into the next
      * response. */
     XDS_RESPONSE_BYTES = 1 << 20,
@@ -84,8 +84,9 @@ void xds_session_close(struct xds_session *s);
  * the type that the request NACKs, or to XDS_TYPES. */
 const char *xds_session_on_request(struct xds_session *s, struct span message,
                                    enum xds_type *rejected);
-/* Sends the updates that the client lacks and can receive now. Cheap when nothing has changed. */
-void xds_session_send_updates(struct xds_session *s, const struct xds_view *view);
+/* Sends the updates that the client lacks and can receive now. Cheap when nothing has changed.
+ * Returns false if the stream exceeds XDS_SERVICES_MAX, and must be closed. */
+bool xds_session_send_updates(struct xds_session *s, const struct xds_view *view);
 
 /* ---- information about a client ---- */
 

@@ -116,6 +116,7 @@ struct xds_session {
     void *context;
     /* lingering is true while the client has obsolete clusters that its routes may still use. */
     bool delta, known, lingering;
+    bool over_limit; /* The client needs over XDS_SERVICES_MAX services, and gets nothing more. */
     uint64_t nonce, touches, epoch;
     struct arena memory;
     struct xds_client client;

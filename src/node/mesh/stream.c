@@ -12,6 +12,7 @@ enum {
     PUSH_QUEUED_MAX = 1 << 20, /* a client with this many unread bytes is skipped */
     LOGGED_MAX = 10,           /* rejections logged per second */
     GRPC_INVALID_ARGUMENT = 3,
+    GRPC_RESOURCE_EXHAUSTED = 8,
 };
 
 struct mesh_stream {
@@ -48,6 +49,16 @@ static bool is_allowed(void *context, struct mesh_name name, bool rules)
 }
 
 static const struct xds_session_ops session_ops = { .send = send, .may = is_allowed };
+
+static void end_with_error(struct mesh_stream *s, int code, const char *why)
+{
+    struct node *n = s->call->node;
+    n->metrics.xds_refused++;
+    if (n->state.mesh->logged++ < LOGGED_MAX)
+        slog(SLOG_WARN, "closed an xDS stream", "client=%s reason=%s",
+             slog_quote(arena_text(&n->turn, xds_session_client(s->session)->id)), slog_quote(why));
+    call_finish(s->call, code, why);
+}
 
 /* ---- pushing ---- */
 
@@ -99,10 +110,13 @@ static void push(void *context)
         m->due = false;
     }
     while (m->cursor && loop_clock_us() - began_us < PUSH_SLICE_US) {
-        if (call_queued_bytes(m->cursor->call) < PUSH_QUEUED_MAX &&
-            !login_stream_must_pause(m->cursor->call, m->cursor->request.user))
-            xds_session_send_updates(m->cursor->session, &world);
-        m->cursor = m->cursor->next;
+        struct mesh_stream *s = m->cursor;
+        m->cursor = s->next;
+        if (!s->call->ended && call_queued_bytes(s->call) < PUSH_QUEUED_MAX &&
+            !login_stream_must_pause(s->call, s->request.user) &&
+            !xds_session_send_updates(s->session, &world))
+            end_with_error(s, GRPC_RESOURCE_EXHAUSTED,
+                           "a stream can use at most 8192 services; subscribe to fewer");
     }
     if (m->cursor || m->due)
         loop_timer_set(n->loop, &m->push, loop_now_ms(n->loop) + 1);
@@ -205,7 +219,7 @@ void mesh_handle_xds_request(struct call *call, struct span message)
              slog_quote(arena_text(&n->turn, xds_session_client(session)->id)),
              slog_quote(arena_text(&n->turn, xds_session_nack_reason(session, rejected))));
     if (why)
-        call_finish(call, GRPC_INVALID_ARGUMENT, why);
+        end_with_error((struct mesh_stream *)call->work, GRPC_INVALID_ARGUMENT, why);
     else
         mesh_schedule_xds_push(n);
 }
