@@ -1,8 +1,9 @@
 """The door for assistants: the two newest revisions of the Model Context Protocol. Its official
 clients run in `make conformance` (mcp_clients.py)."""
 import json
+import tempfile
 
-from lib.node import ServerTest, confman_only
+from lib.node import Node, ServerTest, confman_only
 from lib.web import curl
 
 NEWEST = "2026-07-28"
@@ -87,6 +88,28 @@ class McpTest(ServerTest):
             self.assertTrue(result["isError"])
             self.assertIn(why, result["content"][0]["text"])
         self.assertIn('no tool "rm"', self.ask("tools/call", name="rm")["message"])
+
+    def test_a_large_write_reports_success(self):
+        for key, value in (("large/text", "x" * 300000), ("large/list", [1] * 150000)):
+            draft = self.ask("tools/call", name="propose_change",
+                             arguments=dict(title="t", changes=[dict(key=key, value=value)]))
+            self.assertFalse(draft["isError"], draft)
+            self.assertTrue(draft["structuredContent"]["truncated"])
+            done = self.ask("tools/call", name="publish_draft",
+                            arguments=dict(id=draft["structuredContent"]["id"]))
+            self.assertEqual((done["isError"], done["structuredContent"]["state"]),
+                             (False, "published"))
+
+    def test_empty_results_do_not_mislead(self):
+        for arguments, fails in ((dict(name=""), True), (dict(name="default/web"), True),
+                                 (dict(name="default/web", page_size=1), True),
+                                 (dict(name="web", ns="default"), False)):
+            result = self.ask("tools/call", name="explain_service", arguments=arguments)
+            self.assertEqual(result["isError"], fails, result)
+        with tempfile.TemporaryDirectory() as folder, \
+                Node(args=("--audit-log", folder + "/audit")) as self.node:
+            result = self.ask("tools/call", name="who_changed")
+            self.assertIn("other members", result["content"][1]["text"])
 
     def test_the_newest_revision(self):
         found = self.modern("server/discover").json["result"]

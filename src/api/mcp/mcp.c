@@ -364,19 +364,56 @@ bool mcp_parse_message(const struct http_request *http, struct arena *arena, str
 
 /* ---- results ---- */
 
-static void result_write(const struct http_answer *said, struct arena *arena, struct buf *b)
+/* Shortens the response to a write, whose outcome must be reported whatever its size. It keeps the
+ * short scalar fields, such as a draft's ID and state. */
+static struct span summarize(struct span body, struct arena *arena)
+{
+    enum { FIELD_BYTES_MAX = 4096 };
+    struct jdoc_fault fault;
+    struct jdoc *tree;
+    struct buf b;
+    bool parsed = jdoc_read(body, arena, &tree, &fault) == ERR_OK && tree->type == JDOC_OBJECT;
+    buf_open(&b, arena->alloc);
+    buf_text(&b, "{");
+    for (uint32_t i = 0; parsed && i < tree->n; i++) {
+        const struct jdoc *v = &tree->items[i];
+        if (v->type == JDOC_ARRAY || v->type == JDOC_OBJECT || v->text.len > FIELD_BYTES_MAX)
+            continue;
+        jdoc_write_text(v->name, &b);
+        buf_text(&b, ":");
+        jdoc_write(v, &b);
+        buf_text(&b, ",");
+    }
+    buf_text(&b, "\"truncated\":true}");
+    return arena_take(arena, &b);
+}
+
+static void result_write(const struct mcp_call *call, const struct http_answer *said,
+                         struct arena *arena, struct buf *b)
 {
     struct jdoc_fault fault;
     struct jdoc *tree;
     bool good = said->status < 300;
-    bool fits = said->body.len <= MCP_ANSWER_MAX && said->problem != ERR_ANSWER_TOO_LARGE;
-    struct span text = fits ? said->body
-                            : SPAN("That is more than fits into one answer: ask for less, by a "
-                                   "longer prefix or a smaller limit or page_size.");
+    struct span text = said->body;
+    if (call->writes) {
+        text = text.len > MCP_ANSWER_MAX ? summarize(text, arena) : text;
+    } else if (text.len > MCP_ANSWER_MAX || said->problem == ERR_ANSWER_TOO_LARGE) {
+        good = false;
+        text = SPAN("That is more than fits into one answer: ask for less, by a longer prefix or a "
+                    "smaller limit or page_size.");
+    } else if (call->error_if_empty &&
+               (span_starts(text, SPAN("[]")) || span_starts(text, SPAN("{\"items\":[]")))) {
+        good = false;
+        text = span_text(call->error_if_empty);
+    }
     buf_text(b, "\"content\":[{\"type\":\"text\",\"text\":");
     jdoc_write_text(text.len ? text : SPAN("done"), b);
-    buf_format(b, "}],\"isError\":%s", good && fits ? "false" : "true");
-    if (good && fits && text.len && jdoc_read(text, arena, &tree, &fault) == ERR_OK &&
+    if (good && call->note) {
+        buf_text(b, "},{\"type\":\"text\",\"text\":");
+        jdoc_write_text(span_text(call->note), b);
+    }
+    buf_format(b, "}],\"isError\":%s", good ? "false" : "true");
+    if (good && text.len && jdoc_read(text, arena, &tree, &fault) == ERR_OK &&
         tree->type == JDOC_OBJECT) {
         buf_text(b, ",\"structuredContent\":");
         jdoc_write(tree, b);
@@ -395,7 +432,7 @@ void mcp_encode_tool_result(const struct mcp_call *call, const struct http_answe
         return;
     }
     buf_open(&b, arena->alloc);
-    result_write(said, arena, &b);
+    result_write(call, said, arena, &b);
     respond_result(&m, buf_all(&b));
     buf_close(&b);
     if (call->batch.len)

@@ -19,6 +19,9 @@ enum {
 struct mcp_call {
     struct span id;   /* the JSON-RPC id, as JSON text */
     const char *tool; /* name of the called tool, or NULL */
+    const char *note; /* a second text for a successful result, or NULL */
+    const char *error_if_empty; /* replaces an empty list, or NULL */
+    bool writes;
     bool modern;      /* the client uses the newest protocol revision */
     /* For a tool call in a JSON-RPC batch, this is the text that precedes the call's own response:
      * "[" and the responses to the batch's other messages, each followed by a comma. */

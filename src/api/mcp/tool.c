@@ -125,6 +125,9 @@ static bool check_arguments(const struct tool *t, const struct jdoc *given, stru
         *why = error_message(arena, "the argument", v->name, " must be a text or a number");
         if (a->place != BODY && !plain)
             return false;
+        *why = error_message(arena, "the argument", v->name, " must not be empty");
+        if (a->place == PATH && !v->text.len)
+            return false;
     }
     for (int i = 0; i < ARGUMENTS; i++) {
         struct span name = span_text(arguments[i].name);
@@ -187,6 +190,18 @@ write_to_arena(const struct tool *t, const struct jdoc *given, struct arena *are
     return arena_take(arena, &b);
 }
 
+/* Explains the results that a model could mistake for "there is nothing". */
+static void add_hints(struct span tool, const struct jdoc *given, struct mcp_call *call)
+{
+    struct span name = jdoc_get_text(given, "name");
+    if (span_is(tool, "who_changed"))
+        call->note = "Only the audit log of this member was searched. Changes made through other "
+                     "members or regions may be missing; config_history shows those too.";
+    if (span_is(tool, "explain_service") && name.len && memchr(name.data, '/', name.len))
+        call->error_if_empty = "no service has this name; instead of NAMESPACE/SERVICE, pass the "
+                               "service as \"name\" and the namespace as \"ns\"";
+}
+
 bool mcp_tool_call_to_rest(struct span name, const struct jdoc *given, struct arena *arena,
                            struct mcp_call *call, struct http_request *ask, const char **why)
 {
@@ -199,6 +214,8 @@ bool mcp_tool_call_to_rest(struct span name, const struct jdoc *given, struct ar
     call->tool = t->name;
     if (!check_arguments(t, given, arena, why))
         return false;
+    call->writes = t->writes == YES;
+    add_hints(name, given, call);
     ask->method = span_text(t->method);
     ask->path = write_to_arena(t, given, arena, write_path);
     ask->query = write_to_arena(t, given, arena, write_query);
