@@ -119,6 +119,27 @@ class FlagdTest(ServerTest):
             self.assertEqual(none.reason, "DEFAULT", fields)
             self.assertFalse(none.HasField("value") or none.HasField("variant"))
 
+    def test_integers_are_exact(self):
+        for value in (2**53 + 1, -2**53 - 1, 2**63 - 1, -2**63, 0, 2.0, 1e18):
+            self.put("n", dict(variants=dict(a=value), defaultVariant="a"))
+            self.assertEqual(self.evaluate("Int", "n").value, value)
+        for value in (2**63, -2**63 - 1, 2**64 + 1):
+            self.put("n", dict(variants=dict(a=value), defaultVariant="a"))
+            self.assertEqual(self.refused("Int", "n"), "INVALID_ARGUMENT")
+
+    def test_ofrep_accepts_the_selector(self):
+        for selector, query, status in (("flagSetId=", "", 200), ("", "", 200),
+                                        ("source=", "", 400), ("", "?environment=default", 404)):
+            answer = curl(self.node.url + "/ofrep/v1/evaluate/flags/text" + query, "-H",
+                          "Flagd-Selector: " + selector + self.environment, body=b"{}")
+            self.assertEqual(answer.status, status, answer)
+
+    def test_invalid_staleness(self):
+        with self.assertRaises(grpc.RpcError) as caught:
+            self.sync("FetchAllFlags", pb.FetchAllFlagsResponse,
+                      metadata=[("max_staleness_ms", "x")])
+        self.assertEqual(caught.exception.code().name, "INVALID_ARGUMENT")
+
     def test_refused(self):
         self.assertEqual(self.refused("Boolean", "nothing"), "NOT_FOUND")
         self.assertEqual(self.refused("Boolean", ""), "NOT_FOUND")

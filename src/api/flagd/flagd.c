@@ -1,5 +1,6 @@
 #include "api/flagd/flagd_int.h"
 #include "base/check.h"
+#include "base/number.h"
 
 enum { NAME_MAX_BYTES = 100, ENVIRONMENT_MAX_BYTES = 50 };
 
@@ -47,24 +48,11 @@ static bool is_name(struct span s, size_t max)
     return true;
 }
 
-/* NAME, or pairs with commas between them. flagd knows selectors by source too; here flags have
- * none. */
 static enum err read_selector(struct flagd_call *c, struct span own)
 {
     struct span s = c->selector.len ? c->selector : own;
-    while (s.len) {
-        const uint8_t *comma = memchr(s.data, ',', s.len);
-        struct span part = span_of(s.data, comma ? (size_t)(comma - s.data) : s.len);
-        s = span_from(s, part.len + (comma != NULL));
-        if (span_starts(part, SPAN("flagSetId=")))
-            c->environment = span_from(part, sizeof("flagSetId=") - 1);
-        else if (span_is(part, "bucketing=flagd3") || span_is(part, "bucketing=flagd2"))
-            c->hash = part.data[part.len - 1] == '3' ? FLAGSET_FLAGD3 : FLAGSET_FLAGD2;
-        else if (!part.len || memchr(part.data, '=', part.len))
-            return ERR_BAD_REQUEST;
-        else
-            c->environment = part;
-    }
+    if (!flagset_parse_selector(s, &c->environment, &c->hash))
+        return ERR_BAD_REQUEST;
     bool other = c->environment.len && memchr(c->environment.data, '=', c->environment.len);
     return !other && is_name(c->environment, ENVIRONMENT_MAX_BYTES) ? ERR_OK : ERR_BAD_REQUEST;
 }
@@ -235,6 +223,20 @@ static bool whole(double v)
     return v >= -9223372036854775808.0 && v < 9223372036854775808.0 && (double)(int64_t)v == v;
 }
 
+/* Reads an integer from its JSON text where possible, because a double has only 53 bits. */
+static bool read_integer(struct span json, double rounded, int64_t *out)
+{
+    bool negative = json.data[0] == '-';
+    struct span digits = span_from(json, negative);
+    uint64_t magnitude;
+    if (number_digits(digits, &magnitude) == digits.len) {
+        *out = (int64_t)(negative ? 0 - magnitude : magnitude);
+        return magnitude <= (uint64_t)INT64_MAX + negative;
+    }
+    *out = whole(rounded) ? (int64_t)rounded : 0;
+    return whole(rounded);
+}
+
 static bool fits(enum flagd_ask ask, const struct fval *v)
 {
     switch (ask) {
@@ -243,9 +245,8 @@ static bool fits(enum flagd_ask ask, const struct fval *v)
     case FLAGD_STRING:
         return v->type == FVAL_TEXT;
     case FLAGD_FLOAT:
-        return v->type == FVAL_NUMBER;
     case FLAGD_INT:
-        return v->type == FVAL_NUMBER && whole(v->number);
+        return v->type == FVAL_NUMBER;
     case FLAGD_OBJECT:
         return v->type == FVAL_OBJECT;
     case FLAGD_ALL:
@@ -275,7 +276,9 @@ static int respond(const struct answering *a, enum flagd_ask ask, const struct f
     bool there = r->value.len > 0;
     struct span reason = span_text(flag_reason_text(r->reason));
     struct pb_struct *metadata = metadata_of(r, a->arena);
-    if (there && !fits(ask, &v))
+    int64_t integer = 0;
+    if (there &&
+        (!fits(ask, &v) || (ask == FLAGD_INT && !read_integer(r->value, v.number, &integer))))
         return refuse(a->text, WRONG_TYPE, "the flag's value is of another type");
     if (ask == FLAGD_BOOLEAN) {
         RESPOND(boolean, v.type == FVAL_TRUE);
@@ -284,7 +287,7 @@ static int respond(const struct answering *a, enum flagd_ask ask, const struct f
     } else if (ask == FLAGD_FLOAT) {
         RESPOND(float, there ? v.number : 0);
     } else if (ask == FLAGD_INT) {
-        RESPOND(int, there ? (int64_t)v.number : 0);
+        RESPOND(int, integer);
     } else {
         struct pb_v2_resolve_object_response m = { .value = there ? struct_of(&v, a->arena) : NULL,
                                                    .reason = reason,

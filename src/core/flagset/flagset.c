@@ -42,6 +42,24 @@ struct span flagset_shared_key(struct arena *arena, struct span environment)
     return joined(arena, SPAN(FLAGSET_SHARED), environment, "", SPAN_NONE);
 }
 
+bool flagset_parse_selector(struct span s, struct span *environment, enum flagset_hash *hash)
+{
+    while (s.len) {
+        const uint8_t *comma = memchr(s.data, ',', s.len);
+        struct span part = span_of(s.data, comma ? (size_t)(comma - s.data) : s.len);
+        s = span_from(s, part.len + (comma != NULL));
+        if (span_starts(part, SPAN("flagSetId=")))
+            *environment = span_from(part, sizeof("flagSetId=") - 1);
+        else if (span_is(part, "bucketing=flagd3") || span_is(part, "bucketing=flagd2"))
+            *hash = part.data[part.len - 1] == '3' ? FLAGSET_FLAGD3 : FLAGSET_FLAGD2;
+        else if (!part.len || memchr(part.data, '=', part.len))
+            return false;
+        else
+            *environment = part;
+    }
+    return true;
+}
+
 /* ---- one flag ---- */
 
 static struct entry *entry_new(struct flagsets *f, struct span name, int64_t revision)

@@ -118,6 +118,10 @@ struct flagset_period flagset_flag_stable_period(struct flagset *s, size_t i, in
  * from then on. */
 enum flagset_hash { FLAGSET_FLAGD2, FLAGSET_FLAGD3, FLAGSET_HASHES };
 
+/* Parses flagd's selector, a comma-separated list of NAME, flagSetId=NAME and bucketing=HASH. It
+ * sets only what the selector names. Returns false for anything else, such as flagd's source=. */
+bool flagset_parse_selector(struct span s, struct span *environment, enum flagset_hash *hash);
+
 /* All as one JSON document in flagd's own form, for clients that evaluate themselves:
  * {"flags": {...}, "$evaluators": {...}, "metadata": {"flagSetId", "version"}}. What flagd's form
  * cannot say of a flag is turned into what it can (schedules, shorthands, kill switches); a flag

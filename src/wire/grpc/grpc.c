@@ -58,7 +58,7 @@ enum err grpc_head(const struct http_request *head, struct grpc_head *out)
     out->has_leader = leader && span_is(*leader, "true");
     out->bounded = staleness != NULL;
     if (staleness && !number_read(*staleness, &out->staleness_ms))
-        return ERR_MESSAGE_MALFORMED;
+        return ERR_STALENESS_INVALID;
     return timeout ? read_timeout(*timeout, &out->timeout_us) : ERR_OK;
 }
 

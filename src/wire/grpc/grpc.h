@@ -20,7 +20,7 @@ struct grpc_head {
     int64_t staleness_ms;
 };
 /* ERR_METHOD_NOT_ALLOWED (not POST), ERR_ENCODING_UNKNOWN (neither identity nor gzip),
- * ERR_MESSAGE_MALFORMED (bad grpc-timeout, bad max_staleness_ms). */
+ * ERR_MESSAGE_MALFORMED (bad grpc-timeout), ERR_STALENESS_INVALID. */
 enum err grpc_head(const struct http_request *head, struct grpc_head *out) MUST_CHECK;
 
 void grpc_respond(struct h2_stream *s); /* the head of an answer that has messages */

@@ -114,11 +114,19 @@ static enum err read_environment(struct asking *a)
 {
     struct flag_call *f = a->flag;
     struct span header;
-    f->environment = SPAN("default");
+    struct span fallback = SPAN("default");
+    enum flagset_hash unused;
+    f->environment = fallback;
     if (http_header_find(a->http, "x-confman-environment", &header))
         f->environment = arena_copy(a->arena, header);
     *a->detail = "a percent escape in the query is not valid";
     enum err e = http_query_each(a->http->query, a->arena, take_pair, a);
+    bool selected = f->environment.data != fallback.data;
+    if (e == ERR_OK && !selected && f->ask >= OFREP_ONE &&
+        http_header_find(a->http, "flagd-selector", &header) &&
+        !flagset_parse_selector(arena_copy(a->arena, header), &f->environment, &unused))
+        e = http_refuse(a->detail, ERR_BAD_REQUEST,
+                        "Flagd-Selector must name an environment, as in flagSetId=prod");
     if (e == ERR_OK && !is_name(f->environment, FLAG_ENVIRONMENT_MAX))
         e = http_refuse(a->detail, ERR_BAD_REQUEST,
                         "an environment's name has 1 to 50 bytes, none of them a "
