@@ -365,27 +365,23 @@ bool mcp_parse_message(const struct http_request *http, struct arena *arena, str
 /* ---- results ---- */
 
 /* Shortens the response to a write, whose outcome must be reported whatever its size. It keeps the
- * short scalar fields, such as a draft's ID and state. */
+ * leading scalar fields, such as a draft's ID and state. The body may be too large to parse. */
 static struct span summarize(struct span body, struct arena *arena)
 {
-    enum { FIELD_BYTES_MAX = 4096 };
-    struct jdoc_fault fault;
-    struct jdoc *tree;
-    struct buf b;
-    bool parsed = jdoc_read(body, arena, &tree, &fault) == ERR_OK && tree->type == JDOC_OBJECT;
-    buf_open(&b, arena->alloc);
-    buf_text(&b, "{");
-    for (uint32_t i = 0; parsed && i < tree->n; i++) {
-        const struct jdoc *v = &tree->items[i];
-        if (v->type == JDOC_ARRAY || v->type == JDOC_OBJECT || v->text.len > FIELD_BYTES_MAX)
-            continue;
-        jdoc_write_text(v->name, &b);
-        buf_text(&b, ":");
-        jdoc_write(v, &b);
-        buf_text(&b, ",");
+    size_t keep = 1;
+    bool quoted = false;
+    for (size_t i = 1; i < body.len && i < MCP_ANSWER_MAX / 2; i++) {
+        uint8_t c = body.data[i];
+        if (c == '"')
+            quoted = !quoted;
+        else if (quoted)
+            i += c == '\\';
+        else if (c == '[' || c == '{')
+            break;
+        else if (c == ',')
+            keep = i + 1;
     }
-    buf_text(&b, "\"truncated\":true}");
-    return arena_take(arena, &b);
+    return ARENA_JOIN(arena, span_of(body.data, keep), SPAN("\"truncated\":true}"));
 }
 
 static void result_write(const struct mcp_call *call, const struct http_answer *said,
