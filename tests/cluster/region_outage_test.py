@@ -135,6 +135,10 @@ class WithoutFailover(ThreeRegions):
         synced = channel.unary_stream("/flagd.sync.v1.FlagSyncService/SyncFlags")(
             flagd.SyncFlagsRequest(selector="default").SerializeToString(), timeout=PATIENCE)
         self.assertEqual(next(synced).count(b"targeting"), 4)
+        changes = channel.unary_stream("/flagd.evaluation.v1.Service/EventStream")(
+            b"", timeout=PATIENCE)
+        for _ in "ready", "all flags":
+            next(changes)
         before = ap.get("flags")["revision"]
         pushed, ofrep = (self.enterContext(contextlib.closing(Events(ap.door.port, path)))
                          for path in ("/v1/subscribe?flags=", "/ofrep/v1/events"))
@@ -156,6 +160,7 @@ class WithoutFailover(ThreeRegions):
         self.assertIn("in region ap only", a.json["warning"])
 
         self.assertEqual(next(synced).count(b"targeting"), 3)
+        self.assertIn(b"plain", next(changes))
         self.assertEqual(self.next_change(pushed)["definition"], KILLED)
         while "refetchEvaluation" not in ofrep.next().get("data", ""):
             pass

@@ -2,6 +2,7 @@
  * implemented as watches on them. */
 #include "node/call/call_int.h"
 #include "base/check.h"
+#include "core/rollout/rollout.h"
 
 static struct flagset *flagset_of_call(struct call *call)
 {
@@ -187,9 +188,12 @@ void call_flagd_send_changes(struct call *call, struct span user, const struct w
     size_t count = 0;
     for (size_t i = 0; i < batch->n; i++) {
         const struct kv_version *v = batch->changes[i]->now;
+        struct keys_buffer buffer;
         struct span environment, name;
-        if (flagset_key_split(kv_key(v), &environment, &name) && may_read_key(n, user, kv_key(v)))
-            changes[count++] = (struct flagd_change){ name, v->tombstone };
+        struct span overridden = rollout_override_key_to_flag_key(kv_key(v), &buffer);
+        struct span key = overridden.len ? arena_copy(&n->apply, overridden) : kv_key(v);
+        if (flagset_key_split(key, &environment, &name) && may_read_key(n, user, key))
+            changes[count++] = (struct flagd_change){ name, v->tombstone && !overridden.len };
     }
     flagd_events(changes, count, &n->apply, call_message_begin(call));
     call_message_end(call);
