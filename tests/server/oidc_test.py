@@ -12,6 +12,7 @@ import unittest
 import urllib.parse
 
 import grpc
+import pytest
 from cryptography.hazmat.primitives import serialization
 
 from lib.etcd_api import pb
@@ -72,6 +73,34 @@ class TokenTest(Shared):
         self.roles(self.issuer.token(sub="part", n=1))
         self.assertEqual(self.roles(full), ["dev"])
         self.assertEqual(self.roles(self.issuer.token(sub="part", groups=["else"], n=2)), [])
+
+    @pytest.mark.check
+    def test_the_roles_of_a_missing_claim_end_with_the_token_that_had_it(self):
+        """Tokens that match another claim do not prolong them."""
+        old = self.issuer.token(sub="gone", groups=["g-dev"], exp=int(time.time()) - 58)
+        self.assertEqual(self.roles(old), ["dev"])
+        new = self.issuer.token(sub="gone", roles=["Admin"])
+        wait_until(lambda: self.roles(new) == ["root"], 20, "the role is revoked")
+
+    def test_an_older_token_does_not_undo_a_newer_one(self):
+        now = int(time.time())
+        for age, group, role in (9, "dev", "dev"), (5, "ops", "ops"), (7, "dev", "ops"):
+            token = self.issuer.token(sub="order", groups=["g-" + group], iat=now - age)
+            self.assertEqual(self.roles(token), [role])
+        # The newer tokens said nothing about this claim.
+        token = self.issuer.token(sub="order", roles=["Admin"], iat=now - 20)
+        self.assertEqual(self.roles(token), ["ops", "root"])
+        # Userinfo is current even for an old token.
+        self.addCleanup(self.issuer.info.clear)
+        self.issuer.info.update(of_programs=True, groups=[], roles=[])
+        self.assertEqual(self.roles(self.issuer.token(sub="order", iat=now - 30)), [])
+
+    def test_the_record_of_an_earlier_release_keeps_roles(self):
+        self.roles(self.issuer.token(sub="upgraded", groups=["g-dev"]))
+        for expiry_ms, roles in (2 ** 43, ["dev"]), (1, []):
+            subprocess.run([confman_bin(), "put", "confman/revoked/oidc:upgraded", str(expiry_ms),
+                            "--endpoint", self.node.url, "--user", "root:root"], check=True)
+            self.assertEqual(self.roles(self.issuer.token(sub="upgraded", n=expiry_ms)), roles)
 
     def test_other_kinds_of_tokens(self):
         """What an issuer signs to tell of a logout, or for another server, is nobody's proof."""
@@ -373,6 +402,16 @@ class StartTest(unittest.TestCase):
                 node.start()
             self.assertIn(word, str(told.exception))
             node.process = None
+
+    def test_a_member_without_the_issuers_keys_is_unavailable(self):
+        issuer = Issuer()
+        self.addCleanup(issuer.close)
+        issuer.huge = True
+        node = start(issuer)
+        self.addCleanup(node.close)
+        ask(node, "GET", "me", token=issuer.token(), status=503)
+        ask(node, "POST", "logout", {}, issuer.token(), 503)
+        ask(node, "GET", "me", token=issuer.token(iss=None), status=401)
 
     def test_many_tenants(self):
         issuer = Issuer()

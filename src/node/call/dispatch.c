@@ -434,9 +434,9 @@ static void dispatch(struct call *call, struct request *r, struct span message, 
     }
     e = login_set_request_author(call, r);
     r->plain = is_raw(call);
-    if (is_watch(r) && e != ERR_UNHEALTHY) {
-        /* Other errors cancel only this watch, but ERR_UNHEALTHY must end the whole stream. Clients
-         * retry after a failed stream, but not after a canceled watch. */
+    if (is_watch(r) && err_http(e) != 429 && err_http(e) < 500) {
+        /* Other errors cancel only this watch, but a temporary one must end the whole stream.
+         * Clients retry after a failed stream, but not after a canceled watch. */
         n->subsystems.hooks->watch_request(call->watch, r, e);
         return;
     }

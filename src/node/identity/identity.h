@@ -114,6 +114,8 @@ struct caller {
     /* True if the protocol has authorized the request by its own rules, so roles are not checked
      * (login_set_identity). */
     bool granted;
+    /* True if an earlier check of this stream accepted its credential. */
+    bool was_authenticated;
     bool lost;      /* a stream's credential was revoked (login_credential_is_revoked) */
     bool confirmed; /* the credential was checked against up-to-date state */
     bool for_keys;  /* the call is waiting for the OIDC issuer's signing keys */
@@ -123,8 +125,8 @@ struct caller {
     bool exchanged;  /* authenticated by an OIDC code exchange, not by a header */
     /* The OIDC token was obtained by a login flow, rather than presented in the request. */
     bool by_login;
-    bool ticket;      /* authenticated by a signed URL parameter (ticket.h) */
-    bool informed;    /* the issuer's userinfo endpoint has been queried */
+    bool ticket;   /* authenticated by a signed URL parameter (ticket.h) */
+    bool informed; /* the issuer's userinfo endpoint has been queried */
     /* The credential as the client sent it, kept in the call's arena if it may have to be checked
      * again. */
     struct span said;

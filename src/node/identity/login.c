@@ -464,7 +464,7 @@ void login_identify_refused_caller(struct call *call)
     bool found = http_header_find(head, "x-vault-token", &said) ||
                  http_header_find(head, "x-consul-token", &said) ||
                  find_credential(call, head, &said, &c->basic);
-    /* An OIDC token would be cached as valid before its user's roles have been updated. */
+    /* Verifying an OIDC token can require a wait for its issuer or for a role update. */
     if (found && !c->basic && !oidc_token_looks_like_jwt(call->node, said))
         c->err = authenticate(call, said, false);
     CHECK(!c->waits);
@@ -480,14 +480,17 @@ static void reauthenticate(struct call *call)
 {
     struct caller *c = &call->caller;
     bool stream = call->watch || (call->method && !grpc_method_is_unary(call->method));
-    if (!c->said.len || c->waits || c->err == ERR_UNHEALTHY ||
-        !(stream || (!c->who && c->err == ERR_OK)))
+    if (!c->said.len || c->waits || !(stream || (!c->who && c->err == ERR_OK)))
+        return;
+    /* This check cannot wait, so it cannot repeat a step that failed, such as a role update. */
+    if (c->err != ERR_OK && c->err != ERR_AUTH_TOKEN)
         return;
     /* Checking a password would suspend the call and then start it again. So a verified password
      * stays valid, and one that arrived while authentication was disabled is ignored. */
     if (c->basic)
         return;
     uint64_t valid_revision = c->revision;
+    c->was_authenticated |= c->who != NULL;
     principal_unref(c->who);
     c->who = NULL;
     c->revision = 0;
@@ -681,6 +684,11 @@ bool login_revoke_callers_token(struct call *call)
     struct node *n = call->node;
     struct span said;
     bool basic, verified = call->caller.who;
+    /* The token cannot be verified here, but other members may accept it. */
+    if (call->caller.err == ERR_OIDC_AWAY) {
+        call->caller.ops->end(call, ERR_OIDC_AWAY);
+        return true;
+    }
     if (!find_credential(call, &call->http, &said, &basic) || basic ||
         (!verified && !may_still_be_in_use(call, said)))
         return false;

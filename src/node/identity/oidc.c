@@ -3,7 +3,9 @@
 #include "node/identity/oidc_int.h"
 #include "node/identity/revoke.h"
 
-enum { REFUSALS_MS = 1000, REFUSALS_LOGGED = 3, VOUCH_MORE_MS = 300 * 1000 };
+enum { REFUSALS_MS = 1000, REFUSALS_LOGGED = 3 };
+/* Most role updates for one call. Concurrent tokens with equal "iat" can undo each other's. */
+enum { ROLE_UPDATES_MAX = 3 };
 
 bool oidc_token_looks_like_jwt(const struct node *n, struct span token)
 {
@@ -60,67 +62,112 @@ static struct span build_user_name(const struct oidc *o, const struct oidc_claim
     return arena_take(arena, &b);
 }
 
-/* The pending cache entry for a verified OIDC token, held while its user is created and the user's
- * roles are updated. */
-struct oidc_proof {
-    struct auth_goal goal;
-    uint8_t hash[TOKEN_HASH];
-    int64_t until_ms;
-};
+/* Says which calls may use a cached token. Only SCOPE_ALL implies that the user's roles have been
+ * updated from the token. */
+enum cache_scope { SCOPE_ALL, SCOPE_OPEN_STREAMS, SCOPE_NO_QUORUM };
 
-_Static_assert((int)OIDC_RULES_MAX <= (int)AUTH_GOAL_ITEMS_MAX,
-               "a goal lists a role for each rule");
-
-/* Computes the user's desired roles: grants the existing roles that the claims map to, and revokes
- * the other roles that claims could grant. The root role always counts as existing.
- *
- * A token may lack a claim altogether; issuers omit claims for some clients, and for users who have
- * no value for them. Such a token revokes the claim's roles only if no other token that granted the
- * user roles is still valid. A login through the web UI always receives all claims. */
-static void make_goal(struct call *call, const struct oidc_claims *c, struct auth_goal *out)
+static void cache_key(struct node *n, struct span token, enum cache_scope scope,
+                      uint8_t hash[TOKEN_HASH])
 {
-    struct node *n = call->node;
-    struct arena *arena = &call->arena;
-    const struct oidc *o = oidc_get_caller_issuer(call);
-    struct span *roles = ARENA_ARRAY(arena, struct span, o->n_rules + 1);
-    struct span *taken = ARENA_ARRAY(arena, struct span, o->n_rules + 1);
-    struct auth_permissions unused;
-    *out = (struct auth_goal){ .user = build_user_name(o, c, arena),
-                               .roles = roles,
-                               .roles_taken = taken };
-    int64_t now = loop_wall_ms(n->loop), until = oidc_get_roles_expiry_ms(n, out->user);
-    bool vouched = !call->caller.by_login && until > now, any = false;
-    for (size_t i = 0; i < o->n_rules; i++) {
-        struct span role = o->rules[i].role;
-        enum err e = auth_role_permissions(n->machine.auth, role, &n->turn, &unused);
-        if (c->matched[i] && (e == ERR_OK || span_equal(role, AUTH_ROOT)))
-            roles[out->n_roles++] = role;
-        else if (c->there[i] || !vouched)
-            taken[out->n_roles_taken++] = role;
-        any = any || c->matched[i];
-    }
-    int64_t ends = (c->expires_s + OIDC_SKEW_S) * 1000;
-    /* Records a later expiry than needed, to avoid a write for each of a client's many tokens. */
-    if (any && ends > until)
-        oidc_set_roles_expiry_ms(n, out->user, ends + VOUCH_MORE_MS);
+    login_hash_credential(n, token, hash);
+    hash[0] ^= (uint8_t)scope;
 }
 
-static void cache_user(struct call *call, const struct oidc_proof *p)
+static bool accept_cached(struct call *call, struct span token, enum cache_scope scope)
 {
     struct node *n = call->node;
-    token_cache_add(&n->state.identity->logins.seen, p->hash, p->goal.user, 0, p->until_ms);
-    call->caller.who = principal_new(&n->alloc, p->goal.user);
-    login_cache_credential_on_conn(call, call->caller.said, p->until_ms);
+    uint8_t hash[TOKEN_HASH];
+    cache_key(n, token, scope, hash);
+    struct proof *p = token_cache_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
+    if (!p || call->caller.by_login)
+        return false;
+    call->caller.who = principal_ref(p->who);
+    if (scope == SCOPE_ALL)
+        login_cache_credential_on_conn(call, token, p->until_ms);
+    return true;
+}
+
+/* Authenticates the call as the user, and caches its token at most until the Unix time ends_ms. */
+static enum err accept_and_cache(struct call *call, struct span user, enum cache_scope scope,
+                                 int64_t ends_ms)
+{
+    struct node *n = call->node;
+    uint8_t hash[TOKEN_HASH];
+    int64_t left = ends_ms - loop_wall_ms(n->loop);
+    int64_t until_ms = loop_now_ms(n->loop) + (left < LOGIN_SEEN_MS ? left : LOGIN_SEEN_MS);
+    cache_key(n, call->caller.said, scope, hash);
+    token_cache_add(&n->state.identity->logins.seen, hash, user, 0, until_ms);
+    call->caller.who = principal_new(&n->alloc, user);
+    if (scope == SCOPE_ALL)
+        login_cache_credential_on_conn(call, call->caller.said, until_ms);
+    return ERR_OK;
+}
+
+/* A verified OIDC token, held while its user is created and the user's roles are updated. */
+struct oidc_proof {
+    struct oidc_claims claims; /* only the times and the results of the rules */
+    struct auth_goal goal;
+    unsigned updates;
+};
+
+/* True if the user exists and has no role that the goal revokes. */
+static bool only_grants(const struct node *n, const struct auth_goal *goal)
+{
+    return !goal->n_roles_taken && auth_who(n->machine.auth, goal->user);
+}
+
+static void on_user_reconciled(struct call *call, enum err e);
+
+/* Authenticates the call if the user's roles agree with its token, or else suspends it for an
+ * update. `last` is the result of the previous update. The roles are planned again after each one,
+ * because another member may have seen a newer token meanwhile. */
+static enum err update_roles(struct call *call, enum err last)
+{
+    struct node *n = call->node;
+    struct oidc_proof *p = call->caller.proof;
+    bool no_quorum = cluster_is_leaderless(n) && !call->caller.by_login;
+    int64_t ends_ms =
+        oidc_plan_roles(call, &p->claims, last == ERR_OK && !no_quorum, &call->arena, &p->goal);
+    /* Service discovery must work without a quorum, and it is safe to postpone a grant. */
+    if (no_quorum && only_grants(n, &p->goal))
+        return accept_and_cache(call, p->goal.user, SCOPE_NO_QUORUM, ends_ms);
+    enum err e = last;
+    if (e == ERR_OK && p->updates++ < ROLE_UPDATES_MAX &&
+        !auth_start_reconciling(call, &p->goal, RECONCILE_BY_NODE, on_user_reconciled, &e)) {
+        call->caller.waits = true;
+        return ERR_OK;
+    }
+    return e == ERR_OK ? accept_and_cache(call, p->goal.user, SCOPE_ALL, ends_ms) : e;
 }
 
 static void on_user_reconciled(struct call *call, enum err e)
 {
     struct caller *c = &call->caller;
-    c->waits = false;
-    c->err = e;
-    if (e == ERR_OK)
-        cache_user(call, c->proof);
-    call->caller.ops->known(call);
+    c->err = update_roles(call, e);
+    c->waits = call->reach != NULL;
+    if (!c->waits)
+        c->ops->known(call);
+}
+
+/* Accepts a verified token for a call that is under way, and so cannot wait for a role update. If
+ * the call needs one before its first authentication, the client has to start it again. */
+static enum err accept_without_update(struct call *call, const struct oidc_claims *c)
+{
+    struct node *n = call->node;
+    struct auth_goal goal = { .user = build_user_name(oidc_get_caller_issuer(call), c, &n->turn) };
+    if (!call->caller.was_authenticated) {
+        oidc_plan_roles(call, c, false, &n->turn, &goal);
+        if (goal.n_roles || !only_grants(n, &goal))
+            return ERR_UNHEALTHY;
+    }
+    return accept_and_cache(call, goal.user, SCOPE_OPEN_STREAMS,
+                            (c->expires_s + OIDC_SKEW_S) * 1000);
+}
+
+static bool *copy_rule_results(struct call *call, const bool *results)
+{
+    size_t count = oidc_get_caller_issuer(call)->n_rules;
+    return memcpy(ARENA_ARRAY(&call->arena, bool, count + 1), results, count * sizeof(bool));
 }
 
 /* Accepts a verified token: reconciles its user's roles, and then continues the call as that
@@ -130,28 +177,25 @@ static enum err accept_user(struct call *call, const struct oidc_claims *c, stru
 {
     struct node *n = call->node;
     struct caller *caller = &call->caller;
-    int64_t wall_ms = loop_wall_ms(n->loop);
-    struct oidc_proof *p = ARENA_NEW(&call->arena, struct oidc_proof);
-    int64_t left = (c->expires_s + OIDC_SKEW_S) * 1000 - wall_ms;
-    enum err e = ERR_OK;
-    p->until_ms = loop_now_ms(n->loop) + (left < LOGIN_SEEN_MS ? left : LOGIN_SEEN_MS);
-    login_hash_credential(n, token, p->hash);
-    make_goal(call, c, &p->goal);
-    caller->proof = p;
-    int64_t ttl_ms = n->params.oidc_session_ttl * 1000;
-    caller->session_ms = ttl_ms ? wall_ms + ttl_ms : wall_ms + left;
-    oidc_set_session_name(call, c);
     n->metrics.oidc_tokens++;
-    if (may_wait && !caller->said.len)
+    if (!caller->said.len)
         caller->said = arena_copy(&call->arena, token);
-    if (may_wait &&
-        !auth_start_reconciling(call, &p->goal, RECONCILE_BY_NODE, on_user_reconciled, &e)) {
-        caller->waits = true;
-        return ERR_OK;
-    }
-    if (e == ERR_OK)
-        cache_user(call, p);
-    return e;
+    if (!may_wait)
+        return accept_without_update(call, c);
+    caller->proof = ARENA_NEW(&call->arena, struct oidc_proof);
+    *caller->proof = (struct oidc_proof){
+        .claims = { .issued_s = c->issued_s,
+                    .expires_s = c->expires_s,
+                    .matched = copy_rule_results(call, c->matched),
+                    .there = copy_rule_results(call, c->there),
+                    .from_userinfo = copy_rule_results(call, c->from_userinfo) },
+        .goal.user = build_user_name(oidc_get_caller_issuer(call), c, &call->arena),
+    };
+    int64_t ttl_ms = n->params.oidc_session_ttl * 1000;
+    caller->session_ms =
+        ttl_ms ? loop_wall_ms(n->loop) + ttl_ms : (c->expires_s + OIDC_SKEW_S) * 1000;
+    oidc_set_session_name(call, c);
+    return update_roles(call, ERR_OK);
 }
 
 static enum err verify_claims(struct call *call, struct span claims, struct span signer,
@@ -222,21 +266,29 @@ bool oidc_has_valid_signature(struct call *call, struct span token)
                                  &why) == OIDC_FINE;
 }
 
+/* Returns the error for a token that no known key verifies. It may still be valid if this member
+ * has none of the issuer's keys. confman's own tokens name no issuer, and stay invalid. */
+static enum err unverified_token_error(struct call *call, const struct jwt_parts *parts)
+{
+    struct oidc_claims c;
+    bool undecided = !oidc_get_caller_issuer(call)->keys.n &&
+                     oidc_parse_claims(parts->claims, SPAN_NONE, SPAN("sub"), NULL, 0,
+                                       &call->node->turn, &c) == ERR_OK &&
+                     c.issuer.len;
+    return undecided ? ERR_OIDC_AWAY : ERR_AUTH_TOKEN;
+}
+
 enum err oidc_authenticate(struct call *call, struct span token, bool may_wait)
 {
     struct node *n = call->node;
     struct jwt_parts parts;
-    uint8_t hash[TOKEN_HASH];
     struct span signer;
     const char *why;
     bool again;
-    login_hash_credential(n, token, hash);
-    struct proof *p = token_cache_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
-    if (p && !call->caller.by_login) {
-        call->caller.who = principal_ref(p->who);
-        login_cache_credential_on_conn(call, token, p->until_ms);
+    if (accept_cached(call, token, SCOPE_ALL) ||
+        (call->caller.was_authenticated && accept_cached(call, token, SCOPE_OPEN_STREAMS)) ||
+        (cluster_is_leaderless(n) && accept_cached(call, token, SCOPE_NO_QUORUM)))
         return ERR_OK;
-    }
     oidc_select_issuer(call, token);
     enum oidc_fault fault =
         oidc_verify_signature(oidc_get_caller_issuer(call), token, &parts, &signer, &again, &why);
@@ -256,5 +308,5 @@ enum err oidc_authenticate(struct call *call, struct span token, bool may_wait)
         return ERR_OK;
     }
     oidc_refused(n, call, fault, why);
-    return ERR_AUTH_TOKEN;
+    return again ? unverified_token_error(call, &parts) : ERR_AUTH_TOKEN;
 }

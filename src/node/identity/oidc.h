@@ -8,6 +8,7 @@
  * A caller authenticated as NAME is the core/auth user "oidc:NAME", which is created on first use.
  * Before each request with a newly seen token, the user gains the roles that the token's claims map
  * to and loses the other roles that claims could grant. Manually granted roles are kept.
+ * oidc_roles.c decides between tokens that disagree.
  *
  * Additional issuers (oidc-issuers-file) support bearer tokens only; their users are named
  * "oidc-ISSUER:NAME". */
@@ -49,7 +50,7 @@ void oidc_tick(struct node *n);
 bool oidc_token_looks_like_jwt(const struct node *n, struct span token);
 /* True if a known key of an issuer has signed the token. Its claims are not checked. */
 bool oidc_has_valid_signature(struct call *call, struct span token);
-/* Authenticates the call with an OIDC token: fills in call->caller or returns ERR_AUTH_TOKEN. If
+/* Authenticates the call with an OIDC token: fills in call->caller or returns an error. If
  * may_wait is set, the call may instead be suspended (caller.waits) until the issuer's keys are
  * fetched or the user's roles are updated. */
 enum err oidc_authenticate(struct call *call, struct span token, bool may_wait) MUST_CHECK;

@@ -110,6 +110,14 @@ struct oidc_expected_claims oidc_expected_claims(const struct oidc *o, bool from
 bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span info,
                                  struct span user, int64_t *ends_ms);
 
+/* ---- oidc_roles.c ---- */
+
+/* Fills in the roles that goal->user must gain and lose because of a token with these claims. If
+ * `records` is set, it also proposes a record of the claims, which later tokens are compared with.
+ * Returns the Unix time, in milliseconds, at which the token or one of the kept roles expires. */
+int64_t oidc_plan_roles(struct call *call, const struct oidc_claims *c, bool records,
+                        struct arena *arena, struct auth_goal *goal);
+
 /* ---- oidc_exchange.c ---- */
 
 /* The requests to the issuer for one login: first for tokens, then for claims that the tokens

@@ -95,30 +95,6 @@ static void put_expiry(struct txn *t, struct span key, int64_t expires_ms)
     txn_put(t, key, &b);
 }
 
-static struct span vouch_key(struct node *n, struct span user)
-{
-    return ARENA_JOIN(&n->turn, root, user);
-}
-
-int64_t oidc_get_roles_expiry_ms(struct node *n, struct span user)
-{
-    const struct kv_version *v =
-        revocations_count(n) > 0 ? kv_get(n->machine.kv, vouch_key(n, user), 0) : NULL;
-    return v ? time_of(v, false) : 0;
-}
-
-void oidc_set_roles_expiry_ms(struct node *n, struct span user, int64_t until_ms)
-{
-    struct txn t = { .arena = &n->turn };
-    put_expiry(&t, vouch_key(n, user), until_ms);
-    enum err e = replica_propose_txn(n, &t);
-    /* Without the record, another token of the user may revoke the roles that this token
-     * granted. */
-    if (e != ERR_OK)
-        slog(SLOG_WARN, "it is not kept that a token gives roles", "error=%s",
-             slog_quote(err_text(e)));
-}
-
 /* ---- sessions that the OIDC issuer can revoke ---- */
 
 #define SESSIONS BEARER_REVOKED "session:"
@@ -273,7 +249,9 @@ enum err revoke_token_at(struct call *call, struct span token, int64_t from_ms, 
 
 bool revocation_is_in_effect(const struct node *n, const struct kv_version *v)
 {
+    /* The records of OIDC users (oidc_roles.c) revoke no token. */
     return !v->tombstone && span_starts(kv_key(v), root) &&
+           !span_starts(kv_key(v), SPAN(BEARER_REVOKED "oidc")) &&
            time_of(v, true) <= loop_wall_ms(n->loop);
 }
 

@@ -9,8 +9,7 @@
  * has only one. The leader deletes the keys once the tokens have expired anyway. Only root may
  * write under this prefix (core/machine/permit.c).
  *
- * Similarly, "confman/revoked/oidc:NAME" holds the time until which a token that granted that user
- * roles is valid (node/identity/oidc.c). */
+ * The records "confman/revoked/oidc:NAME" of oidc_roles.c expire in the same way. */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
@@ -58,11 +57,6 @@ bool revoke_matching_sessions(struct call *call, const struct revoke_session_fil
 /* With regions, proposes a record of the logout, for the sessions that have not arrived here yet.
  * Returns true if the call gets a reply. */
 bool revoke_sessions_of_other_regions(struct call *call, const struct revoke_session_filter *f);
-
-/* Returns the time, in Unix milliseconds, until which some OIDC token that granted roles to this
- * user is valid, or 0 if none is recorded. */
-int64_t oidc_get_roles_expiry_ms(struct node *n, struct span user);
-void oidc_set_roles_expiry_ms(struct node *n, struct span user, int64_t until_ms);
 
 void revocations_on_keys_changed(struct node *n, const struct kv_change *changes, size_t count);
 /* True if v is a revocation record that is in effect now. */

@@ -172,10 +172,12 @@ static void match_rules(const struct sources *s, const struct oidc_rule *rules, 
 {
     const json_t *by;
     out->matched = ARENA_ARRAY(arena, bool, n + 1);
+    out->from_userinfo = ARENA_ARRAY(arena, bool, n + 1);
     out->there = ARENA_ARRAY(arena, bool, n + 1);
     for (size_t i = 0; i < n; i++) {
         const json_t *of = find_in_sources(s, rules[i].claim, &by);
         out->there[i] = of != NULL;
+        out->from_userinfo[i] = of && by == s->info;
         out->matched[i] = claim_matches(of, rules[i].value);
         out->lacks = out->lacks || !of;
     }

@@ -86,6 +86,7 @@ struct oidc_claims {
     struct span user_claim, user; /* which tells who it is, and what it says; empty: nothing */
     bool email_unproven;          /* the claim is email, and nothing says that it was verified */
     bool *matched, *there; /* for each rule: the claim gives the role; the token has the claim */
+    bool *from_userinfo;   /* for each rule: the claim came from the userinfo endpoint */
     bool lacks;            /* one of these claims is not there: userinfo may have it */
     bool event, logout;    /* it tells that something has happened; that somebody logged out */
 };

@@ -1,0 +1,173 @@
+/* Decides which roles a token of an OIDC issuer grants and revokes.
+ *
+ * A user can hold several valid tokens whose claims differ, but has only one set of roles. The key
+ * "confman/revoked/USER" therefore records what the newest token said about each rule of the map.
+ * Its value is the expiry of the record in Unix milliseconds, and then " RULE,ISSUED,UNTIL" for
+ * each rule (see struct rule_state). Earlier releases read and write only the expiry.
+ *
+ * Writing the record can fail, so it never grants a role. It only stops a token from granting or
+ * revoking one. */
+#include "base/format.h"
+#include "base/number.h"
+#include "base/text.h"
+#include "core/txn/txn.h"
+#include "node/identity/oidc_int.h"
+
+/* Tokens that repeat the recorded claims update the record only at this interval, to avoid a write
+ * for each of a client's many tokens. */
+enum { REFRESH_S = OIDC_SKEW_S };
+
+struct rule_state {
+    int64_t id;
+    int64_t issued_s; /* "iat" of the newest token that had the rule's claim */
+    int64_t until_s;  /* 0 if that token did not match; else when the matching tokens expire */
+};
+
+struct record {
+    struct span key;
+    int64_t expires_ms;
+    struct rule_state rules[OIDC_RULES_MAX];
+};
+
+/* The ID does not depend on the rule's position, so it survives changes to the map. */
+static int64_t rule_id(struct node *n, const struct oidc_rule *rule)
+{
+    uint8_t hash[TOKEN_HASH];
+    int64_t id = 0;
+    token_hash(ARENA_JOIN(&n->turn, rule->claim, SPAN("="), rule->value), hash);
+    for (size_t i = 0; i < 5; i++)
+        id = id << 8 | hash[i];
+    return id;
+}
+
+static int64_t cut_number(struct span *text, char separator)
+{
+    int64_t number;
+    return number_read(span_cut(text, separator), &number) && number > 0 ? number : 0;
+}
+
+static void load_record(const struct oidc *o, struct span user, struct record *r)
+{
+    struct node *n = o->node;
+    r->key = ARENA_JOIN(&n->turn, SPAN(BEARER_REVOKED), user);
+    const struct kv_version *v = kv_get(n->machine.kv, r->key, 0);
+    struct span rest = v ? kv_value(v) : SPAN("0");
+    r->expires_ms = cut_number(&rest, ' ');
+    for (size_t i = 0; i < o->n_rules; i++) {
+        /* A record of an earlier release covers all the roles that the user has. */
+        bool covered = !rest.len && auth_has_role(n->machine.auth, user, o->rules[i].role);
+        r->rules[i] = (struct rule_state){ .id = rule_id(n, &o->rules[i]),
+                                           .until_s = covered ? r->expires_ms / 1000 : 0 };
+    }
+    while (rest.len) {
+        struct rule_state s = { .id = cut_number(&rest, ',') };
+        s.issued_s = cut_number(&rest, ',');
+        s.until_s = cut_number(&rest, ' ');
+        for (size_t i = 0; i < o->n_rules; i++)
+            if (r->rules[i].id == s.id)
+                r->rules[i] = s;
+    }
+}
+
+static void propose_record(const struct oidc *o, const struct record *r)
+{
+    struct node *n = o->node;
+    struct txn t = { .arena = &n->turn };
+    struct buf b;
+    buf_open(&b, n->turn.alloc);
+    buf_format(&b, "%lld", (long long)r->expires_ms);
+    for (const struct rule_state *s = r->rules; s < r->rules + o->n_rules; s++)
+        buf_format(&b, " %lld,%lld,%lld", (long long)s->id, (long long)s->issued_s,
+                   (long long)s->until_s);
+    txn_require_unchanged(&t, n->machine.kv, r->key);
+    txn_put(&t, r->key, &b);
+    enum err e = replica_propose_txn(n, &t);
+    if (e != ERR_OK)
+        slog(SLOG_WARN, "cannot record which roles an OIDC token grants", "error=%s",
+             slog_quote(err_text(e)));
+}
+
+/* Applies what the token says about rule i. Returns true if the change must be stored. */
+static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t i)
+{
+    const struct rule_state before = *s;
+    int64_t ends_s = c->expires_s + OIDC_SKEW_S;
+    /* A response of the userinfo endpoint is current, however old the token is. */
+    bool outdated = c->issued_s && c->issued_s < s->issued_s && !c->from_userinfo[i];
+    bool differs = c->matched[i] != (s->until_s > 0);
+    if (outdated && differs)
+        return false;
+    if (c->issued_s > s->issued_s)
+        s->issued_s = c->issued_s;
+    if (!c->matched[i])
+        s->until_s = 0;
+    else if (ends_s > s->until_s)
+        s->until_s = ends_s;
+    return differs || s->issued_s - before.issued_s > REFRESH_S ||
+           s->until_s - before.until_s > REFRESH_S;
+}
+
+/* Issuers omit claims for some clients, so a bearer token says nothing about a claim that it lacks.
+ * In an interactive login, a missing claim means that the user has no value for it. */
+static bool merge_token(const struct oidc *o, struct record *r, const struct oidc_claims *c,
+                        bool by_login)
+{
+    int64_t ends_ms = (c->expires_s + OIDC_SKEW_S) * 1000;
+    bool changed = false, outlives = c->expires_s * 1000 > r->expires_ms;
+    for (size_t i = 0; i < o->n_rules; i++)
+        if (c->there[i] || by_login)
+            changed |= merge_rule(&r->rules[i], c, i) || outlives;
+    if (ends_ms > r->expires_ms)
+        r->expires_ms = ends_ms;
+    return changed;
+}
+
+/* Several rules can grant the same role. */
+static int64_t role_expiry_s(const struct oidc *o, const struct record *r, struct span role)
+{
+    int64_t until_s = 0;
+    for (size_t i = 0; i < o->n_rules; i++)
+        if (r->rules[i].until_s > until_s && span_equal(o->rules[i].role, role))
+            until_s = r->rules[i].until_s;
+    return until_s;
+}
+
+static bool role_exists(struct node *n, struct span role)
+{
+    struct auth_permissions unused;
+    return span_equal(role, AUTH_ROOT) ||
+           auth_role_permissions(n->machine.auth, role, &n->turn, &unused) == ERR_OK;
+}
+
+_Static_assert((int)OIDC_RULES_MAX <= (int)AUTH_GOAL_ITEMS_MAX,
+               "a goal lists a role for each rule");
+
+int64_t oidc_plan_roles(struct call *call, const struct oidc_claims *c, bool records,
+                        struct arena *arena, struct auth_goal *goal)
+{
+    struct node *n = call->node;
+    const struct oidc *o = oidc_get_caller_issuer(call);
+    struct span *grants = ARENA_ARRAY(arena, struct span, o->n_rules + 1);
+    struct span *revocations = ARENA_ARRAY(arena, struct span, o->n_rules + 1);
+    int64_t valid_until_s = c->expires_s + OIDC_SKEW_S;
+    struct record r;
+    *goal = (struct auth_goal){ .user = goal->user, .roles = grants, .roles_taken = revocations };
+    load_record(o, goal->user, &r);
+    /* The record is proposed first, so a member that has the new roles also has the record. */
+    if (merge_token(o, &r, c, call->caller.by_login) && records)
+        propose_record(o, &r);
+    for (size_t i = 0; i < o->n_rules; i++) {
+        struct span role = o->rules[i].role;
+        if (!auth_has_role(n->machine.auth, goal->user, role)) {
+            if (c->matched[i] && r.rules[i].until_s && role_exists(n, role))
+                grants[goal->n_roles++] = role;
+            continue;
+        }
+        int64_t until_s = role_expiry_s(o, &r, role);
+        if (until_s < loop_wall_ms(n->loop) / 1000)
+            revocations[goal->n_roles_taken++] = role;
+        else if (until_s < valid_until_s)
+            valid_until_s = until_s;
+    }
+    return valid_until_s * 1000;
+}

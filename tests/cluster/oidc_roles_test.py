@@ -1,0 +1,78 @@
+"""How OIDC bearer tokens set a user's roles at several members, and without a quorum."""
+import concurrent.futures
+import contextlib
+import os
+import time
+import unittest
+from unittest import mock
+
+import grpc
+import pytest
+
+from lib.cluster import Cluster, Member
+from lib.etcd_api import pb
+from lib.issuer import Issuer
+from lib.node import confman_only, wait_until
+from lib.oidc import ask
+from lib.users import PASSWORD, Users
+
+STREAMS = {
+    "/flagd.sync.v1.FlagSyncService/SyncFlags": b"",
+    "/etcdserverpb.Watch/Watch": pb.WatchRequest(create_request=dict(key=b"a")).SerializeToString(),
+    "/etcdserverpb.Lease/LeaseKeepAlive": pb.LeaseKeepAliveRequest(ID=1).SerializeToString(),
+}
+
+
+def roles(member: Member, token: str) -> list[str]:
+    return [r["name"] for r in ask(member, "GET", "me", token=token, status=200).json["roles"]]
+
+
+def open_stream(member: Member, method: str, token: str) -> object:
+    """Returns the stream's first message, or the code of its error."""
+    with grpc.insecure_channel(member.endpoint) as channel:
+        try:
+            return next(channel.stream_stream(method)(iter([STREAMS[method]]), timeout=30,
+                                                      metadata=[("token", token)]))
+        except grpc.RpcError as error:
+            return error.code()
+
+
+@confman_only
+@pytest.mark.check
+class RolesTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.enterContext(mock.patch.dict(os.environ, no_proxy="127.0.0.1"))
+        self.issuer = self.enterContext(contextlib.closing(Issuer()))
+        self.cluster = self.enterContext(Cluster(2, args=[
+            "--bcrypt-cost", "4", "--oidc-issuer", self.issuer.url, "--oidc-client-id", "confman",
+            "--oidc-map", "groups=admin:root,groups=dev:dev"]))
+        self.pool = self.enterContext(concurrent.futures.ThreadPoolExecutor(8))
+        self.leader, self.follower = self.cluster.leader(), self.cluster.followers()[0]
+        Users(self.leader.endpoint)
+        ask(self.leader, "PUT", "roles/dev", {"permissions": []}, args=("-u", "root:" + PASSWORD))
+        wait_until(lambda: ask(self.follower, "GET", "me").status == 401, 30, "auth is enabled")
+
+    def test_an_older_token_at_another_member_changes_nothing(self) -> None:
+        old = self.issuer.token(groups=["admin"], iat=int(time.time()) - 30)
+        self.assertEqual(roles(self.follower, self.issuer.token(groups=["dev"])), ["dev"])
+        self.assertEqual(roles(self.leader, old), ["dev"])
+
+    def test_without_a_quorum(self) -> None:
+        member = self.follower
+        for user in "less", "more":
+            roles(member, self.issuer.token(sub=user, groups=["admin"]))
+        less = self.issuer.token(sub="less", groups=[])
+        more = self.issuer.token(sub="more", groups=["admin", "dev"])
+        new = self.issuer.token(sub="new", groups=["admin"])
+        self.leader.kill()
+        wait_until(lambda: not member.metrics()["etcd_server_has_leader"], 30, "no leader")
+        lookup = self.pool.submit(ask, member, "GET", "services", token=more)
+        streams = [self.pool.submit(open_stream, member, method, token)
+                   for method in STREAMS for token in (less, new)]
+        self.assertEqual([s.result() for s in streams], [grpc.StatusCode.UNAVAILABLE] * 6)
+        self.assertEqual(lookup.result().status, 200)
+        ask(member, "POST", "register", {"service": "web", "port": 80}, more, 200)
+        self.leader.start().wait_ready()
+        wait_until(lambda: member.metrics()["etcd_server_has_leader"], 30, "a leader")
+        self.assertEqual([roles(member, t) for t in (less, more, new)],
+                         [[], ["dev", "root"], ["root"]])
