@@ -105,8 +105,12 @@ void provisional_writes_remove_write(struct provisional *p,
 
 static uint64_t slot_of(const struct catalog_write *w)
 {
-    uint64_t slot = catalog_stable_hash(w->op == CATALOG_CHECK_ADD ? w->check->id : w->check_id,
-                                        ((uint64_t)w->op * 2 + w->replace) << 32);
+    uint64_t kind = (uint64_t)w->op * 2 + w->replace;
+    /* A registration cannot replace one that has a different effect on checks or maintenance. */
+    if (w->op == CATALOG_REGISTER)
+        kind += (uint64_t)(w->anew ? 2 + (w->text.len > 0) : w->replace && w->on) << 8;
+    uint64_t slot =
+        catalog_stable_hash(w->op == CATALOG_CHECK_ADD ? w->check->id : w->check_id, kind << 32);
     for (size_t i = 0; w->op == CATALOG_REGISTER && i < w->record->n_checks; i++)
         slot = catalog_stable_hash(w->record->checks[i].id, slot);
     return slot;
@@ -128,6 +132,63 @@ static int64_t period_of(const struct catalog_write *w)
         most = period > most ? period : most;
     }
     return most < UINT32_MAX ? most : UINT32_MAX;
+}
+
+static void note_check(struct provisional_entry *e, struct span id)
+{
+    uint64_t hash = catalog_stable_hash(id, UINT64_C(0xcbf29ce484222325));
+    CHECK(e->n_checks < CATALOG_CHECKS_MAX);
+    e->checks[e->n_checks++] = (uint32_t)(hash ^ hash >> 32);
+}
+
+static void note_checks(struct provisional_entry *e, const struct catalog_write *w)
+{
+    e->replaces_checks =
+        w->op == CATALOG_DEREGISTER || (w->op == CATALOG_REGISTER && (w->replace || w->anew));
+    if (w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_CHECK_UPDATE)
+        note_check(e, w->check_id);
+    for (size_t i = 0; w->record && i < w->record->n_checks; i++)
+        note_check(e, w->record->checks[i].id);
+}
+
+static bool names_check(const struct provisional_entry *e, uint32_t check)
+{
+    for (size_t i = 0; i < e->n_checks; i++)
+        if (e->checks[i] == check)
+            return true;
+    return false;
+}
+
+bool provisional_write_defines_check(const struct provisional_entry *e, uint32_t check)
+{
+    return (e->op == CATALOG_REGISTER || e->op == CATALOG_CHECK_ADD) && names_check(e, check);
+}
+
+bool provisional_write_removes_check(const struct provisional_entry *e, uint32_t check)
+{
+    return e->op == CATALOG_CHECK_REMOVE ? names_check(e, check)
+                                         : e->replaces_checks && !names_check(e, check);
+}
+
+/* True if `old` is its caller's first definition of some check since that check was last removed.
+ * Defining the check again cannot replace it, because only the first definition sets the status,
+ * and the updates in between need the check to exist. */
+static bool creates_check(const struct provisional_instance_writes *g,
+                          const struct provisional_entry *old)
+{
+    for (size_t k = 0; k < old->n_checks; k++) {
+        const struct provisional_entry *first = NULL;
+        for (size_t i = g->entries.n; i-- > 0;) {
+            const struct provisional_entry *x = g->entries.items[i];
+            if (provisional_write_removes_check(x, old->checks[k]))
+                break;
+            if (x->caller == old->caller && provisional_write_defines_check(x, old->checks[k]))
+                first = x;
+        }
+        if (first == old)
+            return true;
+    }
+    return false;
 }
 
 /* True if the pending client write `old` can be dropped because the newer write `e` replaces it.
@@ -168,7 +229,7 @@ static void supersede(struct provisional *p, struct provisional_instance_writes 
         if (keeps_registration && old->op == CATALOG_REGISTER && !old->names_service)
             needless = keeps_registration = false;
         if (old->verdict ? needless || e->op == CATALOG_REGISTER
-                         : needless && may_replace(p, old, e))
+                         : needless && may_replace(p, old, e) && !creates_check(g, old))
             provisional_writes_remove_write(p, g, at);
     }
 }
@@ -220,6 +281,7 @@ enum err provisional_writes_add_encoded_write(struct provisional *p, struct prov
     e->caller = caller_of(&b);
     e->names_service = b.names_service;
     e->period_ms = period_of(&b.write);
+    note_checks(e, &b.write);
     memcpy(e->body, body.data, e->size = body.len);
     if (!e->verdict) {
         e->number = ++p->stats.newest;
@@ -424,6 +486,7 @@ void provisional_writes_close(struct provisional *p)
         provisional_writes_refresh_catalog_instance(p, g);
     }
     map_close(&p->arrivals);
+    VEC_CLOSE(&p->merged, p->alloc);
     buf_close(&p->round);
     arena_close(&p->scratch);
     mem_free(p->alloc, p, sizeof(*p));

@@ -4,8 +4,8 @@
  * The catalog shows the committed state with each group's entries replayed on top, oldest first. A
  * merge replays only the entries that win against the committed writes, and commits the result in
  * one transaction with compares. Members copy each other's entries, and each member merges all the
- * entries that it has; merging an entry a second time changes nothing. The member that accepted a
- * write may have missed a revocation, so the merge authorizes each entry again.
+ * entries that it has, except those that another member reports as merged. The member that accepted
+ * a write may have missed a revocation, so the merge authorizes each entry again.
  *
  * Members exchange how long ago a write was accepted (its age) instead of clock readings. This
  * module does no I/O. See docs/services/partitions.md for the rules. */

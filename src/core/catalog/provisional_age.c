@@ -44,6 +44,27 @@ struct provisional_write_time provisional_writes_get_write_accept_time(const str
     return get_arrival(p, version_id(key, revision));
 }
 
+/* ---- merged entries ---- */
+
+void provisional_write_record_merged(struct provisional *p, const struct provisional_entry *e)
+{
+    enum { KEPT = PROVISIONAL_ENTRIES_MAX };
+    if (p->merged.n == 2 * KEPT) {
+        for (size_t i = 0; i < KEPT; i++) {
+            map_remove(&p->arrivals, p->merged.items[i]);
+            p->merged.items[i] = p->merged.items[KEPT + i];
+        }
+        p->merged.n = KEPT;
+    }
+    VEC_PUSH(&p->merged, p->alloc, e->id);
+    note_arrival(p, e->id, (struct provisional_write_time){ p->now.clock_ms, false });
+}
+
+bool provisional_write_is_merged(const struct provisional *p, const struct provisional_entry *e)
+{
+    return get_arrival(p, e->id).at_ms != PROVISIONAL_NEVER;
+}
+
 /* ---- events, which leave no version if they repeat the committed state ---- */
 
 /* The kinds of client action whose time is recorded, to resolve conflicts with writes that were
@@ -198,9 +219,11 @@ void provisional_writes_begin_merge_into_store(struct provisional *p, struct buf
         if (!provisional_writes_are_ready_to_merge(p, g))
             continue;
         buf_sized(&p->round, span_of(g->name, g->size));
+        g->changed = false;
         for (size_t i = 0; i < g->entries.n; i++) {
             struct provisional_write b =
                 provisional_write_decode_pending_entry(p, g->entries.items[i]);
+            buf_u64(peer_request, g->entries.items[i]->id);
             request_age(p, CATALOG_REGISTER, &b.place, peer_request);
             request_age(p, CATALOG_MAINTAIN, &b.place, peer_request);
             for (int s = 0; b.write.op == CATALOG_CHECK_UPDATE && s <= CATALOG_CRITICAL; s++)
@@ -214,7 +237,7 @@ void provisional_writes_begin_merge_into_store(struct provisional *p, struct buf
                         version_id(gone, provisional_writes_get_committed_key_revision(p, gone)));
         }
         arena_reset(&p->scratch);
-        if (peer_request->len >= PROVISIONAL_ROUND_MAX * sizeof(uint64_t) * 2)
+        if (peer_request->len >= PROVISIONAL_ROUND_MAX * sizeof(uint64_t) * 3)
             return;
     }
 }
@@ -358,8 +381,10 @@ void provisional_writes_on_kv_changes_committed(struct provisional *p,
             map_remove(&p->arrivals, version_id(provisional_writes_build_store_key_for_op(
                                                     CATALOG_MAINTAIN, &at, &p->scratch),
                                                 0));
-        if (g)
+        if (g) {
+            g->changed = true;
             provisional_writes_refresh_catalog_instance(p, g);
+        }
         arena_reset(&p->scratch);
     }
 }

@@ -32,6 +32,11 @@ struct provisional_entry {
     bool names_service;
     /* For a local probe result: consecutive failures that have not changed the status yet. */
     uint16_t failures;
+    /* True if an earlier round learned that another member has committed this write. */
+    bool merged;
+    bool replaces_checks; /* true if the write removes every check that it does not name */
+    uint8_t n_checks;
+    uint32_t checks[CATALOG_CHECKS_MAX]; /* hashes of the check IDs that the write names */
     size_t size;
     uint8_t body[];
 };
@@ -49,7 +54,7 @@ struct provisional_instance_writes {
     struct tree_node node;
     VEC(struct provisional_entry *) entries; /* oldest first */
     struct catalog_overlay_entry *shadows;
-    int64_t alive_ms;   /* time of the last heartbeat or passed check */
+    int64_t alive_ms; /* time of the last heartbeat or passed check */
     /* A registration that was accepted without a quorum may need a heartbeat before it is
      * committed, to prove that the instance is still alive. This is when that wait began, or
      * PROVISIONAL_NEVER. */
@@ -59,6 +64,11 @@ struct provisional_instance_writes {
     /* True if the instance's pending writes have changed, and catalog queries do not show that
      * yet. */
     bool stale;
+    bool changed;   /* true if a commit has changed the instance since this round began */
+    bool postponed; /* true if the previous round skipped the instance because of `changed` */
+    /* False if the last merge dropped a write that may still win on another member, which has its
+     * exact time or has received a heartbeat. */
+    bool conclusive;
     size_t size;
     uint8_t name[];
 };
@@ -74,6 +84,7 @@ struct provisional {
      * client's write was accepted. For each TTL check, it has the time at which a client last
      * reported each status. */
     struct map arrivals;
+    VEC(uint64_t) merged; /* IDs of merged entries, which are also keys of `arrivals` */
     struct buf round; /* names of the groups (one per instance) in the current batch of merges */
     size_t round_at;
     /* Sequence number of the newest pending write in the batch that is being committed. */
@@ -115,6 +126,9 @@ int64_t provisional_writes_get_committed_key_revision(const struct provisional *
 /* True for operations whose conflicts are resolved by last-writer-wins. The other operations are
  * partial edits, which are applied on top of the instance's current record. */
 bool provisional_writes_op_is_last_writer_wins(enum catalog_op op);
+/* `check` is a hash from provisional_entry.checks. */
+bool provisional_write_defines_check(const struct provisional_entry *e, uint32_t check);
+bool provisional_write_removes_check(const struct provisional_entry *e, uint32_t check);
 
 /* provisional_codec.c */
 void provisional_write_encode(const struct provisional_write *b, struct buf *out);
@@ -127,11 +141,14 @@ struct provisional_write_time {
     /* When the client's write was accepted, on this member's monotonic clock; PROVISIONAL_NEVER if
      * unknown. */
     int64_t at_ms;
-    bool exact;    /* true if the time comes from the member that accepted the write */
+    bool exact; /* true if the time comes from the member that accepted the write */
 };
 struct provisional_write_time provisional_writes_get_write_accept_time(const struct provisional *p,
                                                                        struct span key,
                                                                        int64_t revision);
+/* Remembers that `e` is committed. Members with a copy of it learn that when they request ages. */
+void provisional_write_record_merged(struct provisional *p, const struct provisional_entry *e);
+bool provisional_write_is_merged(const struct provisional *p, const struct provisional_entry *e);
 /* True if a client has updated the check since the pending update `e` was accepted, and the newest
  * such update reported a different status than `e`. */
 bool provisional_health_status_is_superseded(const struct provisional *p,

@@ -181,6 +181,21 @@ static bool is_stale_update(struct provisional *p, const struct provisional_inst
     return !is_within_ttl(p, g, e, b) || was_written_later(p, record, e);
 }
 
+/* The registration or deregistration at index `lost` is dropped. This also drops the earlier check
+ * writes that it undid, which would otherwise take effect again. */
+static void drop_undone_check_writes(struct provisional_instance_writes *g, size_t lost)
+{
+    const struct provisional_entry *later = g->entries.items[lost];
+    for (size_t i = 0; i < lost; i++) {
+        struct provisional_entry *e = g->entries.items[i];
+        if (provisional_writes_op_is_last_writer_wins(e->op))
+            continue;
+        if (e->op == CATALOG_CHECK_REMOVE ? provisional_write_defines_check(later, e->checks[0])
+                                          : provisional_write_removes_check(later, e->checks[0]))
+            e->fate = PROVISIONAL_LOSES;
+    }
+}
+
 /* Decides which of an instance's writes that were accepted without a quorum win against the
  * committed state. Returns true if committing them must wait for a heartbeat that shows that the
  * instance is still alive.
@@ -206,6 +221,8 @@ static bool decide(struct provisional *p, struct provisional_instance_writes *g,
         e->fate = compete(p, g, e, key, &sure);
         if (e->fate == PROVISIONAL_LOSES && !sure && !merging && g->waiting_ms == PROVISIONAL_NEVER)
             e->fate = PROVISIONAL_WINS;
+        if (e->fate == PROVISIONAL_LOSES)
+            drop_undone_check_writes(g, i);
         if (e->op != CATALOG_MAINTAIN)
             waits = e->fate == PROVISIONAL_WAITS;
         registered = registered || (e->op == CATALOG_REGISTER && e->fate == PROVISIONAL_WINS);
@@ -636,12 +653,15 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
         fits = write_shadow(p, s, check_late_ms, &out->txn);
     if (!fits)
         out->txn.n_ops = 0;
+    g->conclusive = fits;
     for (size_t i = 0; i < g->entries.n; i++) {
         const struct provisional_entry *e = g->entries.items[i];
         if (fits && e->fate == PROVISIONAL_WINS)
             out->author = arena_copy(arena, provisional_write_decode_pending_entry(p, e).author);
         else
             out->losers += !e->verdict;
+        if (e->fate != PROVISIONAL_WINS && provisional_writes_op_is_last_writer_wins(e->op))
+            g->conclusive = false;
     }
 }
 
@@ -680,6 +700,27 @@ static void drop_refused_entry(struct provisional *p, struct provisional_instanc
 
 enum merge_step { MERGE_PLANNED, MERGE_POSTPONED, MERGE_DROPPED_ENTRY };
 
+/* Removes the instance's oldest writes that another member has committed. A second merge would
+ * compare their inexact times with their own result, and could apply only some of them. They are
+ * removed one round after the report, when a new read index has made that commit visible here. */
+static enum merge_step drop_merged_copies(struct provisional *p,
+                                          struct provisional_instance_writes *g)
+{
+    if (!g->entries.items[0]->merged) {
+        for (size_t i = 0; i < g->entries.n; i++)
+            g->entries.items[i]->merged = provisional_write_is_merged(p, g->entries.items[i]);
+        return MERGE_POSTPONED;
+    }
+    while (g->entries.n && g->entries.items[0]->merged) {
+        provisional_write_record_merged(p, g->entries.items[0]);
+        provisional_writes_remove_write(p, g, 0);
+    }
+    p->stats.merges++;
+    g->waiting_ms = PROVISIONAL_NEVER;
+    provisional_writes_refresh_catalog_instance(p, g);
+    return MERGE_DROPPED_ENTRY;
+}
+
 static enum merge_step plan_batch_entries(struct provisional *p,
                                           struct provisional_instance_writes *g,
                                           const struct provisional_authorizer *authorizer,
@@ -688,6 +729,14 @@ static enum merge_step plan_batch_entries(struct provisional *p,
     size_t all = g->entries.n, covered = count_in_batch(p, g);
     if (!covered)
         return MERGE_POSTPONED;
+    if (provisional_write_is_merged(p, g->entries.items[0]))
+        return drop_merged_copies(p, g);
+    /* A commit during this round may be another member's merge of the same writes, so request the
+     * ages again. Never do that twice in a row, or a busy instance would not be merged. */
+    g->postponed = g->changed && !g->postponed;
+    if (g->postponed)
+        return MERGE_POSTPONED;
+    g->changed = false;
     /* This transaction commits only the instance's first `covered` writes, so hide the rest while
      * it is built. The hidden writes still prove that the instance is alive, so first save the time
      * of its last activity. */
@@ -737,9 +786,14 @@ void provisional_writes_remove_merged(struct provisional *p, struct span instanc
         (struct provisional_instance_writes *)tree_find(&p->groups, &instance_key);
     if (!g)
         return;
-    for (size_t i = g->entries.n; i-- > 0;)
-        if (g->entries.items[i]->number <= up_to_sequence)
-            provisional_writes_remove_write(p, g, i);
+    for (size_t i = g->entries.n; i-- > 0;) {
+        const struct provisional_entry *e = g->entries.items[i];
+        if (e->number > up_to_sequence)
+            continue;
+        if (g->conclusive || provisional_write_is_merged(p, e))
+            provisional_write_record_merged(p, e);
+        provisional_writes_remove_write(p, g, i);
+    }
     g->waiting_ms = PROVISIONAL_NEVER;
     p->stats.merges++;
     provisional_writes_refresh_catalog_instance(p, g);

@@ -1,0 +1,264 @@
+/* Checks that a sequence of provisional writes has the same result as it has with a quorum. */
+#include "base/check.h"
+#include "base/test.h"
+#include "core/catalog/provisional_int.h"
+
+enum { SEEDS = 500, STEP_MS = 10 };
+
+struct member {
+    struct alloc heap;
+    struct arena arena;
+    struct kv *kv;
+    struct catalog *c;
+    struct provisional *p;
+    int64_t now_ms;
+};
+
+static struct provisional *journal(struct member *m)
+{
+    catalog_clear_blocking_query_wake_list(m->c);
+    provisional_writes_set_store_and_clocks(
+        m->p, (struct provisional_context){ m->kv, m->now_ms, m->now_ms });
+    return m->p;
+}
+
+static void commit(struct member *m, const struct txn *t)
+{
+    const struct kv_change *changes;
+    struct kv_txn_result result;
+    struct kv_txn txn = { .success = t->ops, .n_success = t->n_ops };
+    struct buf ages;
+    size_t n;
+    buf_open(&ages, &m->heap);
+    kv_begin(m->kv, m->now_ms, SPAN_NONE);
+    CHECK(kv_txn(m->kv, &txn, NULL, NULL, &m->arena, &result) == ERR_OK);
+    kv_end(m->kv, &changes, &n);
+    catalog_apply_kv_changes(m->c, m->kv, changes, n);
+    provisional_writes_on_kv_changes_committed(journal(m), changes, n, true, &ages);
+    buf_close(&ages);
+}
+
+static void submit(struct member *m, struct catalog_write w, bool quorum)
+{
+    struct txn t;
+    w.ns = SPAN(CATALOG_NS);
+    w.agent = SPAN("10.0.0.1");
+    w.id = SPAN("1");
+    m->now_ms += STEP_MS;
+    struct catalog_write_context x = { .catalog = m->c,
+                                       .kv = m->kv,
+                                       .ns = w.ns,
+                                       .agent = w.agent,
+                                       .now_ms = m->now_ms,
+                                       .arena = &m->arena };
+    struct provisional_origin origin = { .accepted_ms = m->now_ms };
+    if (catalog_build_write_txn(&x, &w, &t) != ERR_OK)
+        return;
+    if (quorum)
+        commit(m, &t);
+    else
+        CHECK(provisional_writes_add_write(journal(m), &w, &origin) == ERR_OK);
+}
+
+static struct catalog_check check_of(bool second, enum catalog_status status)
+{
+    return (struct catalog_check){ .id = span_text(second ? "b" : "a"),
+                                   .type = SPAN("ttl"),
+                                   .ttl_ms = 3600000,
+                                   .initial = status,
+                                   .status = status };
+}
+
+static void register_at(struct member *m, uint16_t port, bool replace, bool quorum)
+{
+    struct catalog_check c = check_of(false, CATALOG_PASSING);
+    struct catalog_record r = {
+        .name = SPAN("web"), .port = port, .passing = 1, .warning = 1, .checks = &c, .n_checks = 1
+    };
+    submit(m, (struct catalog_write){ .op = CATALOG_REGISTER, .record = &r, .replace = replace },
+           quorum);
+}
+
+static void open_member(struct member *m)
+{
+    alloc_heap(&m->heap);
+    arena_open(&m->arena, &m->heap);
+    m->kv = kv_open(&m->heap);
+    m->c = catalog_open(&m->heap);
+    m->p = provisional_writes_open(m->c, 1);
+    m->now_ms = 1000;
+    register_at(m, 1, false, true);
+    m->now_ms += 1000;
+}
+
+static void close_member(struct member *m)
+{
+    provisional_writes_close(journal(m));
+    catalog_close(m->c);
+    kv_close(m->kv);
+    arena_close(&m->arena);
+}
+
+static void write_randomly(struct member *m, uint64_t seed, size_t writes, bool quorum)
+{
+    static const enum catalog_op ops[] = { CATALOG_REGISTER,     CATALOG_REGISTER,
+                                           CATALOG_CHECK_ADD,    CATALOG_CHECK_REMOVE,
+                                           CATALOG_CHECK_UPDATE, CATALOG_MAINTAIN,
+                                           CATALOG_DEREGISTER };
+    for (struct prng g = { seed }; writes > 0; writes--) {
+        uint64_t bits = prng_next(&g);
+        enum catalog_status status = (enum catalog_status)prng_below(&g, 3);
+        struct catalog_check c[] = { check_of(bits & 1, status), check_of(!(bits & 1), status) };
+        struct catalog_record r = { .name = SPAN("web"),
+                                    .port = (uint16_t)writes,
+                                    .passing = 1,
+                                    .warning = 1,
+                                    .checks = c,
+                                    .n_checks = prng_below(&g, 3) };
+        struct catalog_write w = { .op = ops[prng_below(&g, 6 + seed % 2)],
+                                   .record = &r,
+                                   .check = c,
+                                   .check_id = c->id,
+                                   .status = status };
+        w.anew = w.op == CATALOG_REGISTER && !(bits & 6);
+        w.replace = w.op == CATALOG_REGISTER && !w.anew && (bits & 8);
+        w.on = w.replace || (w.op == CATALOG_MAINTAIN && (bits & 16));
+        w.text = w.anew && (bits & 16) ? SPAN("reason") : SPAN_NONE;
+        submit(m, w, quorum);
+    }
+}
+
+/* Encodes the instance's port, maintenance mode and checks as decimal digits. */
+static int summarize(struct member *m)
+{
+    const struct catalog_agent *a = catalog_find_agent(m->c, SPAN(CATALOG_NS), SPAN("10.0.0.1"));
+    const struct catalog_instance *i = a ? catalog_find_instance(a, SPAN("1")) : NULL;
+    struct catalog_record r;
+    if (!i || !i->record)
+        return 0;
+    catalog_read_instance_record(i, &m->arena, &r);
+    int sum = r.port * 1000 + (i->own == CATALOG_MAINTENANCE) * 100;
+    for (size_t k = 0; k < r.n_checks; k++)
+        sum += (1 + (int)r.checks[k].status) * (span_is(r.checks[k].id, "a") ? 10 : 1);
+    return sum;
+}
+
+static void begin_round(struct member *m, struct member *peer)
+{
+    struct buf request, ages;
+    buf_open(&request, &m->heap);
+    buf_open(&ages, &m->heap);
+    provisional_writes_set_cutoff_for_next_merge(journal(m));
+    provisional_writes_begin_merge_into_store(m->p, &request);
+    provisional_writes_encode_write_ages_for_peer(journal(peer), buf_all(&request), &ages);
+    provisional_writes_record_write_ages_from_peer(m->p, buf_all(&ages), 0);
+    buf_close(&request);
+    buf_close(&ages);
+}
+
+static void finish_round(struct member *m, struct member *peer)
+{
+    struct provisional_merge out;
+    while (provisional_writes_build_next_merge_txn(journal(m), NULL, &m->arena, &out)) {
+        commit(m, &out.txn);
+        commit(peer, &out.txn);
+        provisional_writes_remove_merged(journal(m), out.group, out.newest);
+    }
+}
+
+static void merge(struct member *m, struct member *peer)
+{
+    for (int round = 0; provisional_writes_get_stats(m->p)->entries; round++) {
+        CHECK(round < 3);
+        begin_round(m, peer);
+        finish_round(m, peer);
+    }
+}
+
+TEST(provisional_compaction_keeps_the_result)
+{
+    for (uint64_t seed = 0; seed < SEEDS; seed++) {
+        struct member a, b;
+        size_t writes = seed ? 2 + seed % 19 : 400;
+        open_member(&a);
+        open_member(&b);
+        write_randomly(&a, seed, writes, true);
+        write_randomly(&b, seed, writes, false);
+        EXPECT(summarize(&a) == summarize(&b));
+        close_member(&a);
+        close_member(&b);
+    }
+}
+
+/* The copy's times are inexact, and its member may request the ages before the first merge. */
+TEST(provisional_copy_is_not_merged_again)
+{
+    for (uint64_t seed = 0; seed < SEEDS; seed++) {
+        struct member a, b;
+        struct buf copy;
+        open_member(&a);
+        open_member(&b);
+        buf_open(&copy, &a.heap);
+        write_randomly(&a, seed, 2 + seed % 7, false);
+        int expected = summarize(&a);
+        b.now_ms = a.now_ms += 1000;
+        provisional_writes_encode_pending(journal(&a), 0, SIZE_MAX, &copy);
+        EXPECT(provisional_writes_load_entries(journal(&b), buf_all(&copy),
+                                               (int64_t)(seed % 41) - 20, false) == ERR_OK);
+        if (seed % 3)
+            begin_round(&b, &a);
+        merge(&a, &b);
+        EXPECT(summarize(&a) == expected);
+        finish_round(&b, &a);
+        merge(&b, &a);
+        EXPECT(summarize(&a) == expected && summarize(&b) == expected);
+        buf_close(&copy);
+        close_member(&a);
+        close_member(&b);
+    }
+}
+
+/* After a restart, the first merge drops the update, whose check is not defined before it. */
+TEST(provisional_dropped_update_is_not_merged_from_a_copy)
+{
+    struct member a, b;
+    struct buf copy;
+    struct catalog_check c = check_of(true, CATALOG_CRITICAL);
+    const enum catalog_op ops[] = { CATALOG_CHECK_ADD, CATALOG_CHECK_UPDATE, CATALOG_CHECK_REMOVE,
+                                    CATALOG_CHECK_ADD };
+    open_member(&a);
+    open_member(&b);
+    buf_open(&copy, &a.heap);
+    for (size_t i = 0; i < 4; i++)
+        submit(&a, (struct catalog_write){ .op = ops[i], .check = &c, .check_id = c.id }, false);
+    int expected = summarize(&a);
+    b.now_ms = a.now_ms;
+    provisional_writes_encode_pending(journal(&a), 0, SIZE_MAX, &copy);
+    EXPECT(provisional_writes_load_entries(journal(&b), buf_all(&copy), 0, true) == ERR_OK);
+    b.now_ms = a.now_ms += 1000;
+    merge(&b, &a);
+    merge(&a, &b);
+    EXPECT(summarize(&a) == expected);
+    buf_close(&copy);
+    close_member(&a);
+    close_member(&b);
+}
+
+TEST(provisional_lost_registration_still_undoes_check_edits)
+{
+    struct member a, b;
+    struct catalog_check c = check_of(true, CATALOG_CRITICAL);
+    open_member(&a);
+    open_member(&b);
+    submit(&a, (struct catalog_write){ .op = CATALOG_CHECK_ADD, .check = &c }, false);
+    submit(&a, (struct catalog_write){ .op = CATALOG_CHECK_REMOVE, .check_id = SPAN("a") }, false);
+    register_at(&a, 2, true, false);
+    b.now_ms = a.now_ms;
+    register_at(&a, 3, false, true);
+    register_at(&b, 3, false, true);
+    int expected = summarize(&b);
+    merge(&a, &b);
+    EXPECT(summarize(&a) == expected);
+    close_member(&a);
+    close_member(&b);
+}
