@@ -80,7 +80,6 @@ NAMING_THE_SERVICE: dict[str, Write] = {
     "rest-maintenance": lambda m, c, n: rest(m, c, "PUT", "maintenance", about(n, on=True)),
     "eureka-cancel": lambda m, c, n: eureka(m, c, "DELETE", n),
     "eureka-status": lambda m, c, n: eureka(m, c, "PUT", n, "/status?value=OUT_OF_SERVICE"),
-    "eureka-metadata": lambda m, c, n: eureka(m, c, "PUT", n, "/metadata?a=b"),
 }
 WRITES: dict[str, Write] = {
     **NAMING_THE_SERVICE,
@@ -309,6 +308,31 @@ class ProvisionalAccessTest(unittest.TestCase):
         self.provisional(consul(self.follower, key, "service/deregister/by-id:1"))
         self.merge()
         self.assertEqual(self.stored(), expected)
+
+    def test_eureka_edits_do_not_commit_a_stale_registration(self) -> None:
+        self.start()
+        edits = dict(deleted=("PUT", "/metadata?a=b"), starting=("PUT", "/status?value=UP"),
+                     forced=("DELETE", "/status"))
+        for name in edits:
+            self.ok(register_in_eureka(self.leader, ROOT, name, status="STARTING"))
+        self.ok(eureka(self.leader, ROOT, "PUT", "forced", "/status?value=UP"))
+        self.ok(eureka(self.leader, ROOT, "PUT", "starting", "/status?value=OUT_OF_SERVICE"))
+        self.cut_off_follower()
+        self.ok(eureka(self.leader, ROOT, "DELETE", "deleted"))
+        expected = self.stored()
+        for override in "UNKNOWN", "UNKNOWN", "OUT_OF_SERVICE", "UNKNOWN":
+            self.provisional(
+                register_in_eureka(self.follower, ROOT, "new", overriddenStatus=override))
+        with ThreadPoolExecutor(len(edits)) as pool:
+            self.assertEqual({503}, set(pool.map(
+                lambda n: eureka(self.follower, ROOT, edits[n][0], n, edits[n][1]).status, edits)))
+        self.cluster.proxy.tell("heal")
+        self.catch_up(self.follower)
+        self.ok(eureka(self.follower, ROOT, "PUT", "new", "/metadata?a=edited"))
+        self.merge()
+        self.assertEqual({k: v for k, v in self.stored().items() if "/new/" not in k}, expected)
+        for text in b"OUT_OF_SERVICE", b"edited":
+            self.assertIn(text, eureka(self.leader, ROOT, "GET", "new").body)
 
     def test_a_journal_without_credentials_is_merged_by_its_users_permissions(self) -> None:
         self.start("--hold-level", "25")

@@ -761,7 +761,7 @@ WITHOUT_QUORUM = Selection(
     vault="HEALTH SEAL_STATUS LEADER UNSEAL",
     consul="AGENT_.* SERVICE_.* CHECK_.* CATALOG_(DATACENTERS|NODE.*|SERVICE.*) HEALTH_.* "
            "STATUS_.* EVENT_LIST QUER.*:GET",
-    eureka=".*", flagd=".*", xds=".*", health=".*", grpc="Configs/(Get|List|Watch)",
+    eureka="(?!METADATA).*", flagd=".*", xds=".*", health=".*", grpc="Configs/(Get|List|Watch)",
     mcp="(?!list_secrets|propose_change|publish_draft).*")
 
 

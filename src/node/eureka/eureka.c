@@ -324,7 +324,8 @@ static void decode(struct call *call)
         .context = q,
         .resources = &q->resource,
         .n_resources = 1,
-        .consistency = writes && c->op != EUREKA_RENEW
+        .consistency = c->op == EUREKA_METADATA ? CALL_STRICT
+                       : writes && c->op != EUREKA_RENEW
                            ? registry_consistency_level_for_writes(call->node)
                            : CALL_LOCAL,
         .writes = writes,

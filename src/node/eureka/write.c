@@ -119,7 +119,8 @@ static void on_registered(struct call *call, enum err e)
 }
 
 /* Registers q->record. With `anew`, it replaces the old record entirely
- * (catalog_build_overwrite_instance_txn). */
+ * (catalog_build_overwrite_instance_txn). An edit of the stored record needs a quorum, because
+ * merging it later would also commit the rest of this member's copy, which may be stale. */
 static void rewrite(struct eureka_query *q, struct span agent, bool anew, registry_revise *revise)
 {
     struct catalog_write ask = { .op = CATALOG_REGISTER,
@@ -128,6 +129,7 @@ static void rewrite(struct eureka_query *q, struct span agent, bool anew, regist
                                  .id = q->id,
                                  .service = q->call.op == EUREKA_REGISTER ? SPAN_NONE : q->call.app,
                                  .record = &q->record,
+                                 .strict = q->call.op != EUREKA_REGISTER,
                                  .anew = anew };
     registry_read_modify_write(q->owner, &ask, revise, on_registered);
 }
@@ -329,6 +331,15 @@ static enum err set_override(struct call *call, const struct catalog_instance *s
     return build_record(eureka_of(call), &info);
 }
 
+static bool changes_override_up(struct eureka_query *q, const struct catalog_instance *i)
+{
+    struct eureka_info info;
+    if (wanted_override(q) == EUREKA_UP)
+        return eureka_status_reported_by_instance(i, &q->owner->arena) != EUREKA_UP;
+    eureka_info_from_instance(i, &q->owner->arena, &info);
+    return info.overridden == EUREKA_UP;
+}
+
 /* Stores or removes Eureka's status override UP, with which an operator forces an instance to count
  * as up. The override is stored if the request asks for UP while the instance reports another
  * status. It is removed if the request asks for anything other than UP. */
@@ -338,18 +349,10 @@ static void override_up(struct call *call, enum err e)
     if (e == ERR_OK && !registry_catalog(call->node))
         e = ERR_UNHEALTHY;
     const struct catalog_instance *i = e == ERR_OK ? find_instance(q) : NULL;
-    struct eureka_info info;
-    if (!i) {
-        finish(call, e);
-        return;
-    }
-    eureka_info_from_instance(i, &call->arena, &info);
-    if (wanted_override(q) == EUREKA_UP
-            ? eureka_status_reported_by_instance(i, &call->arena) != EUREKA_UP
-            : info.overridden == EUREKA_UP)
+    if (i && changes_override_up(q, i))
         modify(q, i, true, set_override);
     else
-        finish(call, ERR_OK);
+        finish(call, e);
 }
 
 static void override(struct eureka_query *q, const struct catalog_instance *i)
@@ -359,6 +362,8 @@ static void override(struct eureka_query *q, const struct catalog_instance *i)
     ask.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
     if (ask.on)
         ask.text = span_text(eureka_status_text(q->call.status));
+    /* If the second write needs a quorum, do not accept the first without one. */
+    ask.strict = !ask.on && changes_override_up(q, i);
     registry_submit_catalog_write(q->owner, &ask, ask.on ? finish : override_up);
 }
 

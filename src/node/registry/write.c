@@ -143,13 +143,13 @@ static void stored(struct journal_wait *wait, enum err e)
     finish(w, e);
 }
 
-/* Makes a write wait because the journal of provisional writes is full. This member has a leader or
- * lost it only recently, so the cluster may just be slow. In that case the journal's entries are
- * soon committed, which frees space.
+/* Makes a write wait until provisional writes are merged, because the journal is full or the write
+ * must not overtake them. This member has a leader or lost it only recently, so the cluster may
+ * just be slow. In that case the journal's entries are soon committed.
  *
  * If the wait takes too long, the error is ERR_TIMEOUT (outcome unknown), because the write may
  * already have been proposed and could still commit. */
-static void await_journal_room(struct registry_work *w)
+static void await_merge(struct registry_work *w)
 {
     enum { RETRY_MS = 100 };
     if (loop_now_ms(w->call->node->loop) - w->began_ms < REQUEST_TIMEOUT_MS)
@@ -178,7 +178,7 @@ static void add_to_journal(struct registry_work *w)
     enum err e =
         provisional_writes_add_write(registry_get_mutable_provisional_writes(n), &w->ask, &origin);
     if (e == ERR_JOURNAL_FULL && !registry_is_accepting_writes_without_quorum(n)) {
-        await_journal_room(w);
+        await_merge(w);
         return;
     }
     registry_notify_watchers_of_provisional_writes(n);
@@ -457,12 +457,25 @@ static bool needs_journal(const struct registry_work *w, bool repeats_status)
     return (!repeats_status || (no_quorum && journals_repeat(w))) && must_be_provisional(w);
 }
 
+/* True if the write needs a quorum, and would be derived from provisional writes. */
+static bool must_await_merge(const struct registry_work *w)
+{
+    struct node *n = w->call->node;
+    return w->ask.strict && !w->call->waiter.dry_run &&
+           !registry_provisional_write_queue_is_empty(n) &&
+           provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask);
+}
+
 static void run(struct call_request *request)
 {
     struct registry_work *w = request->context;
     bool heartbeat = w->ask.op == CATALOG_CHECK_UPDATE;
     struct txn t;
     w->output_only = false;
+    if (must_await_merge(w)) {
+        await_merge(w);
+        return;
+    }
     if (request->conflicts)
         w->began_ms = loop_now_ms(w->call->node->loop);
     if (heartbeat && !heartbeat_is_current(w))
