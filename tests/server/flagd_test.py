@@ -2,15 +2,18 @@
 import base64
 import json
 import os
+import re
+import socket
 import time
 import unittest
+import urllib.request
 
 import grpc
 import pytest
 
 from lib.etcd_api import load
 from lib.events import Events
-from lib.node import ROOT, Node, ServerTest, target
+from lib.node import ROOT, Node, ServerTest, target, wait_until
 from lib.web import curl
 
 
@@ -129,10 +132,18 @@ class FlagdTest(ServerTest):
 
     def test_ofrep_accepts_the_selector(self):
         for selector, query, status in (("flagSetId=", "", 200), ("", "", 200),
-                                        ("source=", "", 400), ("", "?environment=default", 404)):
+                                        ("source=a,flagSetId=", "", 200), ("flagSetId=/", "", 400),
+                                        ("", "?environment=default", 404)):
             answer = curl(self.node.url + "/ofrep/v1/evaluate/flags/text" + query, "-H",
                           "Flagd-Selector: " + selector + self.environment, body=b"{}")
             self.assertEqual(answer.status, status, answer)
+
+    def test_ignored_selectors(self):
+        for selector in ("source=flags.json", "config/flags.json", "flagSetId="):
+            answer = curl(self.node.url + "/ofrep/v1/evaluate/flags", "-H",
+                          "Flagd-Selector: " + selector, body=b"{}")
+            self.assertEqual(answer.status, 200, answer)
+            self.assertIn(b"environment=default", answer.body)
 
     def test_invalid_staleness(self):
         with self.assertRaises(grpc.RpcError) as caught:
@@ -439,3 +450,70 @@ class FlagdRightsTest(unittest.TestCase):
                  range_end=self.text("confman/flag/theirs0"))
         self.assert_denied(stream)
         self.assertIsNone(ofrep.next())
+
+    def test_a_websocket_skips_an_unreadable_parent(self):
+        def read_until(marker):
+            data = b""
+            while marker not in data:
+                piece = s.recv(65536)
+                self.assertTrue(piece, data)
+                data += piece
+            return data
+
+        self.write(("env/ours", dict(parent="theirs")))
+        s = self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), 30))
+        s.sendall(b"GET /ofrep/v1/events?environment=ours HTTP/1.1\r\nHost: localhost\r\n"
+                  b"Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\n"
+                  b"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
+                  b"Authorization: %s\r\n\r\n" % self.app.encode())
+        read_until(b"ready")
+        self.write(("flag/theirs/f", dict(enabled=True, description="hidden")))
+        self.write(("flag/ours/f", dict(enabled=True, description="visible")))
+        self.assertNotIn(b"hidden", read_until(b"visible"))
+
+
+@pytest.mark.check
+@unittest.skipIf(target() != "confman", "only confman has flags")
+class ManyFlagsTest(unittest.TestCase):
+    """Schedules in an environment that does not fit into the flag cache."""
+
+    def setUp(self):
+        self.node = self.enterContext(Node(args=("--flag-cache-bytes", "1048576")))
+        for first in range(0, 10000, 125):
+            self.write(range(first, first + 125))
+
+    def request(self, path, body=None):
+        with urllib.request.urlopen(self.node.url + path, body, timeout=60) as answer:
+            return answer.read()
+
+    def write(self, numbers, **fields):
+        text = FlagdRightsTest.text
+        value = text(json.dumps(dict(fields, enabled=True)))
+        puts = [dict(request_put=dict(key=text(f"confman/flag/default/f{i}"), value=value))
+                for i in numbers]
+        self.request("/v3/kv/txn", json.dumps(dict(success=puts)).encode())
+
+    def test_requests_are_served_while_schedules_are_checked(self):
+        def loads():
+            return 1 + int(re.search(rb"sets_evicted_total (\d+)", self.request("/metrics"))[1])
+
+        def is_partly_checked():
+            self.write([0])
+            return loads() % streams
+
+        streams = 50    # Each loads the flags once when it opens, and once after a write.
+        for _ in range(streams):
+            self.addCleanup(Events(self.node.port, "/ofrep/v1/events").close)
+        wait_until(lambda: loads() >= streams, 30, "all streams are checked")
+        wait_until(is_partly_checked, 30, "a request is served between two streams")
+
+    def test_a_schedule_names_its_flag(self):
+        channel = self.enterContext(grpc.insecure_channel(self.node.endpoint))
+        stream = channel.unary_stream(
+            "/flagd.evaluation.v1.Service/EventStream",
+            response_deserializer=pb.EventStreamResponse.FromString)(b"", timeout=60)
+        for _ in ("ready", "all flags"):
+            next(stream)
+        self.write([0], schedule={"from": time.strftime("%FT%TZ", time.gmtime(time.time() + 1))})
+        for _ in ("the write", "the schedule"):
+            self.assertEqual(set(plain(next(stream).data)["flags"]), {"f0"})

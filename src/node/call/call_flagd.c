@@ -44,13 +44,17 @@ static enum err get_document(struct call *call, struct span user, struct span *o
     struct node *n = call->node;
     struct flagset *set = flagset_of_call(call);
     unsigned restricted = restricted_levels(n, user, set, &n->turn);
-    for (size_t i = 0; restricted && i < flagset_levels(set); i++) {
+    bool has_restricted_flags = false;
+    for (size_t i = 0; i < flagset_levels(set); i++) {
+        if (!(restricted & 1U << i))
+            continue;
         struct span rules = flagset_shared_key(&n->turn, flagset_level(set, i));
-        if ((restricted & 1U << i) && kv_get(n->machine.kv, rules, 0) &&
-            !may_read_key(n, user, rules))
+        struct span flags = flagset_key(&n->turn, flagset_level(set, i), SPAN_NONE);
+        if (kv_get(n->machine.kv, rules, 0) && !may_read_key(n, user, rules))
             return ERR_PERMISSION_DENIED;
+        has_restricted_flags |= kv_has_keys(n->machine.kv, flags, kv_prefix_end(flags, &n->turn));
     }
-    for (size_t i = 0; restricted && i < flagset_count(set); i++)
+    for (size_t i = 0; has_restricted_flags && i < flagset_count(set); i++)
         if (!may_read_flag(n, user, set, i))
             return ERR_PERMISSION_DENIED;
     return flagset_document(set, call_flagd(call)->hash, out);
@@ -146,7 +150,9 @@ void call_flagd_send_names(struct call *call, struct span user,
     struct flagset *set = flagset_of_call(call);
     struct arena arena;
     arena_open(&arena, &n->alloc);
-    size_t count = 0, total = flagset_count(set) < FLAGSET_FLAGS_MAX ? flagset_count(set) : 0;
+    size_t count = 0, total = flagset_count(set);
+    if (!elapsed && total == FLAGSET_FLAGS_MAX)
+        total = 0; /* The list of all flags may be incomplete. */
     struct flagd_change *changes = ARENA_ARRAY(&arena, struct flagd_change, total + 1);
     unsigned restricted = restricted_levels(n, user, set, &arena);
     for (size_t i = 0; i < total; i++) {

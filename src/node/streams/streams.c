@@ -143,6 +143,7 @@ static bool step(struct node *n)
     if (n->state.room)
         send_delayed_progress(n);
     bool more = watch_stream_catch_up(n);
+    more = watch_stream_check_schedules_step(n) || more;
     more = resolved_views_send_updates_step(n) || more;
     return subscriptions_catch_up_step(n) || more;
 }

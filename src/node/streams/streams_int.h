@@ -34,6 +34,7 @@ struct streams {
     bool some_end;
     struct watch_stream *watches;
     int64_t n_watches;
+    struct watch_stream *schedule_cursor; /* the next stream to check for schedules, or NULL */
 
     struct locks locks;
     struct subscriptions *subscriptions;
@@ -73,6 +74,8 @@ void watch_stream_on_env_change(struct node *n, const struct kv_change *changes,
 void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *own, size_t n_own);
 /* Called every second. Notifies flag streams of the schedules that have started or ended. */
 void watch_stream_send_schedule_changes(struct node *n);
+/* Continues that work. Returns true if more streams remain. */
+bool watch_stream_check_schedules_step(struct node *n);
 /* Sends history to lagging watchers. Returns true if more work is ready. */
 bool watch_stream_catch_up(struct node *n);
 /* Sends the periodic progress notifications to idle watchers. */

@@ -14,6 +14,8 @@
 /* A flag's schedule is reported this late, because the client may evaluate the flag on a member
  * whose clock is behind. */
 enum { SCHEDULE_DELAY_MS = 1000 };
+/* Schedules are checked in steps, because each stream may have to load its flags into the cache. */
+enum { SCHEDULE_STEP_US = 2000 };
 
 struct watch_stream {
     struct work work;
@@ -89,6 +91,8 @@ static void on_call_ended(struct call *call)
     while (s->first)
         remove_watcher(s, s->first);
     map_close(&s->watchers);
+    if (n->state.streams->schedule_cursor == s)
+        n->state.streams->schedule_cursor = s->next;
     if (s->prev)
         s->prev->next = s->next;
     else
@@ -358,14 +362,30 @@ static void send_schedule_changes(struct watch_stream *s, int64_t now_ms)
                                                                   REST_REFETCH, &n->turn));
 }
 
+bool watch_stream_check_schedules_step(struct node *n)
+{
+    struct watch_stream **cursor = &n->state.streams->schedule_cursor;
+    if (!*cursor)
+        return false;
+    int64_t now_ms = loop_wall_ms(n->loop) - SCHEDULE_DELAY_MS, began_us = loop_clock_us();
+    while (*cursor) {
+        struct watch_stream *s = *cursor;
+        *cursor = s->next;
+        if (!s->first || s->call->ended || !is_flag_stream(s))
+            continue;
+        send_schedule_changes(s, now_ms);
+        if (loop_clock_us() - began_us >= SCHEDULE_STEP_US)
+            break;
+    }
+    return *cursor != NULL;
+}
+
 void watch_stream_send_schedule_changes(struct node *n)
 {
-    int64_t now_ms = loop_wall_ms(n->loop) - SCHEDULE_DELAY_MS;
-    for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
-        next = s->next;
-        if (s->first && !s->call->ended && is_flag_stream(s))
-            send_schedule_changes(s, now_ms);
-    }
+    if (!n->state.streams->schedule_cursor)
+        n->state.streams->schedule_cursor = n->state.streams->watches;
+    if (watch_stream_check_schedules_step(n))
+        node_request_loop_iteration(n);
 }
 
 static bool watches_secrets(const struct watch_stream *s)
@@ -853,6 +873,10 @@ void watch_handle_rest(struct call *call)
     }
     call->watch = watch_stream_open(call);
     call_send_rest_to_store(call);
-    for (size_t i = 0; call->watch && i < call->rest->n_also; i++)
-        call_dispatch(call, &call->rest->also[i], SPAN_NONE);
+    for (size_t i = 0; call->watch && i < call->rest->n_also; i++) {
+        struct request *r = &call->rest->also[i];
+        /* Events on a WebSocket contain keys and values, so it watches only what is readable. */
+        if (is_ofrep(call->watch) || call_authorize_kv_request(call, r) == ERR_OK)
+            call_dispatch(call, r, SPAN_NONE);
+    }
 }

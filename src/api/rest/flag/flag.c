@@ -110,12 +110,24 @@ static bool is_name(struct span s, size_t max)
     return utf8_valid(s);
 }
 
+/* Earlier releases ignored Flagd-Selector, so the parts that name no environment, such as flagd's
+ * source= or a file path, are still ignored. The caller validates an explicit flagSetId. */
+static void read_selector(struct span selector, struct span *environment)
+{
+    while (selector.len) {
+        struct span part = span_cut(&selector, ','), name = SPAN_NONE;
+        enum flagset_hash unused;
+        if (flagset_parse_selector(part, &name, &unused) && name.len &&
+            (span_starts(part, SPAN("flagSetId=")) || is_name(name, FLAG_ENVIRONMENT_MAX)))
+            *environment = name;
+    }
+}
+
 static enum err read_environment(struct asking *a)
 {
     struct flag_call *f = a->flag;
     struct span header;
     struct span fallback = SPAN("default");
-    enum flagset_hash unused;
     f->environment = fallback;
     if (http_header_find(a->http, "x-confman-environment", &header))
         f->environment = arena_copy(a->arena, header);
@@ -123,10 +135,8 @@ static enum err read_environment(struct asking *a)
     enum err e = http_query_each(a->http->query, a->arena, take_pair, a);
     bool selected = f->environment.data != fallback.data;
     if (e == ERR_OK && !selected && f->ask >= OFREP_ONE &&
-        http_header_find(a->http, "flagd-selector", &header) &&
-        !flagset_parse_selector(arena_copy(a->arena, header), &f->environment, &unused))
-        e = http_refuse(a->detail, ERR_BAD_REQUEST,
-                        "Flagd-Selector must name an environment, as in flagSetId=prod");
+        http_header_find(a->http, "flagd-selector", &header))
+        read_selector(arena_copy(a->arena, header), &f->environment);
     if (e == ERR_OK && !is_name(f->environment, FLAG_ENVIRONMENT_MAX))
         e = http_refuse(a->detail, ERR_BAD_REQUEST,
                         "an environment's name has 1 to 50 bytes, none of them a "
