@@ -77,7 +77,7 @@ class TokenTest(Shared):
     @pytest.mark.check
     def test_the_roles_of_a_missing_claim_end_with_the_token_that_had_it(self):
         """Tokens that match another claim do not prolong them."""
-        old = self.issuer.token(sub="gone", groups=["g-dev"], exp=int(time.time()) - 58)
+        old = self.issuer.token(sub="gone", groups=["g-dev"], exp=int(time.time()) - 54)
         self.assertEqual(self.roles(old), ["dev"])
         new = self.issuer.token(sub="gone", roles=["Admin"])
         wait_until(lambda: self.roles(new) == ["root"], 20, "the role is revoked")
@@ -94,6 +94,34 @@ class TokenTest(Shared):
         self.addCleanup(self.issuer.info.clear)
         self.issuer.info.update(of_programs=True, groups=[], roles=[])
         self.assertEqual(self.roles(self.issuer.token(sub="order", iat=now - 30)), [])
+        # The token that userinfo has overruled does not restore its role.
+        self.assertEqual(self.roles(self.issuer.token(sub="order", groups="g-ops", iat=now - 5)),
+                         [])
+
+    def test_a_login_overrules_a_token_from_a_clock_that_was_ahead(self):
+        token = self.issuer.token(sub="ahead", roles=["Admin"], iat=int(time.time()) + 55)
+        self.assertEqual(self.roles(token), ["root"])
+        self.addCleanup(self.issuer.claims.clear)
+        self.issuer.claims.update(sub="ahead", roles=[])
+        jar = self.node.folder + "/ahead"
+        curl(self.node.url + "/v1/login/oidc", "-b", jar, "-c", jar, "-L", "--max-redirs", "3")
+        self.assertEqual(self.ask("GET", "me", args=("-b", jar)).json["roles"], [])
+
+    def test_the_record_of_an_earlier_release_does_not_prevent_a_demotion(self):
+        node = start(self.issuer, "--oidc-map", "groups=a:root,roles=a:root,team=a:dev")
+        self.addCleanup(node.close)
+
+        def is_admin(**claims):
+            return ask(node, "GET", "me", token=self.issuer.token(**claims)).json["admin"]
+
+        self.assertTrue(is_admin(groups=["a"]))
+        subprocess.run([confman_bin(), "put", "confman/revoked/oidc:ann", str(2 ** 43),
+                        "--endpoint", node.url, "--user", "root:root"], check=True)
+        self.assertTrue(is_admin(team="a"))  # rewrites the record in the current format
+        self.assertFalse(is_admin(groups=[]))
+        # A match by a token without "iat" is not mistaken for one of the earlier release.
+        self.assertTrue(is_admin(roles=["a"], iat=None))
+        self.assertTrue(is_admin(groups=["b"]))
 
     def test_the_record_of_an_earlier_release_keeps_roles(self):
         self.roles(self.issuer.token(sub="upgraded", groups=["g-dev"]))

@@ -19,7 +19,7 @@ enum { REFRESH_S = OIDC_SKEW_S };
 
 struct rule_state {
     int64_t id;
-    int64_t issued_s; /* "iat" of the newest token that had the rule's claim */
+    int64_t issued_s; /* "iat" of the newest token that had the rule's claim; 0 if none had */
     int64_t until_s;  /* 0 if that token did not match; else when the matching tokens expire */
 };
 
@@ -88,23 +88,45 @@ static void propose_record(const struct oidc *o, const struct record *r)
 }
 
 /* Applies what the token says about rule i. Returns true if the change must be stored. */
-static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t i)
+static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t i, bool by_login,
+                       int64_t now_s)
 {
     const struct rule_state before = *s;
     int64_t ends_s = c->expires_s + OIDC_SKEW_S;
-    /* A response of the userinfo endpoint is current, however old the token is. */
-    bool outdated = c->issued_s && c->issued_s < s->issued_s && !c->from_userinfo[i];
+    bool older = c->issued_s && c->issued_s < s->issued_s;
     bool differs = c->matched[i] != (s->until_s > 0);
-    if (outdated && differs)
-        return false;
-    if (c->issued_s > s->issued_s)
-        s->issued_s = c->issued_s;
+    if (older && differs) {
+        /* A login and a response of the userinfo endpoint are current, whatever "iat" says. */
+        if (!by_login && !c->from_userinfo[i])
+            return false;
+        /* Outdate the recorded token, or its next verification would undo this change. */
+        if (s->issued_s < now_s)
+            s->issued_s++;
+    }
+    if (c->issued_s >= s->issued_s)
+        s->issued_s = c->issued_s ? c->issued_s : 1;
     if (!c->matched[i])
         s->until_s = 0;
     else if (ends_s > s->until_s)
         s->until_s = ends_s;
     return differs || s->issued_s - before.issued_s > REFRESH_S ||
            s->until_s - before.until_s > REFRESH_S;
+}
+
+/* A record of an earlier release does not say which rule granted a role, so load_record assumes
+ * that all did. As in that release, a token with the claim of any of them decides about the role.
+ * Returns true if the record has changed. */
+static bool drop_assumed_matches(const struct oidc *o, struct record *r, struct span role)
+{
+    bool changed = false;
+    for (size_t i = 0; i < o->n_rules; i++) {
+        struct rule_state *s = &r->rules[i];
+        if (s->until_s && !s->issued_s && span_equal(o->rules[i].role, role)) {
+            s->until_s = 0;
+            changed = true;
+        }
+    }
+    return changed;
 }
 
 /* Issuers omit claims for some clients, so a bearer token says nothing about a claim that it lacks.
@@ -114,9 +136,13 @@ static bool merge_token(const struct oidc *o, struct record *r, const struct oid
 {
     int64_t ends_ms = (c->expires_s + OIDC_SKEW_S) * 1000;
     bool changed = false, outlives = c->expires_s * 1000 > r->expires_ms;
-    for (size_t i = 0; i < o->n_rules; i++)
-        if (c->there[i] || by_login)
-            changed |= merge_rule(&r->rules[i], c, i) || outlives;
+    int64_t now_s = loop_wall_ms(o->node->loop) / 1000;
+    for (size_t i = 0; i < o->n_rules; i++) {
+        if (!c->there[i] && !by_login)
+            continue;
+        changed |= merge_rule(&r->rules[i], c, i, by_login, now_s) || outlives;
+        changed |= drop_assumed_matches(o, r, o->rules[i].role);
+    }
     if (ends_ms > r->expires_ms)
         r->expires_ms = ends_ms;
     return changed;
