@@ -7,6 +7,7 @@ import hmac
 import json
 import os
 import subprocess
+import tempfile
 import time
 import unittest
 import urllib.parse
@@ -129,6 +130,15 @@ class TokenTest(Shared):
             subprocess.run([confman_bin(), "put", "confman/revoked/oidc:upgraded", str(expiry_ms),
                             "--endpoint", self.node.url, "--user", "root:root"], check=True)
             self.assertEqual(self.roles(self.issuer.token(sub="upgraded", n=expiry_ms)), roles)
+
+    def test_a_cached_refusal_by_userinfo_is_not_a_credential(self):
+        key = self.enterContext(tempfile.NamedTemporaryFile(buffering=0))
+        key.write(os.urandom(32).hex().encode())
+        node = start(self.issuer, "--auth-token", "jwt,sign-method=HS256,priv-key=" + key.name)
+        self.addCleanup(node.close)
+        token = self.issuer.token()
+        ask(node, "GET", "me", token=token, status=200)
+        ask(node, "GET", "me", token="userinfo " + token, status=401)
 
     def test_other_kinds_of_tokens(self):
         """What an issuer signs to tell of a logout, or for another server, is nobody's proof."""

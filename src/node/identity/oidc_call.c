@@ -232,10 +232,11 @@ void oidc_poll_device_login(struct call *call)
 /* ---- bearer tokens that lack claims ---- */
 
 /* Computes the cache key that marks a token as rejected by userinfo, so that the query is not
- * repeated. */
+ * repeated. It must not be the hash of any text, or that text would pass as a verified token. */
 static void no_userinfo_key(struct call *call, struct span token, uint8_t hash[TOKEN_HASH])
 {
     login_hash_credential(call->node, ARENA_JOIN(&call->arena, SPAN("userinfo "), token), hash);
+    hash[1] ^= 1;
 }
 
 static void on_userinfo(struct oidc_exchange *x)
