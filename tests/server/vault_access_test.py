@@ -347,6 +347,17 @@ class LoginTest(Case):
             self.assertEqual([one and (one["display_name"], one["policies"]) for one in seen], [
                 ("oidc-ci:ann", ["root"]), ("oidc:ann", []) if more else None, *[None] * 4])
 
+    def test_a_newer_job_does_not_decide_the_roles_of_an_older_one(self):
+        ci = self.issuer()
+        path = self.root.folder + "/issuers.json"
+        with open(path, "w", encoding="utf-8") as f:
+            json.dump(dict(ci=dict(issuer=ci.url, audience="confman", map="ref=main:root")), f)
+        server = Confman(args=["--oidc-issuers-file", path])
+        self.addCleanup(server.close)
+        for age, ref, roles in (0, "main", ["root"]), (10, "pull", []), (20, "main", ["root"]):
+            client = Client(server.port, ci.token(ref=ref, iat=int(time.time()) - age))
+            self.assertEqual(client.ask("GET", SELF)[1]["data"]["policies"], roles)
+
     def api_server(self, valid):
         class Handler(BaseHTTPRequestHandler):
             def log_message(self, *unused):

@@ -87,8 +87,9 @@ static void propose_record(const struct oidc *o, const struct record *r)
              slog_quote(err_text(e)));
 }
 
-/* Applies what the token says about rule i. Returns true if the change must be stored. */
-static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t i, bool by_login,
+/* Applies what the token says about rule i. With `decides`, it does so even if a newer token
+ * disagrees. Returns true if the change must be stored. */
+static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t i, bool decides,
                        int64_t now_s)
 {
     const struct rule_state before = *s;
@@ -96,8 +97,8 @@ static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t
     bool older = c->issued_s && c->issued_s < s->issued_s;
     bool differs = c->matched[i] != (s->until_s > 0);
     if (older && differs) {
-        /* A login and a response of the userinfo endpoint are current, whatever "iat" says. */
-        if (!by_login && !c->from_userinfo[i])
+        /* A response of the userinfo endpoint is current, whatever "iat" says. */
+        if (!decides && !c->from_userinfo[i])
             return false;
         /* Outdate the recorded token, or its next verification would undo this change. */
         if (s->issued_s < now_s)
@@ -137,10 +138,13 @@ static bool merge_token(const struct oidc *o, struct record *r, const struct oid
     int64_t ends_ms = (c->expires_s + OIDC_SKEW_S) * 1000;
     bool changed = false, outlives = c->expires_s * 1000 > r->expires_ms;
     int64_t now_s = loop_wall_ms(o->node->loop) / 1000;
+    /* An additional issuer serves workloads, whose claims can describe a job and not its user. A
+     * newer job's token then says nothing about an older job. */
+    bool decides = by_login || o->is.name[0];
     for (size_t i = 0; i < o->n_rules; i++) {
         if (!c->there[i] && !by_login)
             continue;
-        changed |= merge_rule(&r->rules[i], c, i, by_login, now_s) || outlives;
+        changed |= merge_rule(&r->rules[i], c, i, decides, now_s) || outlives;
         changed |= drop_assumed_matches(o, r, o->rules[i].role);
     }
     if (ends_ms > r->expires_ms)
