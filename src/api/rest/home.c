@@ -2,6 +2,7 @@
 #include "api/rest/change/change.h"
 #include "api/rest/secret/secret.h"
 #include "api/rest/service/mesh.h"
+#include "api/rest/service/service.h"
 #include "api/rest/admin/region.h"
 
 bool rest_route_accesses_home_region_data(const struct rest_call *c)
@@ -20,10 +21,10 @@ bool rest_route_accesses_home_region_data(const struct rest_call *c)
      * certificates and join tokens. */
     if (c->mesh)
         return c->mesh->verb >= MESH_INIT && c->mesh->verb != MESH_ADMIT && !c->mesh->local;
-    /* A transaction goes to the home region unless it changes the service registry, which is local
-     * to each region. */
+    /* A transaction belongs to the home region unless it changes only the service registry, which
+     * is local to each region. */
     if (c->change)
-        return !c->change->services;
+        return !c->change->services || c->change->services->n < c->change->list->n;
     for (size_t i = 0; i < sizeof(routes) / sizeof(*routes); i++)
         if (c->route == (int)routes[i])
             return true;

@@ -320,6 +320,13 @@ enum err call_admit_stream(struct call *call, const struct request *r)
     return admit_check_rate_limit(call, r->author, keys.items, keys.n);
 }
 
+enum err call_rate_limit_delegated_write(struct call *call, struct span user,
+                                         const struct request *r)
+{
+    struct rated_keys keys = keys_to_charge(call, r);
+    return admit_check_rate_limit(call, user, keys.items, keys.n);
+}
+
 enum err call_rate_limit_login(struct call_request *request, struct span user)
 {
     if (!request->auth_enabled || span_equal(request->user, user))

@@ -429,6 +429,8 @@ void call_refuse_http(struct call *call, enum err e, const char *detail)
     audit_log_if_secret_denied(call, e);
     call_audit_refusal(call, e);
     encode_problem(call, e, detail, &a);
+    if (call->from->relayed) /* The forwarding region needs the code for its audit log. */
+        a.problem = e;
     call_answer_http(call, &a);
 }
 

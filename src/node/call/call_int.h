@@ -324,7 +324,6 @@ void status_track_leader_loss(struct node *n); /* called in every event loop ite
 bool health_page_respond(struct call *call, const struct http_request *r);
 
 struct call *call_new(struct conn *c);
-void call_take_request_id(struct call *call, const struct http_request *r);
 
 static inline bool call_can_stream(const struct call *call)
 {

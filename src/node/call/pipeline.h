@@ -241,6 +241,10 @@ void call_set_request_user_from_login(struct call_request *request);
 /* Counts a call that is forwarded to another region against its user's rate limit. Fails with
  * ERR_RATE_LIMITED. */
 enum err call_rate_limit_forwarded_request(struct call *call) MUST_CHECK;
+/* Counts a write that another region has planned against the rate limits of `user` and of the
+ * write's keys. Fails with ERR_RATE_LIMITED. */
+enum err call_rate_limit_delegated_write(struct call *call, struct span user,
+                                         const struct request *r) MUST_CHECK;
 /* Counts a login against the rate limit of the user whose credential it has just verified, unless
  * the request was admitted as that user. Fails with ERR_RATE_LIMITED. */
 enum err call_rate_limit_login(struct call_request *request, struct span user) MUST_CHECK;

@@ -82,6 +82,9 @@ bool call_watch_resume_token_is_from_other_region(const struct call *call,
 
 /* ---- calls relayed from another region, without a socket ---- */
 
+/* Uses the request ID in r's headers, if there is a valid one, as the ID of the call. */
+void call_take_request_id(struct call *call, const struct http_request *r);
+
 /* A pseudo HTTP method for a relayed gRPC call, whose message is the body. The response carries the
  * gRPC status, and its body is the message or the error text. */
 #define RELAY_GRPC "GRPC"

@@ -36,7 +36,6 @@ static void run_method(struct call *call)
 void call_run_or_refuse_forwarded_request(struct call *call, enum err refusal)
 {
     bool grpc = span_is(call->http.method, RELAY_GRPC);
-    call_take_request_id(call, &call->http);
     if (refusal && grpc)
         call_send_grpc_status_to_forwarding_region(call, err_grpc(refusal), err_text(refusal));
     else if (refusal)

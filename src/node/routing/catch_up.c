@@ -51,14 +51,14 @@ static void on_home_response(struct routing_call_state *x)
 }
 
 /* Sends a small read to the home region, only to get the session token in the response. The path is
- * one that every release with regions serves.
+ * one that every release with regions serves, and that is exempt from rate limits.
  *
  * The read runs as root, because the holder of a Vault token need not be a user of the home region.
  * That is safe, because the client never sees the result. */
 static void read_from_home(struct routing_call_state *x, struct span home)
 {
     const struct http_request read = { .method = SPAN("GET"),
-                                       .path = SPAN("/v1/environments/default"),
+                                       .path = SPAN("/v1/roles/root"),
                                        .query = SPAN("consistency=home") };
     struct node *n = x->call->node;
     if (n->state.federation->n_forwarded >= CALLS_MAX) {

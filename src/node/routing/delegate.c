@@ -6,7 +6,12 @@
  * back, and then makes the local writes. The body of the home region's response is an error code,
  * which is "precondition" if the transaction's compares failed. */
 #include "core/keys/keys.h"
+#include "node/config/config.h"
 #include "node/routing/routing_int.h"
+
+/* Request headers that name the user and the token owner whose rate limits apply to a write. */
+#define RATE_USER_HEADER "x-confman-rate-user"
+#define RATE_OWNER_HEADER "x-confman-rate-owner"
 
 struct span routing_encode_delegated_write(struct call *call, const struct request *r)
 {
@@ -75,6 +80,7 @@ static void on_replicated(struct routing_call_state *x)
     struct reply reply = { .type = REQUEST_TXN, .err = outcome_of(x) };
     struct request local;
     x->answerer = SPAN_NONE;
+    call->retry_ms = x->retry_ms;
     if (x->answer && !session_token_wait_is_over(x))
         reply.err = ERR_HOME_SILENT;
     if (reply.err == ERR_OK && x->rest_of_command.len) {
@@ -102,6 +108,24 @@ static bool is_logout_in_drained_region(const struct node *n, const struct reque
            span_starts(r->txn.success[0].put.key, keys_prefix(KEYS_REVOKED));
 }
 
+/* Asks the home region to apply its rate limits to a Vault request, unless the request is exempt.
+ * Only the first write counts, so that a request with several writes is not refused halfway. */
+static void add_rate_limit_headers(struct routing_call_state *x, struct http_request *request)
+{
+    struct call *call = x->call;
+    struct request who = { .type = REQUEST_TXN };
+    if (!call->admitted || x->charged_at_home)
+        return;
+    x->charged_at_home = true;
+    struct span user = login_set_request_author(call, &who) == ERR_OK ? who.author : SPAN_NONE;
+    struct http_header *h = ARENA_ARRAY(&call->arena, struct http_header, 2);
+    h[0] = (struct http_header){ SPAN(RATE_USER_HEADER), user };
+    if (call->token_owner)
+        h[1] = (struct http_header){ SPAN(RATE_OWNER_HEADER), *call->token_owner };
+    request->headers = h;
+    request->header_count = call->token_owner ? 2 : 1;
+}
+
 bool routing_try_delegate_write_to_home_region(struct call *call, const struct request *r)
 {
     struct region_key_placement place =
@@ -120,6 +144,8 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
         return false;
     struct http_request request = { .method = SPAN(METHOD_COMMAND),
                                     .body = routing_encode_delegated_write(call, &remote) };
+    if (splits)
+        add_rate_limit_headers(x, &request);
     x->rest_of_command =
         splits && local.txn.n_success ? routing_encode_delegated_write(call, &local) : SPAN_NONE;
     x->target = arena_copy(&call->arena, place.home);
@@ -170,6 +196,19 @@ static void seal_by_revision(struct call *call, struct kv_txn *t)
     t->compares = compares;
 }
 
+static enum err apply_rate_limits(struct call *call, const struct request *r)
+{
+    struct span user, *owner = ARENA_NEW(&call->arena, struct span);
+    if (!http_header_find(&call->http, RATE_USER_HEADER, &user))
+        return ERR_OK;
+    if (http_header_find(&call->http, RATE_OWNER_HEADER, owner))
+        call->token_owner = owner;
+    enum err e = call_rate_limit_delegated_write(call, user, r);
+    if (e != ERR_OK)
+        audit_log_request_outcome(call, r, e);
+    return e;
+}
+
 void routing_run_write_delegated_by_other_region(struct call *call, enum err refusal)
 {
     struct request r;
@@ -185,6 +224,8 @@ void routing_run_write_delegated_by_other_region(struct call *call, enum err ref
      * Replace it with a value so high that the state machine never rejects it as outdated. */
     if (e == ERR_OK && r.auth_revision && r.auth_revision != REQUEST_BY_NODE)
         r.auth_revision = REQUEST_BY_NODE - 1;
+    if (e == ERR_OK)
+        e = apply_rate_limits(call, &r);
     if (e == ERR_OK)
         call_propose(call, &r);
     else

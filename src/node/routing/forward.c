@@ -11,6 +11,10 @@
 
 enum { HEADERS_MAX = 256 }; /* per request */
 
+/* Response headers with the error code of a refusal, and the delay before a retry. */
+#define ERROR_HEADER "x-confman-error"
+#define RETRY_HEADER "x-confman-retry-ms"
+
 static void put_header(struct buf *out, struct span name, struct span value)
 {
     buf_sized(out, name);
@@ -52,10 +56,15 @@ static void copy_response(struct routing_call_state *x, const struct region_fram
     out->body = arena_copy(arena, a->body);
     for (struct span in = arena_copy(arena, a->headers); read_header(&in, &h);) {
         struct session_tokens fresh = { 0 };
+        int64_t retry_ms;
         if (span_is(h.name, REGION_HEADER))
             x->answerer = h.value;
         else if (span_is(h.name, DECLINED_HEADER))
             x->declined = true;
+        else if (span_is(h.name, ERROR_HEADER))
+            out->problem = err_from_code(arena_text(arena, h.value));
+        else if (span_is(h.name, RETRY_HEADER) && number_read(h.value, &retry_ms))
+            x->retry_ms = retry_ms;
         else if (span_is(h.name, SESSION_HEADER) &&
                  session_parse_tokens(h.value, arena, &fresh) == ERR_OK)
             x->session = fresh;
@@ -84,6 +93,7 @@ static void on_answer(void *context, enum err e, const struct region_frame_answe
     call_pop_work_item(x->call, &x->work);
     x->err = e != ERR_TIMEOUT ? e : x->reads ? ERR_REGION_UNREACHABLE : ERR_HOME_SILENT;
     x->answer = NULL;
+    x->retry_ms = 0;
     if (a)
         copy_response(x, a);
     node_request_loop_iteration(n);
@@ -246,6 +256,7 @@ static void on_consul_response(struct routing_call_state *x)
 {
     bool valid = x->answer && x->answer->status >= 200 && x->answer->status <= 599;
     enum err e = x->reads ? recheck_caller(x->call) : ERR_OK;
+    x->call->retry_ms = x->retry_ms;
     if (e != ERR_OK)
         call_end(x->call, e);
     else
@@ -303,6 +314,7 @@ void forward_send_response_to_client(struct routing_call_state *routing)
     struct call *call = routing->call;
     const struct http_answer *a = routing->answer;
     int code = a ? a->status - RELAY_GRPC_OK : 0;
+    call->retry_ms = routing->retry_ms;
     if (!a && routing->err == ERR_HOME_SILENT && call_requires_global_quorum(call)) {
         routing_reject_call(call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s",
                             TEXT(routing->id_key));
@@ -394,6 +406,10 @@ static void send_response(struct forwarded_call *relay, const struct http_answer
         put_number(&headers, DECLINED_HEADER, 1);
     for (size_t i = 0; i < a->header_count; i++)
         put_header(&headers, a->headers[i].name, a->headers[i].value);
+    if (a->problem != ERR_OK)
+        put_header(&headers, SPAN(ERROR_HEADER), span_text(err_code(a->problem)));
+    if (in->call->retry_ms)
+        put_number(&headers, RETRY_HEADER, in->call->retry_ms);
     for (size_t i = session_build_response_headers(in->call, state); i-- > 0;)
         put_header(&headers, state[i].name, state[i].value);
     struct region_frame_answer answer = { .status = (uint64_t)a->status,
@@ -477,6 +493,7 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
     f->n_incoming++;
     snprintf(call->from->peer, sizeof(call->from->peer), "region:%.*s", TEXT(from));
     copy_request(call, r);
+    call_take_request_id(call, &call->http);
     if (span_is(r->method, METHOD_RESTORE)) {
         x->conflict = call->http.body;
         call->http.method = SPAN("POST");

@@ -23,7 +23,7 @@ struct local_read {
 
 static bool demands_consistency(const struct call *call)
 {
-    return call_has_session_token(call) || call->bounded ||
+    return call_has_session_token(call) || call_has_max_staleness(call) ||
            routing_requested_consistency_level(call) >= CONSISTENCY_HOME;
 }
 

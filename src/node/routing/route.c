@@ -31,14 +31,6 @@ static void refuse_absent(struct call *call, struct span key)
     buf_close(&names);
 }
 
-static const char *kind_text(const struct call *call, struct span key)
-{
-    static const char *const texts[] = { [REGION_LOCAL] = "is local",
-                                         [REGION_HOME] = "has its home in ",
-                                         [REGION_REPLICATED] = "is replicated" };
-    return texts[region_get_key_placement(call->node->machine.regions, key).kind];
-}
-
 /* Rejects a write because this region is drained. If this region is the key's home, the error names
  * the region, because the client may have sent the write to a different one. For etcd and Vault
  * clients, the message still starts with the standard error text, by which they recognize the
@@ -71,9 +63,7 @@ static void reject_with_verdict(struct call *call, const struct region_verdict *
     else if (v->err == ERR_REGION_DRAINED)
         refuse_drained(call, v->key);
     else if (v->err == ERR_REGION_MIXED)
-        routing_reject_call(call, v->err, "%.*s %s%.*s, %.*s %s%.*s", TEXT(v->key),
-                            kind_text(call, v->key), TEXT(v->home), TEXT(v->other_key),
-                            kind_text(call, v->other_key), TEXT(v->other_home));
+        routing_reject_mixed_keys(call, v->key, v->other_key);
     else if (v->err == ERR_REGION_ELSEWHERE || v->err == ERR_REGION_MOVING)
         routing_reject_call(call, v->err, "the home is %.*s", TEXT(v->home));
     else
@@ -164,6 +154,8 @@ static void on_no_home(struct routing_call_state *x, struct region_key_placement
 
 static void forward_home(struct routing_call_state *x, struct span home, int64_t timeout_ms)
 {
+    if (routing_reject_if_changes_services(x->call))
+        return;
     enum err e = call_rate_limit_forwarded_request(x->call);
     if (e == ERR_OK)
         forward_call_to_region(x, home, timeout_ms, on_home_response);
@@ -314,8 +306,8 @@ static bool wants_home(const struct call *call)
 static bool refuse_arriving(const struct routing_call_state *probe)
 {
     struct call *call = probe->call;
-    bool strict = wants_home(call) || call_requires_global_quorum(call) || call->bounded ||
-                  (call->regional && call->regional->session.n);
+    bool strict = wants_home(call) || call_requires_global_quorum(call) ||
+                  call_has_max_staleness(call) || call_has_session_token(call);
     if (!probe->arriving || !strict || !routing_caller_is_authenticated(call))
         return false;
     call_end(call, ERR_REGION_JOINING);
@@ -335,6 +327,15 @@ static void classify_rest(struct routing_call_state *x)
         session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
     else if (rest_is_raw_kv_request(c))
         session_record_keys_accessed_by_request(x, &c->request);
+}
+
+static bool refuse_mixed_rest(const struct routing_call_state *x)
+{
+    struct call *call = x->call;
+    if (call->rest->route == ROUTE_KEYS)
+        return routing_reject_if_keys_span_regions(x, &call->rest->request);
+    return (call->from->relayed || call_requires_global_quorum(call)) &&
+           routing_reject_if_changes_services(call);
 }
 
 static bool route_rest(struct call *call, void (*go_on)(struct call *call))
@@ -359,7 +360,7 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
     if ((!x->groups && !x->absent && !x->key.len && !call_requires_global_quorum(call)) ||
         !routing_caller_is_authenticated(call))
         return false;
-    if (shed(call))
+    if (refuse_mixed_rest(x) || shed(call))
         return true;
     routing_set_global_quorum_requirement(x, NULL);
     x->go_on = go_on;
@@ -471,6 +472,8 @@ __attribute__((noinline)) static bool classify_and_route(struct call *call, stru
     x->key = probe.key;
     x->reads = probe.reads;
     x->forwardable = probe.forwardable;
+    if (routing_reject_if_keys_span_regions(x, r))
+        return true;
     assign_request_id(x, &(struct http_request){ .path = span_text(call->method->path) });
     if (!global && runs_without_checks(x))
         return false;

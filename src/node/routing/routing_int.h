@@ -113,6 +113,8 @@ struct routing_call_state {
     struct span answerer; /* the region that responded */
     enum err err;         /* the error, if there is no response */
     struct http_answer *answer;
+    int64_t retry_ms; /* the delay before a retry that the response suggests, or 0 */
+    bool charged_at_home; /* a delegated write has counted against the home's rate limits */
     bool declined; /* the response had DECLINED_HEADER */
     void (*consul_done)(struct call *call, enum err e, const struct http_answer *a);
     void (*caught_up)(struct call *call); /* resumes a call that catches up with the home region */
@@ -151,6 +153,15 @@ bool routing_caller_is_authenticated(struct call *call);
  * a message that says so, and returns true. */
 bool routing_reject_call_if_on_standby(struct call *call, enum err e);
 
+/* ---- placement.c: the functions that may reject a call return true if they did ---- */
+
+void routing_reject_mixed_keys(struct call *call, struct span key, struct span other_key);
+/* Rejects a request on raw keys that needs another region for only some of its keys. */
+bool routing_reject_if_keys_span_regions(const struct routing_call_state *routing,
+                                         const struct request *r);
+/* Rejects a transaction that changes the service registry, which must never be forwarded. */
+bool routing_reject_if_changes_services(struct call *call);
+
 /* ---- local_read.c: the functions that take over a call return true if they did ---- */
 
 bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *call));
@@ -177,6 +188,9 @@ void routing_reset_catch_up_state_and_cached_token(struct node *n);
 /* ---- session.c ---- */
 
 enum consistency routing_requested_consistency_level(const struct call *call);
+/* True if the request limits staleness. call->bounded is not enough: it is false for a linearizable
+ * read, which is current within its region but can still lag behind the other regions. */
+bool call_has_max_staleness(const struct call *call);
 /* True if the request carries a session token, which identifies the replicated writes that the
  * client has seen. */
 bool call_has_session_token(const struct call *call);

@@ -16,6 +16,12 @@ enum consistency routing_requested_consistency_level(const struct call *call)
                                                                      : call->consistency;
 }
 
+bool call_has_max_staleness(const struct call *call)
+{
+    return call->bounded || call->staleness_ms ||
+           routing_requested_consistency_level(call) == CONSISTENCY_BOUNDED;
+}
+
 bool call_has_session_token(const struct call *call)
 {
     return call->regional && call->regional->session.n;
@@ -309,7 +315,7 @@ bool session_admit_call_unless_region_stale(struct routing_call_state *routing)
     struct span worst = SPAN_NONE;
     enum err e = cluster_can_serve_reads(call->node) ? coverage(routing) : ERR_UNHEALTHY;
     uint64_t lost = e == ERR_OK ? drop_lost(routing) : 0;
-    bool bounded = routing->reads && (call->bounded || call->staleness_ms);
+    bool bounded = routing->reads && call_has_max_staleness(call);
     int64_t age = bounded ? staleness_ms(routing, SPAN_NONE, &worst) : 0;
     if (e != ERR_OK)
         call_end(call, e);

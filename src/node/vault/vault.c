@@ -163,13 +163,6 @@ static bool needs_vault_listener(const struct vault_work *w)
     return w->request.native && w->route->access & (VAULT_OPEN | VAULT_USER);
 }
 
-static bool respond_without_handler(struct vault_work *w, enum err e)
-{
-    if (e == ERR_OK && needs_vault_listener(w))
-        return VAULT_FAIL(w, 404, "this route is served at the address of --vault-listen only");
-    return respond_no_route(w, e);
-}
-
 /* True if the request is meant to change data of the home region. That excludes logins, the routes
  * that any user may call and the use of transit keys, which must work in a region that is cut off.
  * If one of them does write such data, the home region checks the transaction's compares. */
@@ -194,9 +187,21 @@ static void on_caught_up(struct call *call)
  * cas_required. */
 static bool catch_up_with_home(struct vault_work *w)
 {
-    if (w->node->machine.regions && !w->caught_up && !w->begun && changes_home_data(w))
+    if (w->node->machine.regions && !w->caught_up && !w->begun)
         w->waits = w->node->subsystems.hooks->regions->catch_up(w->call, on_caught_up);
     return !w->waits;
+}
+
+static bool respond_without_handler(struct vault_work *w, enum err e)
+{
+    /* A write without a route may be meant for a mount that the home region has just created. */
+    bool may_exist = e == ERR_NOT_FOUND && w->request.method >= VAULT_POST &&
+                     !span_starts(span_text(w->request.path), SPAN("sys/"));
+    if ((may_exist && !catch_up_with_home(w)) || !vault_count_token_use(w))
+        return false;
+    if (e == ERR_OK && needs_vault_listener(w))
+        return VAULT_FAIL(w, 404, "this route is served at the address of --vault-listen only");
+    return respond_no_route(w, e);
 }
 
 static bool dispatch_request(struct vault_work *w)
@@ -212,7 +217,7 @@ static bool dispatch_request(struct vault_work *w)
     if (authorizes && !vault_authenticate(w))
         return false;
     if (e != ERR_OK || w->request.help || needs_vault_listener(w))
-        return vault_count_token_use(w) && respond_without_handler(w, e);
+        return respond_without_handler(w, e);
     json_t *given = w->given = vault_autorelease(
         w, vault_parse_params(&w->call->http, w->request.method, w->route, w->arena, &why));
     vault_drop_params_duplicated_in_url(given, w->route, w->mount.path, w->names.name);
@@ -224,7 +229,7 @@ static bool dispatch_request(struct vault_work *w)
         return false;
     if (!w->in)
         return VAULT_BAD(w, "%s", why);
-    if (w->err != ERR_OK || !catch_up_with_home(w))
+    if (w->err != ERR_OK || (changes_home_data(w) && !catch_up_with_home(w)))
         return false;
     vault_reset_null_settings(w->route, w->request.method, given, w->in);
     w->judged = true;

@@ -1,0 +1,195 @@
+"""A request is forwarded only if the other region can serve all of it, and that region's refusals
+reach the client and the audit log unchanged."""
+import base64
+import contextlib
+import json
+import pathlib
+import tempfile
+import unittest
+
+import grpc
+import pytest
+
+from lib.etcd_api import pb
+from lib.node import confman_only
+from lib.regions import Federation, eventually, request
+
+pytestmark = pytest.mark.check
+
+HOME = [("consistency", "home")]
+GLOBAL = [("consistency", "GLOBAL_QUORUM")]
+
+
+def put(key):
+    return pb.RequestOp(request_put=pb.PutRequest(key=key, value=b"v"))
+
+
+def get(key):
+    return pb.RequestOp(request_range=pb.RangeRequest(key=key))
+
+
+def modified_at(key, revision):
+    return pb.Compare(key=key, target="MOD", mod_revision=revision)
+
+
+@confman_only
+class Placement(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.all = cls.enterClassContext(Federation(eu=1, us=1))
+        cls.eu, cls.us = cls.all.join()
+        for region, words in ((cls.eu, "app/eu/ home"), (cls.eu, "r/ replicated"),
+                              (cls.us, "us/ home")):
+            region.cli("region", "share", *words.split())
+            cls.all.settle()
+        cls.kv = cls.enterClassContext(contextlib.closing(cls.us.door.api()))
+
+    def test_a_wide_range_does_not_reach_the_local_keys_of_the_home(self):
+        self.eu.do("PUT", "keys/app/local", "1")
+        self.us.do("PUT", "keys/app/eu/wide", "1")
+        for level in (), ("--consistency", "GLOBAL_QUORUM"):
+            self.assertIn("is local", self.us.cli("del", "app/", "--prefix", *level, status=1))
+        for key, end in ((b"app/eu/", b"app0"), (b"app/eu/", b"\0"), (b"confman/", b"confman0")):
+            with self.assertRaisesRegex(grpc.RpcError, "is local"):
+                self.kv.Range(pb.RangeRequest(key=key, range_end=end), metadata=HOME)
+        self.kv.Range(pb.RangeRequest(key=b"confman/config/", range_end=b"confman/config0"),
+                      metadata=HOME)
+        self.us.get("keys?prefix=app/eu/&consistency=home")
+        self.us.cli("del", "app/eu/", "--prefix")
+        self.assertEqual(self.eu.cli("del", "app/", "--prefix"), "1\n")
+
+    def test_compares_and_reads_count(self):
+        shared = b"app/eu/mixed"
+        nested = pb.RequestOp(request_txn=pb.TxnRequest(failure=[get(b"local")]))
+        cases = [(HOME, [shared], [put(key)]) for key in (b"local", b"r/a", b"us/a")]
+        cases += [(HOME, [b"us/a"], [put(shared)]), (HOME, [], [get(b"local"), get(shared)])]
+        for level in HOME, GLOBAL:
+            cases += [(level, [b"local"], [put(shared)]), (level, [], [put(shared), nested])]
+        for level, compared, ops in cases:
+            txn = pb.TxnRequest(compare=[modified_at(k, 0) for k in compared], success=ops)
+            with self.assertRaisesRegex(grpc.RpcError, "has its home in eu", msg=(level, txn)):
+                self.kv.Txn(txn, metadata=level)
+        for level, compared, written in (([], shared, b"local"), (GLOBAL, shared, b"local"),
+                                         (HOME, b"us/a", b"local"), (HOME, b"r/a", shared)):
+            txn = pb.TxnRequest(compare=[modified_at(compared, 0)], success=[put(written)])
+            self.assertTrue(self.kv.Txn(txn, metadata=level).succeeded)
+
+    def test_revisions_need_the_level_home(self):
+        key = b"app/eu/swap"
+
+        def swap(revision, level):
+            txn = pb.TxnRequest(compare=[modified_at(key, revision)], success=[put(key)])
+            return self.kv.Txn(txn, metadata=level).succeeded
+
+        def read(level):
+            return self.kv.Range(pb.RangeRequest(key=key), metadata=level).kvs[0].mod_revision
+        self.assertTrue(swap(0, GLOBAL))
+        self.assertTrue(swap(read(HOME), HOME))
+        with self.assertRaisesRegex(grpc.RpcError, "counts its own revisions"):
+            swap(read(GLOBAL), GLOBAL)
+
+    def test_a_mixed_transaction_is_refused_even_if_one_part_changes_nothing(self):
+        web = dict(kind="register", service="web", port=80, ttl_s=0)
+        self.us.do("PUT", "config/joint", dict(value="old"))
+        self.us.do("POST", "txn", dict(changes=[web]))
+        for value, port in ("new", 80), ("old", 81), ("old", 80):
+            body = dict(changes=[dict(key="joint", value=value), dict(web, port=port)])
+            a = self.us.ask("POST", "txn", body)
+            self.assertEqual((a.status, a.json.get("code")), (409, "region_mixed"))
+        self.assertEqual(self.eu.count("confman/service/default/web/"), 0)
+        self.eu.do("POST", "txn", body)
+        a = self.eu.ask("POST", "txn?consistency=global_quorum", body)
+        self.assertEqual(a.json["code"], "quorum_keys")
+
+    def test_linearizable_routes_honor_the_maximum_staleness(self):
+        with self.all.without(self.us):
+            eventually(lambda: self.us.ask("GET", "config?max_staleness_ms=600").status == 503)
+            for path in "changes?", "changes?consistency=bounded&", "me?":
+                self.assertEqual(self.us.ask("GET", path + "max_staleness_ms=50").status, 503)
+                self.us.do("GET", path + "max_staleness_ms=900000")
+
+
+@confman_only
+class Refusals(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        cls.all = cls.enterClassContext(Federation(eu=1, us=1))
+        cls.logs = [folder / r.name for r in cls.all.ready()]
+        for m, log in zip(cls.all.members, cls.logs):
+            m.kill()
+            m.args += ["--audit-log", str(log)]
+            m.start()
+        cls.eu, cls.us = cls.all.join()
+        for words in "user add root:root", "user grant-role root root", "region share h/ home":
+            cls.eu.cli(*words.split())
+        cls.eu.do("PUT", "service-accounts/app", dict(roles=["root"]))
+        cls.key = cls.eu.do("POST", "service-accounts/app?action=key", {}).json["key"]
+        cls.all.settle()
+        for r in cls.all.regions:
+            r.cli("auth", "enable")
+            r.headers["authorization"] = "Basic " + base64.b64encode(b"root:root").decode()
+
+    def limit(self, what, **limits):
+        self.eu.do("PUT", "quotas/" + what, limits)
+        self.addCleanup(self.eu.do, "DELETE", "quotas/" + what)
+
+    def vault(self, path="secret/data/a", token=None, **body):
+        return request(self.us.vault, "POST", "/v1/" + path, body or dict(data=dict(a="1")),
+                       {"X-Vault-Token": token or self.key})
+
+    def rest(self):
+        return self.us.ask("PUT", "config/a", dict(value=1), authorization="Bearer " + self.key)
+
+    def consul(self):
+        return request(self.us.consul, "PUT", "/v1/kv/a?dc=eu", "1", {"X-Consul-Token": self.key})
+
+    def assert_audited(self, answer, result):
+        def results(log):
+            records = map(json.loads, log.read_text().split("\n")[:-1])
+            return {r["result"] for r in records
+                    if r.get("request_id") == answer.headers["x-request-id"]}
+        for log in self.logs:
+            eventually(lambda log=log: results(log), log.name + " has logged the request")
+            self.assertEqual(results(log), {result}, (log.name, answer))
+
+    def assert_limited(self, write):
+        a = next((a for a in (write() for _ in range(30)) if a.status >= 300), None)
+        self.assertIsNotNone(a)
+        self.assertEqual((a.status, a.headers.get("retry-after")), (429, "1"), a)
+        self.assert_audited(a, "rate_limited")
+
+    def test_the_rate_limit_of_a_user(self):
+        self.vault("sys/policy/p", policy='path "secret/*" {capabilities = ["create", "update"]}')
+        child = self.vault("auth/token/create", policies=["p"]).json["auth"]["client_token"]
+        self.limit("user/service:app", rate=1, burst=1)
+        for write in self.rest, self.consul, self.vault, lambda: self.vault(token=child):
+            self.assert_limited(write)
+        with contextlib.closing(self.us.door.api()) as kv, self.assertRaises(grpc.RpcError) as e:
+            for _ in range(30):
+                kv.Put(pb.PutRequest(key=b"h/a"), metadata=HOME + [("token", self.key)])
+        self.assertIn("grpc-retry-pushback-ms", dict(e.exception.trailing_metadata()))
+
+    def test_the_rate_limit_of_a_prefix(self):
+        self.limit("prefix/confman/secret/", rate=1, burst=1)
+        self.assertEqual(self.vault().status, 200)
+        self.assert_limited(self.vault)
+
+    def test_catching_up_counts_against_no_limit(self):
+        self.limit("user/root", rate=1, burst=1)
+        self.limit("prefix/confman/env/", rate=1, burst=1)
+        self.assertEqual([self.vault().status for _ in range(5)], [200] * 5)
+
+    def test_an_outdated_region_does_not_deny_that_a_mount_exists(self):
+        with self.all.without(self.us):
+            request(self.eu.vault, "POST", "/v1/sys/mounts/new", dict(type="kv"),
+                    {"X-Vault-Token": self.key})
+            eventually(lambda: not any(r["connected"] for r in self.us.get("regions")["regions"]
+                                       if not r["self"]))
+            self.assertEqual(self.vault("new/a").status, 503)
+        self.assertEqual([self.vault(p).status for p in ("new/a", "none/a")], [204, 404])
+
+    def test_a_full_quota(self):
+        self.limit("prefix/confman/", max_keys=1)
+        for write in self.rest, self.consul, self.vault:
+            self.assert_audited(write(), "quota_exceeded")
