@@ -147,6 +147,8 @@ bool routing_reject_if_keys_span_regions(const struct routing_call_state *routin
         return false;
     if (f.local.len)
         reject_local_keys(call, &f);
+    else if (routing->absent) /* Forwarding must not bypass data residency. */
+        call_end(call, ERR_REGION_ABSENT);
     else if (wants_home && f.other.len)
         routing_reject_mixed_keys(call, f.homed, f.other);
     else if (!wants_home && f.has_revision)
