@@ -2,6 +2,7 @@
 reach the client and the audit log unchanged."""
 import base64
 import contextlib
+import http.client
 import json
 import pathlib
 import tempfile
@@ -36,10 +37,10 @@ def modified_at(key, revision):
 class Placement(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.all = cls.enterClassContext(Federation(eu=1, us=1))
+        cls.all = cls.enterClassContext(Federation(["--consul-config-prefix=configs"], eu=1, us=1))
         cls.eu, cls.us = cls.all.join()
         for region, words in ((cls.eu, "app/eu/ home"), (cls.eu, "r/ replicated"),
-                              (cls.us, "us/ home")):
+                              (cls.us, "us/ home"), (cls.eu, "people/ home eu")):
             region.cli("region", "share", *words.split())
             cls.all.settle()
         cls.kv = cls.enterClassContext(contextlib.closing(cls.us.door.api()))
@@ -74,6 +75,11 @@ class Placement(unittest.TestCase):
             txn = pb.TxnRequest(compare=[modified_at(compared, 0)], success=[put(written)])
             self.assertTrue(self.kv.Txn(txn, metadata=level).succeeded)
 
+    def test_a_transaction_does_not_read_keys_that_this_region_must_not_have(self):
+        txn = pb.TxnRequest(success=[get(b"app/eu/a"), get(b"people/a")])
+        with self.assertRaisesRegex(grpc.RpcError, "region"):
+            self.kv.Txn(txn, metadata=HOME)
+
     def test_revisions_need_the_level_home(self):
         key = b"app/eu/swap"
 
@@ -100,6 +106,24 @@ class Placement(unittest.TestCase):
         self.eu.do("POST", "txn", body)
         a = self.eu.ask("POST", "txn?consistency=global_quorum", body)
         self.assertEqual(a.json["code"], "quorum_keys")
+
+    def test_a_blocking_query_ends_when_its_client_leaves(self):
+        def wait_for(count):
+            line = b"\nconfman_config_polls_waiting %d\n" % count
+            eventually(lambda: line in request(self.eu.door.port, "GET", "/metrics").body, line)
+        self.eu.do("PUT", "config/polled", dict(value=1))
+        path = "/v1/kv/configs/default/polled?dc=eu"
+        eventually(lambda: request(self.us.consul, "GET", path).status == 200)
+        index = request(self.us.consul, "GET", path).headers["x-consul-index"]
+        clients = [http.client.HTTPConnection("127.0.0.1", self.us.consul, 90) for _ in range(2)]
+        for c in clients:
+            self.addCleanup(c.close)
+            c.request("GET", path + "&wait=10m&index=" + index)
+        wait_for(2)
+        clients[0].close()
+        wait_for(1)
+        self.eu.do("PUT", "config/polled", dict(value=2))
+        self.assertEqual(clients[1].getresponse().status, 200)
 
     def test_linearizable_routes_honor_the_maximum_staleness(self):
         with self.all.without(self.us):

@@ -14,6 +14,9 @@ enum { HEADERS_MAX = 256 }; /* per request */
 /* Response headers with the error code of a refusal, and the delay before a retry. */
 #define ERROR_HEADER "x-confman-error"
 #define RETRY_HEADER "x-confman-retry-ms"
+/* A blocking query has an ID in this header. A request with METHOD_CANCEL has it as its body. */
+#define QUERY_HEADER "x-confman-query"
+#define METHOD_CANCEL "CANCEL"
 
 static void put_header(struct buf *out, struct span name, struct span value)
 {
@@ -100,13 +103,40 @@ static void on_answer(void *context, enum err e, const struct region_frame_answe
     x->answered(x);
 }
 
+static struct span query_id_of(const struct routing_call_state *x)
+{
+    return span_of(&x->query_id, sizeof(x->query_id));
+}
+
+static void ignore_answer(void *context, enum err e, const struct region_frame_answer *a)
+{
+    (void)context, (void)e, (void)a;
+}
+
+/* Asks the other region to end a blocking query whose client has left. Otherwise the query would
+ * occupy a slot there until its wait ends. An older release responds with 404. */
+static void send_cancellation(const struct routing_call_state *x)
+{
+    struct node *n = x->call->node;
+    const struct region_frame_request r = {
+        .method = SPAN(METHOD_CANCEL),
+        .path = SPAN("/v1/cancel"),
+        .headers = forward_build_headers_for_internal_request(n, &n->turn),
+        .body = query_id_of(x),
+    };
+    region_forward_request(n, x->target, x->groups, &r, FORWARD_MS, ignore_answer, NULL);
+}
+
 static void cancel(struct call *call)
 {
+    if (call->regional->blocks && !call->node->state.stopping)
+        send_cancellation(call->regional);
     untrack(call->regional);
     region_forward_cancel(call->node, call->regional->forwarding);
 }
 
 static const struct work_ops forwarded = { .gone = cancel };
+static const struct work_ops forwarded_query = { .gone = cancel, .endless = true };
 
 struct span forward_build_headers_for_internal_request(struct node *n, struct arena *arena)
 {
@@ -138,6 +168,10 @@ void forward_http_request_to_target_region(struct routing_call_state *routing,
     /* Put our request ID before the client's headers. The receiver uses the first header of this
      * name, so both regions log the same ID. */
     put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(routing->call));
+    if (routing->blocks) {
+        routing->query_id = loop_random();
+        put_header(&headers, SPAN(QUERY_HEADER), query_id_of(routing));
+    }
     /* Forward the idempotency key of a GLOBAL_QUORUM request. If the outcome is unknown, the
      * receiving region puts the key in its error message for the client. */
     if (routing->id_key.len && call_requires_global_quorum(routing->call))
@@ -162,7 +196,8 @@ void forward_http_request_to_target_region(struct routing_call_state *routing,
         routing->place = n->state.federation->blocking.n;
         VEC_PUSH(&n->state.federation->blocking, &n->alloc, routing);
     }
-    call_push_work_item(routing->call, &routing->work, &forwarded);
+    call_push_work_item(routing->call, &routing->work,
+                        routing->blocks ? &forwarded_query : &forwarded);
     buf_close(&headers);
 }
 
@@ -346,6 +381,7 @@ struct incoming {
     struct call *call;
     struct region_caller caller;
     struct incoming *next, **link;
+    struct span query_id; /* empty unless the call is a blocking query */
 };
 
 /* Builds the error for a response that is too large for one frame. If the request was a successful
@@ -479,14 +515,29 @@ static void run_consul_call(struct call *call, enum err refusal)
     consul_run_forwarded_request(call, &r, refusal);
 }
 
+static void cancel_blocking_query(struct node *n, struct region_caller caller, struct span id)
+{
+    struct incoming *in = id.len ? n->state.federation->incoming : NULL;
+    while (in && !span_equal(in->query_id, id))
+        in = in->next;
+    if (in)
+        call_end(in->call, ERR_REQUEST_CANCELED);
+    region_respond_to_forwarded_request(n, caller, &(struct region_frame_answer){ .status = 204 });
+}
+
 void forward_handle_incoming_request(struct node *n, struct region_caller caller, struct span from,
                                      const struct region_frame_request *r)
 {
     struct federation *f = n->state.federation;
+    if (span_is(r->method, METHOD_CANCEL)) {
+        cancel_blocking_query(n, caller, r->body);
+        return;
+    }
     struct incoming *in = mem_alloc(&n->alloc, sizeof(*in));
     struct call *call = call_create_for_forwarded_request(n, &in->relay, r->user);
     struct routing_call_state *x = routing_get_call_state(call);
-    *in = (struct incoming){ { send_response }, call, caller, f->incoming, &f->incoming };
+    *in =
+        (struct incoming){ { send_response }, call, caller, f->incoming, &f->incoming, SPAN_NONE };
     if (in->next)
         in->next->link = &in->next;
     f->incoming = in;
@@ -494,6 +545,8 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
     snprintf(call->from->peer, sizeof(call->from->peer), "region:%.*s", TEXT(from));
     copy_request(call, r);
     call_take_request_id(call, &call->http);
+    if (span_is(r->method, METHOD_CONSUL "GET"))
+        http_header_find(&call->http, QUERY_HEADER, &in->query_id);
     if (span_is(r->method, METHOD_RESTORE)) {
         x->conflict = call->http.body;
         call->http.method = SPAN("POST");

@@ -107,15 +107,16 @@ struct routing_call_state {
     void (*then)(struct routing_call_state *x);
     /* Used while the call is forwarded. */
     struct region_forwarded_request *forwarding;
-    bool blocks; /* the call is in federation->blocking, at index `place` */
+    bool blocks;       /* the call is in federation->blocking, at index `place` */
+    uint64_t query_id; /* a random ID by which a blocking query can be canceled */
     void (*answered)(struct routing_call_state *x);
     struct span target;   /* the region to which the call is forwarded */
     struct span answerer; /* the region that responded */
     enum err err;         /* the error, if there is no response */
     struct http_answer *answer;
-    int64_t retry_ms; /* the delay before a retry that the response suggests, or 0 */
+    int64_t retry_ms;     /* the delay before a retry that the response suggests, or 0 */
     bool charged_at_home; /* a delegated write has counted against the home's rate limits */
-    bool declined; /* the response had DECLINED_HEADER */
+    bool declined;        /* the response had DECLINED_HEADER */
     void (*consul_done)(struct call *call, enum err e, const struct http_answer *a);
     void (*caught_up)(struct call *call); /* resumes a call that catches up with the home region */
     /* A write that has waited for this region to obtain its lease as home region. */
