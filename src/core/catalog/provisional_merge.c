@@ -629,6 +629,15 @@ static bool write_shadow(const struct provisional *p, const struct catalog_overl
     return true;
 }
 
+/* True if another member may commit its copy of `e`, although this member drops it. Only a
+ * restarted member drops a check update merely because it is an hour old. */
+static bool may_win_elsewhere(const struct provisional *p, const struct provisional_entry *e)
+{
+    if (e->op == CATALOG_CHECK_UPDATE)
+        return e->estimated && p->now.clock_ms - e->accepted_ms >= CATALOG_TOMBSTONE_MS;
+    return provisional_writes_op_is_last_writer_wins(e->op);
+}
+
 static void plan(struct provisional *p, struct provisional_instance_writes *g,
                  const struct provisional_authorizer *authorizer, struct arena *arena,
                  struct provisional_merge *out)
@@ -660,7 +669,7 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
             out->author = arena_copy(arena, provisional_write_decode_pending_entry(p, e).author);
         else
             out->losers += !e->verdict;
-        if (e->fate != PROVISIONAL_WINS && provisional_writes_op_is_last_writer_wins(e->op))
+        if (e->fate != PROVISIONAL_WINS && may_win_elsewhere(p, e))
             g->conclusive = false;
     }
 }

@@ -64,7 +64,7 @@ static struct catalog_check check_of(bool second, enum catalog_status status)
 {
     return (struct catalog_check){ .id = span_text(second ? "b" : "a"),
                                    .type = SPAN("ttl"),
-                                   .ttl_ms = 3600000,
+                                   .ttl_ms = 86400000,
                                    .initial = status,
                                    .status = status };
 }
@@ -236,6 +236,29 @@ TEST(provisional_dropped_update_is_not_merged_from_a_copy)
     provisional_writes_encode_pending(journal(&a), 0, SIZE_MAX, &copy);
     EXPECT(provisional_writes_load_entries(journal(&b), buf_all(&copy), 0, true) == ERR_OK);
     b.now_ms = a.now_ms += 1000;
+    merge(&b, &a);
+    merge(&a, &b);
+    EXPECT(summarize(&a) == expected);
+    buf_close(&copy);
+    close_member(&a);
+    close_member(&b);
+}
+
+TEST(provisional_old_update_survives_a_restarted_members_merge)
+{
+    struct member a, b;
+    struct buf copy;
+    struct catalog_write update = { .op = CATALOG_CHECK_UPDATE,
+                                    .check_id = SPAN("a"),
+                                    .status = CATALOG_CRITICAL };
+    open_member(&a);
+    open_member(&b);
+    buf_open(&copy, &a.heap);
+    submit(&a, update, false);
+    int expected = summarize(&a);
+    b.now_ms = a.now_ms += 2 * CATALOG_TOMBSTONE_MS;
+    provisional_writes_encode_pending(journal(&a), 0, SIZE_MAX, &copy);
+    EXPECT(provisional_writes_load_entries(journal(&b), buf_all(&copy), 0, true) == ERR_OK);
     merge(&b, &a);
     merge(&a, &b);
     EXPECT(summarize(&a) == expected);
