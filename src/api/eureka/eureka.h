@@ -120,6 +120,8 @@ struct span eureka_instance_id(const struct eureka_info *info);
 /* Returns the status that the instance's client reported, ignoring overrides and checks. */
 enum eureka_status eureka_status_reported_by_instance(const struct catalog_instance *i,
                                                       struct arena *arena);
+/* True if the registration stores the override UP, even if a later override hides it. */
+bool eureka_instance_has_override_up(const struct catalog_instance *i, struct arena *arena);
 /* Computes the instance's effective status. Returns false if Eureka clients should no longer see
  * it, as after an eviction. */
 bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,

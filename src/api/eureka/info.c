@@ -422,6 +422,13 @@ enum eureka_status eureka_status_reported_by_instance(const struct catalog_insta
     return s;
 }
 
+bool eureka_instance_has_override_up(const struct catalog_instance *i, struct arena *arena)
+{
+    struct catalog_record r;
+    catalog_read_instance_record(i, arena, &r);
+    return find_pair(r.more, r.n_more, "overriddenStatus").len > 0;
+}
+
 bool eureka_registration_is_up_to_date(const struct catalog_record *r, int64_t last_dirty_ms,
                                        struct arena *arena, struct span *check_id)
 {

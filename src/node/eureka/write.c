@@ -333,11 +333,9 @@ static enum err set_override(struct call *call, const struct catalog_instance *s
 
 static bool changes_override_up(struct eureka_query *q, const struct catalog_instance *i)
 {
-    struct eureka_info info;
     if (wanted_override(q) == EUREKA_UP)
         return eureka_status_reported_by_instance(i, &q->owner->arena) != EUREKA_UP;
-    eureka_info_from_instance(i, &q->owner->arena, &info);
-    return info.overridden == EUREKA_UP;
+    return eureka_instance_has_override_up(i, &q->owner->arena);
 }
 
 /* Stores or removes Eureka's status override UP, with which an operator forces an instance to count
