@@ -6,6 +6,7 @@ import pathlib
 import re
 import subprocess
 import tempfile
+import time
 import unittest
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -50,10 +51,11 @@ def register(m: Any, credential: str, name: str, port: int = 1, service: str = "
                 dict(service=service or name, id=name + ":1", port=port, ttl_s=3600))
 
 
-def register_in_eureka(m: Any, credential: str, name: str, **more: object) -> Answer:
+def register_in_eureka(m: Any, credential: str, name: str, ttl_s: int = 3600,
+                       **more: object) -> Answer:
     return send(f"{m.url}/eureka/apps/{name}", credential, "POST", dict(instance=dict(
         instanceId=name + ":1", hostName="host", app=name.upper(), ipAddr="127.0.0.1",
-        dataCenterInfo=dict(name="MyOwn"), leaseInfo=dict(durationInSecs=3600), **more)))
+        dataCenterInfo=dict(name="MyOwn"), leaseInfo=dict(durationInSecs=ttl_s), **more)))
 
 
 def register_in_consul(m: Any, credential: str, name: str) -> Answer:
@@ -312,11 +314,13 @@ class ProvisionalAccessTest(unittest.TestCase):
     def test_eureka_edits_do_not_commit_a_stale_registration(self) -> None:
         self.start()
         edits = dict(deleted=("PUT", "/metadata?a=b"), starting=("PUT", "/status?value=UP"),
-                     forced=("DELETE", "/status"))
+                     forced=("DELETE", "/status"), twice=("DELETE", "/status"))
         for name in edits:
             self.ok(register_in_eureka(self.leader, ROOT, name, status="STARTING"))
-        self.ok(eureka(self.leader, ROOT, "PUT", "forced", "/status?value=UP"))
-        self.ok(eureka(self.leader, ROOT, "PUT", "starting", "/status?value=OUT_OF_SERVICE"))
+        for name in "forced", "twice":
+            self.ok(eureka(self.leader, ROOT, "PUT", name, "/status?value=UP"))
+        for name in "starting", "twice":
+            self.ok(eureka(self.leader, ROOT, "PUT", name, "/status?value=OUT_OF_SERVICE"))
         self.cut_off_follower()
         self.ok(eureka(self.leader, ROOT, "DELETE", "deleted"))
         expected = self.stored()
@@ -333,6 +337,29 @@ class ProvisionalAccessTest(unittest.TestCase):
         self.assertEqual({k: v for k, v in self.stored().items() if "/new/" not in k}, expected)
         for text in b"OUT_OF_SERVICE", b"edited":
             self.assertIn(text, eureka(self.leader, ROOT, "GET", "new").body)
+
+    def test_writes_that_need_a_quorum_do_not_wait_for_a_heartbeat(self) -> None:
+        self.start()
+        self.cut_off_follower()
+        for name in "put", "removed", "edited", "silent":
+            self.provisional(register_in_eureka(self.follower, ROOT, name, ttl_s=5))
+        self.follower.kill()
+        time.sleep(5)  # After a TTL, the merge waits for a heartbeat of each instance.
+        self.cluster.proxy.tell("heal")
+        self.follower.start()
+        self.follower.wait_ready()
+        self.catch_up(self.follower)
+        url = f"http://127.0.0.1:{self.follower.consul}/v1/catalog/"
+        wait_until(lambda: not send(url + "service/silent", ROOT, "GET", None).json, SECONDS,
+                   "the registrations to be delayed")
+        node = dict(Node="127.0.0.1", Address="127.0.0.1")
+        answers = [
+            eureka(self.follower, ROOT, "PUT", "edited", "/metadata?a=b"),
+            send(url + "register", ROOT, "PUT",
+                 dict(node, Service=dict(Service="put", ID="put:1"))),
+            send(url + "deregister", ROOT, "PUT", dict(node, ServiceID="removed:1"))]
+        self.assertEqual([a.status for a in answers], [200] * 3, answers)
+        self.assertEqual(self.services(), {"put", "edited"})
 
     def test_a_journal_without_credentials_is_merged_by_its_users_permissions(self) -> None:
         self.start("--hold-level", "25")

@@ -343,6 +343,14 @@ bool provisional_writes_exist_for_instance(struct provisional *p, const struct c
     return provisional_writes_find_for_instance(p, &at) != NULL;
 }
 
+void provisional_writes_record_waiting_write(struct provisional *p,
+                                             const struct catalog_key_parts *key_parts)
+{
+    struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, key_parts);
+    if (g)
+        g->alive_ms = p->now.clock_ms;
+}
+
 /* ---- heartbeats and local probe results (verdicts) ---- */
 
 static struct catalog_key_parts place_of(const struct catalog_instance *i)

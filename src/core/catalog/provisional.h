@@ -67,6 +67,9 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
                                       const struct provisional_origin *o) MUST_CHECK;
 /* True if the instance that this write refers to already has provisional writes pending. */
 bool provisional_writes_exist_for_instance(struct provisional *p, const struct catalog_write *w);
+/* Records that a client's write waits for the instance's merge, which then needs no heartbeat. */
+void provisional_writes_record_waiting_write(struct provisional *p,
+                                             const struct catalog_key_parts *key_parts);
 /* Records a heartbeat or a passed check for the instance. Does not update the index. */
 void provisional_writes_record_instance_heartbeat(struct provisional *p,
                                                   const struct catalog_instance *i);

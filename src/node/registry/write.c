@@ -466,6 +466,20 @@ static bool must_await_merge(const struct registry_work *w)
            provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask);
 }
 
+/* Makes a write wait for the merge of its instance. That merge may itself be waiting for a
+ * heartbeat. The write ends that wait, as a provisional write would. */
+static void await_merge_of_instance(struct registry_work *w)
+{
+    enum err e = authorize_instance(w);
+    if (e != ERR_OK) {
+        call_refuse(w->request, e);
+        return;
+    }
+    provisional_writes_record_waiting_write(registry_get_provisional_writes(w->call->node),
+                                            &w->place);
+    await_merge(w);
+}
+
 static void run(struct call_request *request)
 {
     struct registry_work *w = request->context;
@@ -473,7 +487,7 @@ static void run(struct call_request *request)
     struct txn t;
     w->output_only = false;
     if (must_await_merge(w)) {
-        await_merge(w);
+        await_merge_of_instance(w);
         return;
     }
     if (request->conflicts)
