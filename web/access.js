@@ -3,7 +3,15 @@ import { accountsCard, roleChooser } from "./accounts.js";
 import { canICard } from "./can_i.js";
 import { h, button, complain, dialog, field, note, sentence } from "./dom.js";
 import { createUser, giveAccess, passwordInput, rolePath, userPath } from "./grant.js";
-import { call, find, get, disableAuthentication, enableAuthentication, who } from "./http.js";
+import {
+  call,
+  find,
+  get,
+  disableAuthentication,
+  enableAuthentication,
+  who,
+  update,
+} from "./http.js";
 import {
   addButton,
   banner,
@@ -149,10 +157,7 @@ export function access(view) {
         title: `Roles of ${u.name}`,
         action: "Save",
         body: boxes,
-        async submit() {
-          const now = await get(userPath(u.name));
-          return call("PUT", userPath(u.name), { roles: boxes.applyTo(now.roles) });
-        },
+        submit: () => update(userPath(u.name), boxes.changes()),
       },
       () => `The roles of ${u.name} are saved.`,
     );
@@ -168,7 +173,7 @@ export function access(view) {
         async submit() {
           if (!name.value) box.refuse("A role needs a name.");
           if (await find(rolePath(name.value))) box.refuse(`${name.value} exists already.`);
-          return call("PUT", rolePath(name.value), { grants: [], permissions: [] });
+          return update(rolePath(name.value), { create: true });
         },
       },
       () => `The role ${name.value} is created.`,
@@ -204,24 +209,23 @@ export function access(view) {
   }
   function rights(r) {
     const path = rolePath(r.name);
-    // PUT replaces all permissions, and those on the page may be out of date.
+    // The permissions on the page may be out of date.
     async function requireUnchanged({ permissions }) {
       if (same(permissions, (await get(path)).permissions)) return;
       await read();
       throw new Error(`Somebody changed ${r.name} meanwhile. Check its permissions and try again.`);
     }
     // A grant may still need to read the same keys.
-    const without = (role, p) =>
-      role.permissions.flatMap((x) =>
-        same(x, p) ? [{ ...p, right: "read" }].filter((y) => isGranted(role, y)) : x,
-      );
+    const removable = (role, p) =>
+      isGranted(role, { ...p, right: "read" }) ? { ...p, right: "write" } : p;
     async function remove(revoke) {
       const before = await get(path);
       const { warning } = await revoke(before);
       const after = await get(path);
       async function restore() {
         await requireUnchanged(after);
-        await call("PUT", path, { permissions: before.permissions }).then(read);
+        const lost = before.permissions.filter((p) => !after.permissions.some((x) => same(x, p)));
+        await update(path, { add_permissions: lost }).then(read);
       }
       note(`The permission is removed from ${r.name}.`, ["Undo", restore]);
       if (warning) complain(new Error(sentence(warning)));
@@ -242,7 +246,7 @@ export function access(view) {
           .map((p) =>
             right(`${keysOf(p)}: ${RIGHTS[p.right]}`, async (now) => {
               if (!now.permissions.some((x) => same(x, p))) await requireUnchanged(r);
-              return call("PUT", path, { permissions: without(now, p) });
+              return update(path, { remove_permissions: [removable(now, p)] });
             }),
           ),
       ],

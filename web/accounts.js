@@ -1,6 +1,6 @@
 // Service accounts: programs that sign in with a key.
 import { h, complain, copyButton, dialog, field, note } from "./dom.js";
-import { call, find, get } from "./http.js";
+import { call, find, get, update } from "./http.js";
 import {
   addButton,
   card,
@@ -37,16 +37,7 @@ const pathOf = (name, query = "") =>
   `/v1/service-accounts/${encodeURIComponent(name)}${query && `?${query}`}`;
 
 /**
- * PUT replaces the whole account, and the list on the page may be out of date.
- * @type {(name: string, change: (roles: string[]) => object) => Promise<any>}
- */
-const update = async (name, change) => {
-  const { roles, disabled } = await get(pathOf(name));
-  return call("PUT", pathOf(name), { roles, disabled, ...change(roles) });
-};
-
-/**
- * Checkboxes of roles. applyTo(current) adds and removes only what the user has changed, because
+ * Checkboxes of roles. changes() returns only what the user has changed, because
  * `has` may be out of date.
  */
 export function roleChooser(roles, has) {
@@ -60,11 +51,11 @@ export function roleChooser(roles, has) {
     h("legend", {}, "Roles"),
     boxes.length ? boxes : hint("There are no roles yet."),
   );
-  const applyTo = (current) =>
-    [...new Set([...current, ...chosen])].filter((x) =>
-      chosen.has(x) === has.includes(x) ? current.includes(x) : chosen.has(x),
-    );
-  return Object.assign(node, { applyTo });
+  const changes = () => ({
+    add_roles: [...chosen].filter((x) => !has.includes(x)),
+    remove_roles: has.filter((x) => !chosen.has(x)),
+  });
+  return Object.assign(node, { changes });
 }
 
 const iso = (ms) => new Date(ms).toISOString();
@@ -109,7 +100,7 @@ export function accountsCard(changed) {
       submit: async () => {
         if (!name.value) nameField.refuse("A service account needs a name.");
         if (await find(pathOf(name.value))) nameField.refuse(`${name.value} exists already.`);
-        await call("PUT", pathOf(name.value), { roles: boxes.applyTo([]) });
+        await update(pathOf(name.value), { create: true, ...boxes.changes() });
       },
     });
     if (done) (note(`${name.value} is created. Give it a key next.`), changed());
@@ -120,7 +111,7 @@ export function accountsCard(changed) {
       title: `Roles of ${a.name}`,
       action: "Save",
       body: boxes,
-      submit: () => update(a.name, (now) => ({ roles: boxes.applyTo(now) })),
+      submit: () => update(pathOf(a.name), boxes.changes()),
     });
     if (done) (note(`The roles of ${a.name} are saved.`), changed());
   }
@@ -168,7 +159,7 @@ export function accountsCard(changed) {
     );
   async function turn(a) {
     try {
-      await update(a.name, () => ({ disabled: !a.disabled }));
+      await update(pathOf(a.name), { disabled: !a.disabled });
       note(a.disabled ? `${a.name} is enabled.` : `${a.name} is disabled.`);
     } catch (e) {
       complain(e);

@@ -1,7 +1,7 @@
 // The dialog that grants a user or a role permissions on a prefix.
 import { h, dialog, field, note, refill } from "./dom.js";
 import { environments } from "./environments.js";
-import { call, find, get } from "./http.js";
+import { call, find, get, update } from "./http.js";
 import { checkbox, hint, input, select } from "./parts.js";
 import { chainOf } from "./store.js";
 
@@ -46,7 +46,7 @@ export const rolePath = (name) => `/v1/roles/${encodeURIComponent(name)}`;
  */
 export const createUser = async (name, password, nameField, created) => {
   if (!name) nameField.refuse("A user needs a name.");
-  if (!(await find(userPath(name)))) await call("PUT", userPath(name), { roles: [] });
+  if (!(await find(userPath(name)))) await update(userPath(name), { create: true });
   else if (!created.has(userPath(name))) nameField.refuse(`${name} exists already.`);
   created.add(userPath(name));
   if (password) await call("POST", `${userPath(name)}?action=password`, { password });
@@ -145,14 +145,11 @@ export async function giveAccess(users, role) {
         (users.find((u) => u.name === user.value) ||
           (await createUser(name.value, password.value, nameField, created)));
       if (!exists) {
-        await call("PUT", rolePath(target), { grants: [], permissions: [] });
+        await update(rolePath(target), { create: true });
         created.add(rolePath(target));
       }
       // The role is assigned first, so that a refused grant leaves no unassigned role behind.
-      if (person)
-        await call("PUT", userPath(person.name), {
-          roles: [...new Set([...(await get(userPath(person.name))).roles, target])],
-        });
+      if (person) await update(userPath(person.name), { add_roles: [target] });
       for (const [at, right] of [
         [where, verb.value],
         ...(withParents ? parents() : []).map((x) => [x, "read"]),

@@ -103,6 +103,8 @@ export const queryOf = (values) =>
   String(
     new URLSearchParams(Object.entries(values).filter(([, v]) => v !== "" && v !== undefined)),
   );
+// Changes only the named parts of a user, role or service account, so concurrent changes are kept.
+export const update = (path, change) => call("POST", `${path}?action=update`, change);
 export const get = (path) => call("GET", path);
 
 // The same, with null for what does not exist.
@@ -261,12 +263,10 @@ async function enter(user, password) {
 // From then on everybody is asked who they are. It takes a user root of the role root, who is made
 // if there is none, with this password, and signed in.
 export async function enableAuthentication(password) {
-  const [{ users }, { roles }] = await Promise.all([get("/v1/users"), get("/v1/roles")]);
-  const root = users.find((u) => u.name === ROOT),
-    known = root ? root.roles : [];
+  const { roles } = await get("/v1/roles");
   const path = `/v1/users/${ROOT}`;
   if (!roles.some((r) => r.name === ROOT)) await once("POST", "/v3/auth/role/add", { name: ROOT });
-  if (!known.includes(ROOT)) await once("PUT", path, { roles: [...known, ROOT] });
+  await once("POST", `${path}?action=update`, { create: true, add_roles: [ROOT] });
   await once("POST", `${path}?action=password`, { password });
   await once("POST", "/v3/auth/enable", {});
   await enter(ROOT, password);

@@ -979,7 +979,7 @@ static int get(struct client *c, const char *path, time_t quiet_s, int (*take)(v
         return status;
     struct span answer = buf_all(&c->in);
     if (c->http != 200 && c->http != 0)
-        return cli_print_http_error(c->options, c->http, c->request_id, &answer);
+        return cli_print_download_error(c->options, c->http, c->request_id, &answer);
     return c->whole ? EXIT_DONE
                     : cli_error(EXIT_UNREACHABLE,
                                 "%s: the answer was cut off; a write may still have been applied",

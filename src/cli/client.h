@@ -92,6 +92,13 @@ int cli_report_timeout(const struct options *o, const char *endpoint, bool loggi
  * no errors; for that, sets *answer to {} and returns EXIT_DONE. */
 int cli_print_http_error(const struct options *o, int http_status, const char *request_id,
                          struct span *answer);
+/* Makes cli_print_http_error skip an error whose detail contains `text`; NULL ends that. Returns
+ * true if an error was skipped since the previous call. */
+bool cli_expect_http_error(const char *text);
+/* Like cli_print_http_error, but returns EXIT_UNREACHABLE if the cluster has no quorum. Other reads
+ * time out with that status, whereas a download waits long enough to get the server's error. */
+int cli_print_download_error(const struct options *o, int http_status, const char *request_id,
+                             struct span *answer);
 
 /* ---- own_keys.c: the server's own keys ---- */
 

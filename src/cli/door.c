@@ -105,6 +105,15 @@ int door_write(const struct options *o, struct buf *path, struct span body, bool
     return read_answer(o, "POST", path, body, REPORT_UNCERTAIN | (print ? PRINT_ANSWER : 0), out);
 }
 
+int door_post_expecting(const struct options *o, struct buf *path, struct span body,
+                        const char *expected, bool *met, json_t **out)
+{
+    cli_expect_http_error(expected);
+    int status = door_read(o, "POST", path, body, out);
+    *met = cli_expect_http_error(NULL);
+    return status;
+}
+
 json_t *door_try(const struct options *o, const char *method, struct buf *path, struct span body)
 {
     json_t *answer;

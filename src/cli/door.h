@@ -25,6 +25,12 @@ int door_read(const struct options *o, const char *method, struct buf *path, str
  * unknown, prints that and returns EXIT_UNREACHABLE. */
 int door_write(const struct options *o, struct buf *path, struct span body, bool print,
                json_t **out);
+/* Part of the message with which an older server refuses ?action=update. */
+#define DOOR_UNKNOWN_ACTION "POST wants ?action="
+/* Sends a POST like door_read. If the server refuses it with a message that contains `expected`,
+ * prints nothing and sets *met. */
+int door_post_expecting(const struct options *o, struct buf *path, struct span body,
+                        const char *expected, bool *met, json_t **out);
 /* Like door_read, for an optional request: prints no error, and returns NULL on failure. */
 json_t *door_try(const struct options *o, const char *method, struct buf *path, struct span body);
 /* True if a GET request ends with status 404. Prints nothing. */

@@ -519,7 +519,10 @@ static int check_undeclared(const struct options *o, const struct typed *t)
         return EXIT_DONE;
     if (strcmp(name, "yes") == 0 || space_separated_list_contains(o->verb->ignores, name) ||
         space_separated_list_contains(o->of->ignores, name))
-        return cli_error(EXIT_DONE, "warning: --%s has no effect on %s", name, verb);
+        return cli_error(EXIT_DONE, "warning: --%s has no effect on %s%s", name, verb,
+                         strcmp(name, "prefix") == 0 && strstr(o->verb->usage, "PREFIX")
+                             ? ", whose argument is always treated as a prefix"
+                             : "");
     return cli_error(EXIT_USAGE, "%s does not support --%s; nothing was done. See confman help %s",
                      verb, name, verb);
 }

@@ -117,21 +117,60 @@ static int disable_missing(const struct options *o, const char *name)
                      name);
 }
 
-/* PUT replaces the whole account, so a field that no option names is sent as it is stored. */
-static int write_account(const struct options *o, const char *name, struct buf *out)
+/* Reads the account if `needed`, and checks that --disabled names one that exists. */
+static int check_account(const struct options *o, const char *name, bool needed, json_t **stored)
+{
+    *stored = NULL;
+    int status = needed ? read_account(o, name, stored) : EXIT_DONE;
+    if (status != EXIT_DONE || *stored || !option_given(o, "disabled"))
+        return status;
+    if (option_flag(o, "disabled"))
+        return disable_missing(o, name);
+    if (option_text(o, "roles"))
+        return EXIT_DONE;
+    return cli_error(EXIT_REFUSED,
+                     "service account %s does not exist, so nothing was enabled; check the name, "
+                     "or add --roles to create it",
+                     name);
+}
+
+/* Sends only the fields that options name, so that a concurrent change of another one is kept. */
+static int update_account(const struct options *o, const char *name, bool *unsupported)
+{
+    struct buf path, body;
+    struct jsonw w;
+    json_t *answer;
+    buf_open(&path, &cli_heap);
+    buf_format(&path, "/v1/service-accounts/%s?action=update", name);
+    buf_open(&body, &cli_heap);
+    jsonw_open(&w, &body);
+    jsonw_object(&w);
+    jsonw_put_bool(&w, "create", option_text(o, "roles") || !option_given(o, "disabled"));
+    if (option_given(o, "disabled"))
+        jsonw_put_bool(&w, "disabled", option_flag(o, "disabled"));
+    if (option_text(o, "roles")) {
+        jsonw_name(&w, "roles");
+        cli_words(&w, option_text(o, "roles"));
+    }
+    jsonw_object_end(&w);
+    int status =
+        door_post_expecting(o, &path, buf_all(&body), DOOR_UNKNOWN_ACTION, unsupported, &answer);
+    if (status == EXIT_DONE && o->json)
+        door_print(answer, false);
+    if (status == EXIT_DONE)
+        puts(o->json ? "" : "OK");
+    json_decref(answer);
+    buf_close(&path);
+    buf_close(&body);
+    return status;
+}
+
+/* An older server can only replace the account, so a field that no option names is sent as it is
+ * stored. */
+static void write_account(const struct options *o, const json_t *stored, struct buf *out)
 {
     bool sets_disabled = option_given(o, "disabled");
-    json_t *stored = NULL;
     struct jsonw w;
-    bool needs_stored = !option_text(o, "roles") || !sets_disabled || option_flag(o, "disabled");
-    int status = needs_stored ? read_account(o, name, &stored) : EXIT_DONE;
-    if (status == EXIT_DONE && option_flag(o, "disabled") && !stored)
-        status = disable_missing(o, name);
-    else if (status == EXIT_DONE && sets_disabled && !option_text(o, "roles") && !stored)
-        status = cli_error(EXIT_REFUSED,
-                           "service account %s does not exist, so nothing was enabled; check "
-                           "the name, or add --roles to create it",
-                           name);
     const json_t *roles = json_object_get(stored, "roles");
     jsonw_open(&w, out);
     jsonw_object(&w);
@@ -149,6 +188,23 @@ static int write_account(const struct options *o, const char *name, struct buf *
         jsonw_array_end(&w);
     }
     jsonw_object_end(&w);
+}
+
+/* Leaves `put_body` empty unless the account has to be written with PUT. */
+static int set_account(const struct options *o, const char *name, struct buf *put_body)
+{
+    json_t *stored;
+    bool replaces = option_text(o, "roles") && option_given(o, "disabled");
+    int status = check_account(o, name, !replaces || option_flag(o, "disabled"), &stored);
+    cli_clear_session_token_unless_user_set(o);
+    if (status != EXIT_DONE)
+        return status;
+    if (!replaces)
+        status = update_account(o, name, &replaces);
+    if (replaces) {
+        write_account(o, stored, put_body);
+        status = EXIT_DONE;
+    }
     json_decref(stored);
     return status;
 }
@@ -204,11 +260,14 @@ static int run_account(const struct options *o, struct arena *arena)
     buf_open(&body, &cli_heap);
     if (v->body == KEY)
         write_key(o, &body);
-    int status = v->body == ACCOUNT ? write_account(o, name, &body) : EXIT_DONE;
+    int status = v->body == ACCOUNT ? set_account(o, name, &body) : EXIT_DONE;
+    if (v->body == ACCOUNT && !body.len) {
+        buf_close(&body);
+        return status;
+    }
     cli_clear_session_token_unless_user_set(o);
-    struct client *c = status == EXIT_DONE ? client_open(o) : NULL;
-    if (status == EXIT_DONE)
-        status = c ? client_http(c, v->method, path, buf_all(&body), &answer) : EXIT_UNREACHABLE;
+    struct client *c = client_open(o);
+    status = c ? client_http(c, v->method, path, buf_all(&body), &answer) : EXIT_UNREACHABLE;
     if (status == EXIT_DONE && o->json)
         printf("%.*s\n", SPAN_ARG(answer));
     else if (status == EXIT_DONE)

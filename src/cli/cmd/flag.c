@@ -451,23 +451,31 @@ static int run_explain(const struct options *o, struct arena *arena)
 
 /* ---- transactions ---- */
 
-static int send_changes(const struct options *o, struct arena *arena, json_t *changes, bool dry,
-                        json_t **out)
+/* Takes over `change`. See door_post_expecting for `expected` and `met`. */
+static int send_change(const struct options *o, json_t *change, const char *expected, bool *met)
 {
     struct buf path, body;
-    buf_open(&path, arena->alloc);
-    buf_open(&body, arena->alloc);
+    json_t *answer;
+    buf_open(&path, &cli_heap);
+    buf_open(&body, &cli_heap);
     buf_text(&path, "/v1/txn");
     path_query(&path, "environment", option_text(o, "environment"));
-    path_query(&path, "dry_run", dry ? "true" : NULL);
-    json_t *request = json_pack("{s:O}", "changes", changes);
+    json_t *request = json_pack("{s:[o]}", "changes", change);
     const char *why = option_text(o, "change-log");
     if (why) /* The server refuses the false that stands for text which is not UTF-8. */
         json_object_set_new(request, "change_log",
                             utf8_valid(span_text(why)) ? json_string(why) : json_false());
     jsonr_write_lossless(request, &body);
     json_decref(request);
-    int status = door_read(o, "POST", &path, buf_all(&body), out);
+    cli_clear_session_token_unless_user_set(o);
+    int status = door_post_expecting(o, &path, buf_all(&body), expected, met, &answer);
+    if (status == EXIT_DONE && o->json) {
+        door_print(answer, false);
+        putchar('\n');
+    } else if (status == EXIT_DONE && !report_local_override(answer)) {
+        puts("OK");
+    }
+    json_decref(answer);
     buf_close(&path);
     buf_close(&body);
     return status;
@@ -495,64 +503,58 @@ static int64_t own_version(const json_t *flag)
     return json_object_get(flag, "from") ? 0 : jsonr_get_integer(flag, "version");
 }
 
-static int set_state(const struct options *o, struct arena *arena, json_t *f, const char *state)
+/* Reads the flag, and writes it with the new state unless it has changed since. */
+static int rewrite_state(const struct options *o, struct arena *arena, bool enables, bool *conflict)
 {
-    json_t *answer = NULL;
-    int status = EXIT_DONE;
-    json_t *definition = json_object_get(f, "definition");
-    if (!json_is_object(definition))
+    json_t *flag;
+    int status = read_stored(o, arena, &flag);
+    json_t *definition = json_object_get(flag, "definition");
+    *conflict = false;
+    if (status == EXIT_DONE && !json_is_object(definition))
         status = cli_error(EXIT_REFUSED,
                            "flag: its definition is damaged; write it again with confman flag set");
-    if (status == EXIT_DONE && strcmp(state, "ENABLED") == 0)
-        status = lift_switches(o, f, definition);
+    if (status == EXIT_DONE && enables)
+        status = lift_switches(o, flag, definition);
     if (status == EXIT_DONE) {
-        json_object_set_new(definition, "state", json_string(state));
-        json_t *changes = json_array(), *change = change_of("flag", o->args[1], definition);
-        json_object_set_new(change, "if_version", json_integer(own_version(f)));
-        json_array_append_new(changes, change);
-        cli_clear_session_token_unless_user_set(o);
-        status = send_changes(o, arena, changes, false, &answer);
-        json_decref(changes);
+        json_object_set_new(definition, "state", json_string(enables ? "ENABLED" : "DISABLED"));
+        json_t *change = change_of("flag", o->args[1], definition);
+        json_object_set_new(change, "if_version", json_integer(own_version(flag)));
+        status = send_change(o, change, "another version than if_version", conflict);
     }
-    if (status == EXIT_DONE && o->json) {
-        door_print(answer, false);
-        putchar('\n');
-    } else if (status == EXIT_DONE && !report_local_override(answer)) {
-        puts("OK");
+    json_decref(flag);
+    return status;
+}
+
+/* A conditional write works with every server and for an inherited flag, but a distant client can
+ * lose every race. After a conflict the server therefore makes the change, unless it is too old. */
+static int set_state(const struct options *o, struct arena *arena, bool enables)
+{
+    enum { ATTEMPTS_MAX = 50 };
+    bool again;
+    int status = rewrite_state(o, arena, enables, &again);
+    if (again) {
+        json_t *change = json_pack("{s:s,s:s,s:s}", "op", enables ? "enable" : "disable", "kind",
+                                   "flag", "key", o->args[1]);
+        status = send_change(o, change, "must be set or delete", &again);
     }
-    json_decref(answer);
+    for (int attempt = 1; again && attempt < ATTEMPTS_MAX; attempt++)
+        status = rewrite_state(o, arena, enables, &again);
+    if (again)
+        cli_error(status,
+                  "flag %s %s: nothing was written, because another client keeps changing the "
+                  "flag; try again at the leader, or replace the flag with confman flag set",
+                  o->args[0], o->args[1]);
     return status;
 }
 
 static int run_enable(const struct options *o, struct arena *arena)
 {
-    json_t *flag;
-    int status = read_stored(o, arena, &flag);
-    if (status == EXIT_DONE)
-        status = set_state(o, arena, flag, "ENABLED");
-    json_decref(flag);
-    return status;
+    return set_state(o, arena, true);
 }
 
-/* Retries after a concurrent change. "enable" does not, because that change may be a kill. */
 static int run_disable(const struct options *o, struct arena *arena)
 {
-    enum { ATTEMPTS_MAX = 20 };
-    json_t *flag;
-    int status = read_stored(o, arena, &flag);
-    bool again = status == EXIT_DONE;
-    for (int attempt = 1; again; attempt++) {
-        int64_t version = own_version(flag);
-        status = set_state(o, arena, flag, "DISABLED");
-        if (status != EXIT_REFUSED || attempt == ATTEMPTS_MAX)
-            break;
-        json_decref(flag);
-        again = read_stored(o, arena, &flag) == EXIT_DONE && own_version(flag) != version;
-        if (again)
-            cli_error(EXIT_DONE, "flag disable: the flag has just changed; trying again");
-    }
-    json_decref(flag);
-    return status;
+    return set_state(o, arena, false);
 }
 
 /* ---- confman flag ---- */

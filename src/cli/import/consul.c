@@ -1,5 +1,6 @@
 /* `confman import consul URL --to ADDRESS`: copies Consul's ACLs, keys, services and prepared
  * queries, so that Consul's clients find them at the cluster's Consul API. */
+#include "cli/door.h"
 #include "cli/import/consul_int.h"
 #include "api/consul/consul.h"
 #include "cli/connection.h"
@@ -215,9 +216,9 @@ static void plan_key(struct migration *m, const struct jdoc *entry)
     struct span key = jdoc_get_text(entry, "Key");
     const char *name = migration_format_field_for_display(m, entry, "Key"),
                *path = migration_url_escape(m, key);
-    struct migration_write w = { "create",    "key", name,
-                                 MOVE_CONSUL, "PUT", arena_format(m->arena, "/v1/kv/%s", path),
-                                 SPAN_NONE };
+    struct migration_write w = { "create",         "key", name,
+                                 MOVE_CONSUL,      "PUT", arena_format(m->arena, "/v1/kv/%s", path),
+                                 .body = SPAN_NONE };
     struct consul_call call;
     if (import_validate_consul_key(key)) {
         migration_skip_item(m, "key", name, import_validate_consul_key(key));
@@ -269,7 +270,7 @@ static void plan_query(struct migration *m, const struct jdoc *query, const stru
                                  MOVE_CONSUL,
                                  "POST",
                                  "/v1/query",
-                                 jdoc_serialize(query, m->arena) };
+                                 .body = jdoc_serialize(query, m->arena) };
     const char *id = migration_format_field_for_display(m, query, "ID");
     struct consul_call wanted, held;
     w.name = w.name[0] ? w.name : id;
@@ -388,13 +389,23 @@ static int put_raw(struct migration *m, const struct migration_write *w)
     return status;
 }
 
+static int send_http(struct migration *m, struct client *c, const struct migration_write *w,
+                     struct span *answer)
+{
+    if (w->update.len) {
+        const char *path = arena_format(m->arena, "%s?action=update", w->path);
+        int status = client_http(c, "POST", path, w->update, answer);
+        if (status != EXIT_REFUSED || !strstr(arena_text(m->arena, *answer), DOOR_UNKNOWN_ACTION))
+            return status;
+    }
+    return client_http(c, w->method, w->path, w->body, answer);
+}
+
 static int send_write(struct migration *m, const struct migration_write *w)
 {
     struct span answer = SPAN_NONE;
     struct client *c = client_for(m, w->api);
-    int status = !c                   ? m->status
-                 : w->api == MOVE_RAW ? put_raw(m, w)
-                                      : client_http(c, w->method, w->path, w->body, &answer);
+    int status = !c ? m->status : w->api == MOVE_RAW ? put_raw(m, w) : send_http(m, c, w, &answer);
     if (status == EXIT_DONE)
         return status;
     return cli_error(status, "import consul: stopped at the %s; a second run continues there",

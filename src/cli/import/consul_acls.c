@@ -189,9 +189,10 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     if (jdoc_read(permissions, m->arena, &wanted, &fault) != ERR_OK ||
         !migration_json_equal(old, wanted))
         migration_add_write_to_plan(
-            m, (struct migration_write){
-                   old ? "update" : "create", "role", name, MOVE_REST, "PUT", path,
-                   ARENA_JOIN(m->arena, SPAN("{\"permissions\":"), permissions, SPAN("}")) });
+            m,
+            (struct migration_write){
+                old ? "update" : "create", "role", name, MOVE_REST, "PUT", path,
+                .body = ARENA_JOIN(m->arena, SPAN("{\"permissions\":"), permissions, SPAN("}")) });
     return span_text(name);
 }
 
@@ -278,6 +279,30 @@ static struct span encode_account(struct migration *m, const struct token *t,
     return same && imported == t->n_roles ? SPAN_NONE : body;
 }
 
+/* Encodes the same change as a partial update, which keeps changes made during the import. */
+static struct span encode_account_update(struct migration *m, const struct token *t,
+                                         const struct jdoc *old)
+{
+    const struct jdoc *held = migration_get_json_array(old, "roles");
+    struct jsonw w;
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_array(&w, "add_roles");
+    for (size_t i = 0; i < t->n_roles; i++)
+        jsonw_text(&w, t->roles[i]);
+    jsonw_array_end(&w);
+    jsonw_put_array(&w, "remove_roles");
+    for (uint32_t i = 0; i < held->n; i++)
+        if (span_starts(held->items[i].text, SPAN(ROLE_PREFIX)) &&
+            !span_list_contains(t->roles, t->n_roles, held->items[i].text))
+            jsonw_text(&w, held->items[i].text);
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    return arena_take(m->arena, &b);
+}
+
 /* Plans the service account for a Consul token. The token becomes the account's API key only if the
  * account is new, so that a repeated import does not restore a key that was revoked in confman. */
 static void plan_account(struct migration *m, const struct token *t, const struct consul_token *key,
@@ -300,15 +325,16 @@ static void plan_account(struct migration *m, const struct token *t, const struc
         buf_open(&b, &cli_heap);
         account_write(&a, &b);
         const char *record = arena_text(m->arena, account_place(key->account, m->arena));
-        migration_add_write_to_plan(m,
-                                    (struct migration_write){ NULL, "account", name, MOVE_RAW, NULL,
-                                                              record, arena_take(m->arena, &b) });
+        migration_add_write_to_plan(
+            m, (struct migration_write){ NULL, "account", name, MOVE_RAW, NULL, record,
+                                         .body = arena_take(m->arena, &b) });
     }
     struct span body = encode_account(m, t, old);
+    struct span update = exists ? encode_account_update(m, t, old) : SPAN_NONE;
     if (body.len)
         migration_add_write_to_plan(m, (struct migration_write){ exists ? "update" : "create",
                                                                  "account", name, MOVE_REST, "PUT",
-                                                                 path, body });
+                                                                 path, body, update });
 }
 
 static const char *name_token(struct migration *m, const struct jdoc *token)

@@ -17,6 +17,8 @@ struct migration_write {
     enum migration_api api;
     const char *method, *path; /* for MOVE_RAW, the path is the key to put */
     struct span body;
+    /* If set, this is posted to ?action=update. Only a server without that action gets `body`. */
+    struct span update;
 };
 
 struct move_connection {

@@ -285,7 +285,7 @@ static void plan_instance(struct migration *m, const struct jdoc *entry,
                                  MOVE_CONSUL,
                                  "PUT",
                                  "/v1/catalog/register",
-                                 encode_registration(m, &i) };
+                                 .body = encode_registration(m, &i) };
     struct consul_call call;
     if (obstacle)
         migration_skip_item(m, "instance", name, obstacle);

@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "api/rest/access/access.h"
 #include "base/format.h"
+#include "base/text.h"
 #include "node/rest/rest_int.h"
 #include "wire/oidc/oidc.h"
 
@@ -77,6 +78,10 @@ static void handle_public(struct call *call)
 
 static void on_goal_reached(struct call *call, enum err e)
 {
+    struct access_request *a = call->rest->access;
+    if (e == ERR_OK && access_plan_repair(a, call->node->machine.auth, &call->arena) &&
+        !auth_start_reconciling(call, &a->goal, RECONCILE_LAST_WRITE, on_goal_reached, &e))
+        return;
     struct reply done = { .type = REQUEST_NONE, .err = e };
     call_answer(call, &done);
 }
@@ -143,7 +148,7 @@ static void on_oidc_reply(struct call *call, const struct reply *reply)
 static enum err check_roles(const struct auth *auth, const struct auth_goal *g, struct arena *arena,
                             const char **detail)
 {
-    bool keeps_root = false;
+    bool keeps_root = !g->exact && !span_list_contains(g->roles_taken, g->n_roles_taken, AUTH_ROOT);
     for (size_t i = 0; i < g->n_roles; i++) {
         struct auth_permissions unused;
         struct span role = g->roles[i];
@@ -184,7 +189,17 @@ static enum err check_role_exists(struct call *call, const char **detail)
         return ERR_OK;
     a->creates_role = a->verb == ACCESS_ROLE_GRANT;
     *detail = NULL;
-    return a->verb == ACCESS_ROLE_REVOKE ? ERR_ROLE_NOT_FOUND : ERR_OK;
+    return a->verb == ACCESS_ROLE_REVOKE || a->must_exist ? ERR_ROLE_NOT_FOUND : ERR_OK;
+}
+
+static enum err check_user_exists(struct call *call, const char **detail)
+{
+    const struct access_request *a = call->rest->access;
+    struct auth_names unused;
+    *detail = NULL;
+    if (a->verb != ACCESS_USER_SET || !a->must_exist)
+        return ERR_OK;
+    return auth_user_roles(call->node->machine.auth, a->name, &call->arena, &unused);
 }
 
 static enum err check_revocation(struct call *call, const char **detail)
@@ -221,10 +236,12 @@ static bool refuse_invalid_goal(struct call *call, const struct reply *reply)
     if (reply->type != REQUEST_USER_LIST && reply->type != REQUEST_ROLE_LIST)
         return false;
     enum err e = check_permissions(g, &detail);
-    if (e == ERR_OK && g->exact && !g->role.len)
+    if (e == ERR_OK && !g->role.len && (g->exact || call->rest->access->partial))
         e = check_roles(call->node->machine.auth, g, &call->arena, &detail);
     if (e == ERR_OK && g->role.len)
         e = check_role_exists(call, &detail);
+    if (e == ERR_OK)
+        e = check_user_exists(call, &detail);
     if (e == ERR_OK)
         e = check_revocation(call, &detail);
     if (e == ERR_OK)

@@ -24,7 +24,7 @@ static bool plan_marker(struct node *n, const struct access_request *ask, struct
         *op = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = key } };
         return kv_get(n->machine.kv, key, 0) != NULL;
     }
-    if (ask->verb != ACCESS_ACCOUNT_SET || ask->disabled ||
+    if (ask->verb != ACCESS_ACCOUNT_SET || ask->disabled || ask->keeps_disabled ||
         account_load(n, ask->name, &before, &revision) != ERR_OK || !before.disabled)
         return false;
     *op = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key } };
@@ -128,10 +128,10 @@ static void change_account(struct call_request *request)
     struct account a;
     int64_t revision;
     enum err e = account_load(call->node, ask->name, &a, &revision);
-    if (e == ERR_NOT_FOUND && ask->verb == ACCESS_ACCOUNT_SET)
+    if (e == ERR_NOT_FOUND && ask->verb == ACCESS_ACCOUNT_SET && !ask->must_exist)
         e = ERR_OK;
     if (e == ERR_OK && ask->verb == ACCESS_ACCOUNT_SET)
-        a.disabled = ask->disabled;
+        a.disabled = ask->keeps_disabled ? a.disabled : ask->disabled;
     else if (e == ERR_OK && ask->verb == ACCESS_ACCOUNT_KEY)
         e = add_key(call->node, ask, &a);
     else if (e == ERR_OK && ask->verb == ACCESS_ACCOUNT_DROP)

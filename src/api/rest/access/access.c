@@ -31,9 +31,9 @@ bool access_has_only_fields(const json_t *object, const char *const *names)
     return known == json_object_size(object);
 }
 
-static enum err read_roles(struct reading *r, const json_t *body)
+static enum err read_role_names(struct reading *r, const json_t *list, const struct span **out,
+                                size_t *count)
 {
-    const json_t *list = json_object_get(body, "roles");
     size_t n = json_array_size(list);
     struct span *roles = ARENA_ARRAY(r->arena, struct span, n + 1);
     if (!json_is_array(list) || n > REST_USER_ROLES_MAX)
@@ -45,10 +45,16 @@ static enum err read_roles(struct reading *r, const json_t *body)
             return http_refuse(r->detail, ERR_BAD_REQUEST, "a role is given by its name");
         roles[i] = copy(r, name);
     }
-    r->ask->goal.roles = roles;
-    r->ask->goal.n_roles = n;
-    r->ask->goal.exact = true;
+    *out = roles;
+    *count = n;
     return ERR_OK;
+}
+
+static enum err read_roles(struct reading *r, const json_t *body)
+{
+    struct auth_goal *g = &r->ask->goal;
+    g->exact = true;
+    return read_role_names(r, json_object_get(body, "roles"), &g->roles, &g->n_roles);
 }
 
 /* A client may send back the account that it has read, including its keys. */
@@ -308,6 +314,76 @@ static enum err read_grants(struct reading *r, const json_t *body)
     return e;
 }
 
+static enum err read_role_changes(struct reading *r, const json_t *body)
+{
+    struct auth_goal *g = &r->ask->goal;
+    const json_t *add = json_object_get(body, "add_roles");
+    const json_t *remove = json_object_get(body, "remove_roles");
+    if (json_object_get(body, "roles"))
+        return add || remove ? http_refuse(r->detail, ERR_BAD_REQUEST,
+                                           "roles excludes add_roles and remove_roles")
+                             : read_roles(r, body);
+    if ((add && read_role_names(r, add, &g->roles, &g->n_roles) != ERR_OK) ||
+        (remove && read_role_names(r, remove, &g->roles_taken, &g->n_roles_taken) != ERR_OK))
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "add_roles and remove_roles are arrays of at most 64 names");
+    for (size_t i = 0; i < g->n_roles; i++)
+        if (span_list_contains(g->roles_taken, g->n_roles_taken, g->roles[i]))
+            return http_refuse(r->detail, ERR_BAD_REQUEST,
+                               "a role is in both add_roles and remove_roles");
+    return ERR_OK;
+}
+
+static enum err read_permission_changes(struct reading *r, const json_t *body)
+{
+    struct auth_goal *g = &r->ask->goal;
+    const json_t *add = json_object_get(body, "add_permissions");
+    const json_t *remove = json_object_get(body, "remove_permissions"), *list = add ? add : remove;
+    struct grants *wanted = ARENA_NEW(r->arena, struct grants);
+    struct grants *taken = ARENA_NEW(r->arena, struct grants);
+    enum err e = ERR_OK;
+    if ((add && remove) || (list && !json_is_array(list)))
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "give either add_permissions or remove_permissions, as an array");
+    for (size_t i = 0; i < json_array_size(list) && e == ERR_OK; i++)
+        e = read_permission(r, json_array_get(list, i), add ? wanted : taken);
+    /* Removing only read or only write leaves the other one, if the role has it. */
+    for (size_t i = 0; i < taken->n; i++) {
+        struct auth_permission p = taken->items[i];
+        if (p.right == AUTH_READ_WRITE)
+            continue;
+        p.right = p.right == AUTH_READ ? AUTH_WRITE : AUTH_READ;
+        wanted->items[wanted->n++] = p;
+    }
+    g->permissions = wanted->items;
+    g->n_permissions = wanted->n;
+    g->taken = taken->items;
+    g->n_taken = taken->n;
+    return e;
+}
+
+/* Parses the body of ?action=update. */
+static enum err read_update(struct reading *r, const json_t *body)
+{
+    static const char *const of_role[] = { "create", "add_permissions", "remove_permissions",
+                                           NULL };
+    bool role = r->route == ROUTE_ROLE;
+    const char *disabled = r->route == ROUTE_ACCOUNT ? "disabled" : NULL;
+    const char *of_user[] = { "create", "roles", "add_roles", "remove_roles", disabled, NULL };
+    const json_t *create = json_object_get(body, "create");
+    if (!access_has_only_fields(body, role ? of_role : of_user))
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           role ? "unknown field; known are create, add_permissions and "
+                                  "remove_permissions"
+                                : "unknown field; known are create, roles, add_roles, "
+                                  "remove_roles and, for a service account, disabled");
+    if (create && !json_is_boolean(create))
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "create must be true or false");
+    r->ask->must_exist = !json_is_true(create);
+    r->ask->keeps_disabled = !json_object_get(body, "disabled");
+    return role ? read_permission_changes(r, body) : read_role_changes(r, body);
+}
+
 static enum err read_body(struct reading *r)
 {
     char why[JSONR_WHY_MAX];
@@ -317,6 +393,8 @@ static enum err read_body(struct reading *r)
         return e; /* why might quote a password */
     if (!json_is_object(body))
         e = http_refuse(r->detail, ERR_BAD_REQUEST, "the body must be a JSON object");
+    else if (r->ask->partial)
+        e = read_update(r, body);
     else if (r->ask->verb == ACCESS_LOGIN)
         e = read_login(r, body);
     else if (r->ask->verb == ACCESS_USER_PASSWORD)
@@ -376,17 +454,20 @@ static const struct {
     { ROUTE_ACCOUNT, "PUT", "", ACCESS_ACCOUNT_SET, true, REQUEST_USER_LIST },
     { ROUTE_ACCOUNT, "POST", "key", ACCESS_ACCOUNT_KEY, true, REQUEST_USER_LIST },
     { ROUTE_ACCOUNT, "POST", "rotate", ACCESS_ACCOUNT_KEY, true, REQUEST_USER_LIST },
+    { ROUTE_ACCOUNT, "POST", "update", ACCESS_ACCOUNT_SET, true, REQUEST_USER_LIST },
     { ROUTE_ACCOUNT, "DELETE", "", ACCESS_ACCOUNT_DELETE, false, REQUEST_USER_LIST },
     { ROUTE_USERS, "GET", "", ACCESS_USERS, false, REQUEST_USER_LIST },
     { ROUTE_USER, "GET", "", ACCESS_USER, false, REQUEST_USER_GET },
     { ROUTE_USER, "PUT", "", ACCESS_USER_SET, true, REQUEST_USER_LIST },
     { ROUTE_USER, "POST", "password", ACCESS_USER_PASSWORD, true, REQUEST_USER_PASSWORD },
+    { ROUTE_USER, "POST", "update", ACCESS_USER_SET, true, REQUEST_USER_LIST },
     { ROUTE_USER, "DELETE", "", ACCESS_DELETE, false, REQUEST_USER_DELETE },
     { ROUTE_ROLES, "GET", "", ACCESS_ROLES, false, REQUEST_ROLE_LIST },
     { ROUTE_ROLE, "GET", "", ACCESS_ROLE, false, REQUEST_ROLE_GET },
     { ROUTE_ROLE, "PUT", "", ACCESS_ROLE_SET, true, REQUEST_ROLE_LIST },
     { ROUTE_ROLE, "POST", "grant", ACCESS_ROLE_GRANT, true, REQUEST_ROLE_LIST },
     { ROUTE_ROLE, "POST", "revoke", ACCESS_ROLE_REVOKE, true, REQUEST_ROLE_LIST },
+    { ROUTE_ROLE, "POST", "update", ACCESS_ROLE_SET, true, REQUEST_ROLE_LIST },
     { ROUTE_ROLE, "DELETE", "", ACCESS_DELETE, false, REQUEST_ROLE_DELETE },
 };
 enum { VERBS = sizeof(verbs) / sizeof(verbs[0]) };
@@ -457,10 +538,11 @@ enum err rest_parse_access_request(const struct http_request *http, struct arena
         return http_refuse(
             r.detail, ERR_BAD_REQUEST,
             "POST wants ?action=: password of a user, grant or revoke of a role, key "
-            "or rotate of an account; the other methods want none");
+            "or rotate of an account, or update; the other methods want none");
     *detail = NULL;
     c->access = a;
     a->verb = verbs[i].verb;
+    a->partial = span_is(r.action, "update");
     a->rotates = span_is(r.action, "rotate");
     if (a->verb == ACCESS_ACCOUNT_DELETE && a->key_id.len)
         a->verb = ACCESS_ACCOUNT_DROP;

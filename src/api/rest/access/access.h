@@ -54,11 +54,16 @@ struct access_request {
     bool cookie;          /* for ACCESS_LOGIN: return the token only in a cookie, not in the body */
     struct auth_goal goal; /* the desired state of the user or role, for a set, grant or revoke */
     struct grant *revoked; /* for ACCESS_ROLE_REVOKE */
+    struct grants *lost;   /* what the role had on the revoked ranges; see access_plan_repair */
+    bool partial;          /* ?action=update: what the body does not name stays as it is */
+    bool must_exist;       /* a partial update without "create" */
     /* Set by the node if the request grants a permission to a role that does not exist yet. */
     bool creates_role;
     /* The following fields are for service accounts. */
     const struct span *listed_keys; /* the API key IDs in a PUT's "keys" field; NULL if absent */
     size_t n_listed_keys;
+    /* True if a partial update omits "disabled". */
+    bool keeps_disabled;
     bool disabled; /* true to disable the service account */
     bool rotates;  /* true if the account's other API keys expire after grace_s */
     /* A service account is stored as an account record and a user. The server sets this field if
@@ -88,6 +93,10 @@ const char *access_revocation_warning(const struct access_request *a, const stru
 /* Sets a->goal, the role's desired state after an ACCESS_ROLE_REVOKE, from its current
  * permissions. */
 void access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena);
+/* Call after an ACCESS_ROLE_REVOKE. A grant that was applied after the revocation was planned may
+ * need implied permissions that the revocation has removed. If so, sets a->goal to restore them and
+ * returns true, at most once. */
+bool access_plan_repair(struct access_request *a, const struct auth *auth, struct arena *arena);
 
 /* The cookie that holds the web UI's login token. */
 #define REST_SESSION_COOKIE "confman_session"

@@ -56,7 +56,7 @@ enum err account_body(const json_t *body, struct access_request *a, const char *
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "grace_s needs ?action=rotate; ?action=key ends no other key");
     *detail = NULL;
-    return check_fields(body, a->verb, detail);
+    return a->partial ? ERR_OK : check_fields(body, a->verb, detail);
 }
 
 void account_request(const struct access_request *a, struct arena *arena, struct request *out)

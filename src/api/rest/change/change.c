@@ -180,6 +180,8 @@ void rest_prepare_change(struct rest_call *call, const struct kv *kv, struct are
         draft_told(call, kv, arena, out);
         return;
     }
+    if (call->flag_switch && !flag_switch_plan(call, kv, arena, out))
+        return;
     c->large = c->large || (c->gathers && wide(c, kv, arena));
     if (c->large)
         return;

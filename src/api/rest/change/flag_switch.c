@@ -1,0 +1,88 @@
+/* The operations enable and disable of POST /v1/txn. Each attempt turns one into a write of the
+ * stored definition with the new state, so a concurrent edit is kept and causes no conflict. */
+#include "api/rest/change/change.h"
+
+/* "kill" and "enabled" switch a flag off too, so enabling clears them. */
+static void write_definition(struct buf *b, const struct jdoc *stored, bool enables)
+{
+    const char *state = enables ? "\"ENABLED\"" : "\"DISABLED\"", *comma = "";
+    buf_text(b, "{");
+    for (uint32_t i = 0; i < stored->n; i++) {
+        const struct jdoc *field = &stored->items[i];
+        if (enables && span_is(field->name, "kill") && jdoc_get_bool(stored, "kill"))
+            continue;
+        buf_text(b, comma);
+        comma = ",";
+        jdoc_write_text(field->name, b);
+        buf_text(b, ":");
+        if (span_is(field->name, "state"))
+            buf_text(b, state);
+        else if (enables && span_is(field->name, "enabled"))
+            buf_text(b, "true");
+        else
+            jdoc_write(field, b);
+    }
+    if (!jdoc_get(stored, "state"))
+        buf_format(b, "%s\"state\":%s", comma, state);
+    buf_text(b, "}");
+}
+
+/* Replaces the list of changes with a write of this definition in the requested state. */
+static enum err expand(struct rest_call *call, struct span definition, struct arena *arena,
+                       const char **detail)
+{
+    const struct jdoc *item = call->flag_switch;
+    struct jdoc *stored, *list;
+    struct buf b;
+    if (change_body(definition, arena, &stored, detail) != ERR_OK || stored->type != JDOC_OBJECT)
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "the flag's definition is damaged; write it again");
+    buf_open(&b, arena->alloc);
+    buf_text(&b, "[{\"value\":");
+    write_definition(&b, stored, span_is(jdoc_get_text(item, "op"), "enable"));
+    for (uint32_t i = 0; i < item->n; i++) {
+        if (span_is(item->items[i].name, "op"))
+            continue;
+        buf_text(&b, ",");
+        jdoc_write_text(item->items[i].name, &b);
+        buf_text(&b, ":");
+        jdoc_write(&item->items[i], &b);
+    }
+    buf_text(&b, "}]");
+    enum err e = change_body(arena_take(arena, &b), arena, &list, detail);
+    if (e == ERR_OK)
+        call->change->list = list;
+    return e;
+}
+
+enum err flag_switch_parse(struct rest_call *call, struct arena *arena, const char **detail)
+{
+    const struct jdoc *list = call->change->list;
+    struct span op = list->n ? jdoc_get_text(list->items, "op") : SPAN_NONE;
+    if (!span_is(op, "enable") && !span_is(op, "disable"))
+        return ERR_OK;
+    if (list->n > 1 || !span_is(jdoc_get_text(list->items, "kind"), "flag") ||
+        jdoc_get(list->items, "value"))
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "enable or disable must be the only change, with the kind flag and "
+                           "without a value");
+    call->flag_switch = list->items;
+    /* The placeholder lets the request be routed and authorized. It is never written. */
+    return expand(call, SPAN("{\"percentage\":0}"), arena, detail);
+}
+
+bool flag_switch_plan(struct rest_call *call, const struct kv *kv, struct arena *arena,
+                      struct http_answer *out)
+{
+    const char *detail = "this environment has no flag of its own with this name";
+    /* The caller's permission to read the flag is checked only for a valid request. */
+    if (call->change->n_faults) {
+        change_problem(call->change, arena, out);
+        return false;
+    }
+    const struct kv_version *v = kv_get(kv, call->change->items[0].key, 0);
+    enum err e = v ? expand(call, kv_value(v), arena, &detail) : ERR_NOT_FOUND;
+    if (e != ERR_OK)
+        http_build_error(e, detail, arena, out);
+    return e == ERR_OK;
+}
