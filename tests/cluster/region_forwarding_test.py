@@ -80,19 +80,16 @@ class Placement(unittest.TestCase):
         with self.assertRaisesRegex(grpc.RpcError, "region"):
             self.kv.Txn(txn, metadata=HOME)
 
-    def test_revisions_need_the_level_home(self):
+    def test_a_forwarded_transaction_compares_the_revisions_of_the_home(self):
         key = b"app/eu/swap"
 
         def swap(revision, level):
             txn = pb.TxnRequest(compare=[modified_at(key, revision)], success=[put(key)])
             return self.kv.Txn(txn, metadata=level).succeeded
-
-        def read(level):
-            return self.kv.Range(pb.RangeRequest(key=key), metadata=level).kvs[0].mod_revision
         self.assertTrue(swap(0, GLOBAL))
-        self.assertTrue(swap(read(HOME), HOME))
-        with self.assertRaisesRegex(grpc.RpcError, "counts its own revisions"):
-            swap(read(GLOBAL), GLOBAL)
+        for level in HOME, GLOBAL:
+            revision = self.kv.Range(pb.RangeRequest(key=key), metadata=HOME).kvs[0].mod_revision
+            self.assertEqual([swap(revision, level), swap(revision, level)], [True, False])
 
     def test_a_mixed_transaction_is_refused_even_if_one_part_changes_nothing(self):
         web = dict(kind="register", service="web", port=80, ttl_s=0)

@@ -1,5 +1,5 @@
 /* Rejects requests that no single region can serve. A request is routed by one of its keys, but the
- * region that runs it uses its own local keys, copies and revisions for all of them.
+ * region that runs it uses its own local keys and copies for all of them.
  *
  * The checks use only the region table. They ignore which keys exist, because the other region has
  * different ones. The receiving region repeats them, because the sender may run an older release or
@@ -16,7 +16,6 @@ struct footprint {
     struct span local;       /* a local key */
     bool local_in_range;     /* `local` is only a position in a range */
     bool homed_elsewhere;    /* some key's home is another region */
-    bool has_revision;       /* the request names a revision */
 };
 
 static void add_key(struct footprint *f, struct span key, bool writes)
@@ -83,14 +82,9 @@ static void add_txn(struct footprint *f, const struct kv_txn *t)
             add_range(f, op->del.key, op->del.range_end, true);
         else if (op->type == KV_OP_TXN)
             add_txn(f, op->txn);
-        f->has_revision |= op->type == KV_OP_RANGE && op->range.revision > 0;
     }
-    for (size_t i = 0; i < t->n_compares; i++) {
-        const struct kv_compare *c = &t->compares[i];
-        add_range(f, c->key, c->range_end, false);
-        /* The first write has revision 2, so a lower number only tests whether the key exists. */
-        f->has_revision |= (c->target == KV_IF_MOD || c->target == KV_IF_CREATE) && c->number > 1;
-    }
+    for (size_t i = 0; i < t->n_compares; i++)
+        add_range(f, t->compares[i].key, t->compares[i].range_end, false);
 }
 
 static struct footprint footprint_of(struct node *n, const struct request *r)
@@ -151,13 +145,6 @@ bool routing_reject_if_keys_span_regions(const struct routing_call_state *routin
         call_end(call, ERR_REGION_ABSENT);
     else if (wants_home && f.other.len)
         routing_reject_mixed_keys(call, f.homed, f.other);
-    else if (!wants_home && f.has_revision)
-        /* A read at the level "home" returns the home region's revisions, but a GLOBAL_QUORUM read
-         * returns those of the client's region. */
-        routing_reject_call(call, ERR_REGION_ELSEWHERE,
-                            "each region counts its own revisions: compare the version or value, "
-                            "or read and write in the home region, %.*s",
-                            TEXT(f.home));
     else
         return false;
     return true;
