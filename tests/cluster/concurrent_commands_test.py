@@ -1,4 +1,7 @@
 """A command that changes part of an object keeps concurrent changes, and does not conflict."""
+import select
+import socket
+import socketserver
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -82,6 +85,29 @@ def test_update_changes_only_the_named_permissions(cluster):
     update(400, add_permissions=[], remove_permissions=[])
 
 
+def test_update_refuses_to_remove_part_of_a_wider_permission(cluster):
+    def remove(status, *permissions):
+        return http(cluster.leader(), "POST", "roles/w?action=update",
+                    {"remove_permissions": permissions}, status)
+    wide, narrow = ({"right": "read", "prefix": prefix} for prefix in ("a/", "a/b/"))
+    http(cluster.leader(), "PUT", "roles/w", {"permissions": [wide, narrow]})
+    remove(200, narrow)
+    for part in narrow, {"right": "readwrite", "key": "a/b"}:
+        assert "wider permission" in remove(400, part)["detail"]
+    remove(200, {"right": "write", "prefix": "a/b/"}, {"right": "read", "key": "a0"})
+    assert remove(200, narrow, wide)["permissions"] == []
+
+
+def test_update_does_not_recreate_a_deleted_role(cluster):
+    leader, body = cluster.leader(), {"add_permissions": [{"right": "read", "key": "k"}]}
+    for _ in range(2):
+        http(leader, "PUT", "roles/gone", {})
+        update = Request(leader.port, "POST", "/v1/roles/gone?action=update", body)
+        http(leader, "DELETE", "roles/gone")
+        assert update.result()[0] in (200, 404)
+        http(leader, "GET", "roles/gone", status=404)
+
+
 def test_revocation_keeps_what_a_concurrent_grant_implies(cluster):
     leader = cluster.leader()
     a, b = ({"environment": "default", "prefix": p, "verbs": ["write"]} for p in ("a/", "b/"))
@@ -137,6 +163,32 @@ def test_a_transaction_switches_a_flag(cluster):
     assert [switch("enable")["changed"] for _ in range(2)] == [1, 0]
     assert http(leader, "GET", "flags/t")["definition"] == {
         "enabled": True, "percentage": 5, "state": "ENABLED"}
+
+
+def test_disabling_a_flag_that_becomes_inherited(cluster):
+    leader, own = cluster.leader(), "flags/i?environment=child"
+    http(leader, "PUT", "environments/child", {"parent": "default"})
+    http(leader, "PUT", "flags/i", {"percentage": 100})
+    http(leader, "PUT", own, {"percentage": 50})
+    pending = [own]
+
+    def delete_before_the_first_write(client, *_):
+        with socket.create_connection(("127.0.0.1", leader.port)) as server:
+            while True:
+                source = select.select([client, server], [], [])[0][0]
+                data = source.recv(65536)
+                if not data:
+                    return
+                if b"if_version" in data and pending:
+                    http(leader, "DELETE", pending.pop())
+                (server if source is client else client).sendall(data)
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), delete_before_the_first_write) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        done = run("%s:%d" % proxy.server_address, leader.folder,
+                   "flag", "disable", "i", "-e", "child")
+        proxy.shutdown()
+    assert (done.returncode, done.stderr) == (0, "")
+    assert http(leader, "GET", own)["definition"] == {"percentage": 100, "state": "DISABLED"}
 
 
 def test_export_without_a_quorum_exits_like_other_reads():

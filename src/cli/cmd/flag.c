@@ -526,7 +526,7 @@ static int rewrite_state(const struct options *o, struct arena *arena, bool enab
 }
 
 /* A conditional write works with every server and for an inherited flag, but a distant client can
- * lose every race. After a conflict the server therefore makes the change, unless it is too old. */
+ * lose every race. After a conflict the server therefore makes the change, if it can. */
 static int set_state(const struct options *o, struct arena *arena, bool enables)
 {
     enum { ATTEMPTS_MAX = 50 };
@@ -535,7 +535,9 @@ static int set_state(const struct options *o, struct arena *arena, bool enables)
     if (again) {
         json_t *change = json_pack("{s:s,s:s,s:s}", "op", enables ? "enable" : "disable", "kind",
                                    "flag", "key", o->args[1]);
-        status = send_change(o, change, "must be set or delete", &again);
+        /* An older server refuses this, and so does any server if the flag is inherited by now.
+         * After any refusal, the conditional write either succeeds or reports the reason. */
+        status = send_change(o, change, "", &again);
     }
     for (int attempt = 1; again && attempt < ATTEMPTS_MAX; attempt++)
         status = rewrite_state(o, arena, enables, &again);

@@ -205,7 +205,7 @@ static enum err check_user_exists(struct call *call, const char **detail)
 static enum err check_revocation(struct call *call, const char **detail)
 {
     const struct access_request *a = call->rest->access;
-    if (a->verb != ACCESS_ROLE_REVOKE ||
+    if ((a->verb != ACCESS_ROLE_REVOKE && !a->goal.n_taken) ||
         !access_revocation_is_ineffective(a, call->node->machine.auth, &call->arena))
         return ERR_OK;
     *detail = "nothing was revoked: the role has this right through a wider permission; revoke "
@@ -268,6 +268,8 @@ static bool start_change(struct call *call, enum err *e)
     struct access_request *a = call->rest->access;
     if (a->verb == ACCESS_ROLE_REVOKE)
         access_plan_revocation(a, call->node->machine.auth, &call->arena);
+    if (a->verb == ACCESS_ROLE_SET && a->must_exist && !a->goal.n_taken)
+        access_require_existing_role(&a->goal);
     return auth_start_reconciling(call, &a->goal, RECONCILE_LAST_WRITE, on_goal_reached, e);
 }
 

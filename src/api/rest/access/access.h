@@ -93,6 +93,8 @@ const char *access_revocation_warning(const struct access_request *a, const stru
 /* Sets a->goal, the role's desired state after an ACCESS_ROLE_REVOKE, from its current
  * permissions. */
 void access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena);
+/* Makes a goal that only adds permissions fail if its role is deleted before it is applied. */
+void access_require_existing_role(struct auth_goal *g);
 /* Call after an ACCESS_ROLE_REVOKE. A grant that was applied after the revocation was planned may
  * need implied permissions that the revocation has removed. If so, sets a->goal to restore them and
  * returns true, at most once. */

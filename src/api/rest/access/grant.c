@@ -315,6 +315,32 @@ static bool right_remains(const struct auth_permissions *held, const struct gran
     return holds_wider(held, g, verbs, arena);
 }
 
+/* True if `wide` is a range that includes all keys of `p` and has read or write in common. */
+static bool includes(const struct auth_permission *wide, const struct auth_permission *p)
+{
+    if (wide->right != p->right && wide->right != AUTH_READ_WRITE && p->right != AUTH_READ_WRITE)
+        return false;
+    bool ends_within = !span_equal(p->range_end, SPAN("\0")) &&
+                       span_compare(p->key, wide->range_end) < 0 &&
+                       span_compare(p->range_end, wide->range_end) <= 0;
+    return span_compare(wide->key, p->key) <= 0 &&
+           (ends_within || span_equal(wide->range_end, SPAN("\0")));
+}
+
+/* True if the role has a range of remove_permissions only through a wider one that it keeps. */
+static bool removal_is_ineffective(const struct auth_permissions *held, const struct auth_goal *g)
+{
+    for (size_t i = 0; i < g->n_taken; i++) {
+        if (find_range(held->items, held->n, &g->taken[i]))
+            continue;
+        for (size_t k = 0; k < held->n; k++)
+            if (includes(&held->items[k], &g->taken[i]) &&
+                !find_range(g->taken, g->n_taken, &held->items[k]))
+                return true;
+    }
+    return false;
+}
+
 bool access_revocation_is_ineffective(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena)
 {
@@ -322,6 +348,8 @@ bool access_revocation_is_ineffective(const struct access_request *a, const stru
     struct auth_permissions held;
     if (auth_role_permissions(auth, a->name, arena, &held) != ERR_OK)
         return false;
+    if (a->partial)
+        return removal_is_ineffective(&held, &a->goal);
     const struct grants *ranges = own_ranges(*g, g->verbs, arena);
     for (size_t i = 0; i < ranges->n; i++)
         if (ranges->items[i].range_end.len && find_range(held.items, held.n, &ranges->items[i]))
@@ -421,10 +449,16 @@ void access_plan_revocation(struct access_request *a, const struct auth *auth, s
     }
 }
 
-bool access_plan_repair(struct access_request *a, const struct auth *auth, struct arena *arena)
+void access_require_existing_role(struct auth_goal *g)
 {
     /* No role has this range. A goal that removes a range does not recreate a deleted role. */
     static const struct auth_permission no_range = { .right = AUTH_READ };
+    g->taken = &no_range;
+    g->n_taken = 1;
+}
+
+bool access_plan_repair(struct access_request *a, const struct auth *auth, struct arena *arena)
+{
     const struct grants *lost = a->lost;
     struct auth_permissions held;
     a->lost = NULL;
@@ -443,8 +477,7 @@ bool access_plan_repair(struct access_request *a, const struct auth *auth, struc
     }
     a->goal.permissions = needed->items;
     a->goal.n_permissions = n;
-    a->goal.taken = &no_range;
-    a->goal.n_taken = 1;
+    access_require_existing_role(&a->goal);
     return n > 0;
 }
 
