@@ -147,6 +147,8 @@ class IssuerTest(Shared):
             self.browse("logout/oidc").headers["location"]).query)
         self.assertEqual(query["post_logout_redirect_uri"], ["https://confman.example/ui/"])
         self.assertEqual(query["id_token_hint"][0].count("."), 2)
+        hint = "Authorization: Bearer " + query["id_token_hint"][0]
+        self.assertEqual(self.browse("me", "-H", hint).status, 401)
         self.assertNotIn("id_token_hint", self.browse("logout/oidc").headers["location"])
 
     def told(self, token):

@@ -95,9 +95,11 @@ static enum err accept_and_cache(struct call *call, struct span user, enum cache
     uint8_t hash[TOKEN_HASH];
     int64_t left = ends_ms - loop_wall_ms(n->loop);
     int64_t until_ms = loop_now_ms(n->loop) + (left < LOGIN_SEEN_MS ? left : LOGIN_SEEN_MS);
+    call->caller.who = principal_new(&n->alloc, user);
+    if (call->caller.by_login) /* A login's ID token has not been checked as a bearer token. */
+        return ERR_OK;
     cache_key(n, call->caller.said, scope, hash);
     token_cache_add(&n->state.identity->logins.seen, hash, user, 0, until_ms);
-    call->caller.who = principal_new(&n->alloc, user);
     if (scope == SCOPE_ALL)
         login_cache_credential_on_conn(call, call->caller.said, until_ms);
     return ERR_OK;
@@ -211,6 +213,10 @@ static enum err verify_claims(struct call *call, struct span claims, struct span
     if (oidc_parse_claims(claims, caller->info, span_text(o->is.user_claim), o->rules, o->n_rules,
                           &n->turn, &c) != ERR_OK) {
         oidc_refused(n, call, OIDC_FORM, "its claims cannot be read");
+        return ERR_AUTH_TOKEN;
+    }
+    if (!caller->by_login && span_starts(c.nonce, SPAN(OIDC_WEB_NONCE_PREFIX))) {
+        oidc_refused(n, call, OIDC_KIND, "it belongs to a login to the web UI");
         return ERR_AUTH_TOKEN;
     }
     enum oidc_fault fault = oidc_validate_claims(&c, &wanted);

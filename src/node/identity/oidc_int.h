@@ -110,6 +110,10 @@ struct oidc_expected_claims oidc_expected_claims(const struct oidc *o, bool from
 bool oidc_verify_refreshed_token(struct node *n, struct span token, struct span info,
                                  struct span user, int64_t *ends_ms);
 
+/* Marks the nonce of a login to the web UI. The ID token of such a login is not accepted as a
+ * bearer token, because a logout puts it into a URL, and so into the browser's history. */
+#define OIDC_WEB_NONCE_PREFIX "confman-ui-"
+
 /* ---- oidc_roles.c ---- */
 
 /* Fills in the roles that goal->user must gain and lose because of a token with these claims. If

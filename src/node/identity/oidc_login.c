@@ -143,7 +143,7 @@ static void redirect_to_issuer(struct call *call)
     struct oidc_login_settings f;
     struct arena *arena = &call->arena;
     struct span state = random_text(arena);
-    struct span nonce = random_text(arena);
+    struct span nonce = ARENA_JOIN(arena, SPAN(OIDC_WEB_NONCE_PREFIX), random_text(arena));
     struct span verifier = random_text(arena);
     struct http_answer a = { .status = 302 };
     struct buf to;
