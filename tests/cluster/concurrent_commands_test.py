@@ -126,28 +126,27 @@ def test_grants_explain_the_prefix_option(cluster):
         assert done.returncode == 0 and "always treated as a prefix" in done.stderr
 
 
-@pytest.mark.parametrize("verb", ["disable", "enable"])
-def test_switching_a_busy_flag_keeps_the_latest_edit(cluster, verb):
+def test_disabling_a_busy_flag_keeps_the_latest_edit(cluster):
     leader, stop = cluster.leader(), threading.Event()
 
     def edit(n):
         while not stop.is_set():
-            http(leader, "PUT", "flags/" + verb, {"percentage": 1, "metadata": {"n": n}})
+            http(leader, "PUT", "flags/busy", {"percentage": 1, "metadata": {"n": n}})
             n += 2
-    http(leader, "PUT", "flags/" + verb, {"percentage": 1})
+    http(leader, "PUT", "flags/busy", {"percentage": 1})
     slow = cluster.followers()[0]
-    http(slow, "GET", f"flags/{verb}?consistency=linearizable")
+    http(slow, "GET", "flags/busy?consistency=linearizable")
     with ThreadPoolExecutor(2) as pool:
         editors = pool.map(edit, range(2))
         try:
-            done = cli(slow, f"flag {verb} {verb}")
+            done = cli(slow, "flag disable busy")
         finally:
             stop.set()
         list(editors)
     assert (done.returncode, done.stderr) == (0, "")
-    history = [x["definition"] for x in http(leader, "GET", f"flags/{verb}?history=true")["items"]]
+    history = [x["definition"] for x in http(leader, "GET", "flags/busy?history=true")["items"]]
     at, = (i for i, definition in enumerate(history) if "state" in definition)
-    assert history[at] == {**history[at + 1], "state": verb.upper() + "D"}
+    assert history[at] == {**history[at + 1], "state": "DISABLED"}
 
 
 def test_a_transaction_switches_a_flag(cluster):
@@ -156,13 +155,12 @@ def test_a_transaction_switches_a_flag(cluster):
     def switch(op, status=200, **more):
         return http(leader, "POST", "txn", [{"op": op, "kind": "flag", "key": "t", **more}], status)
     switch("disable", 404)
-    http(leader, "PUT", "flags/t", {"kill": True, "enabled": False, "percentage": 5})
-    switch("enable", 412, if_version=7)
+    http(leader, "PUT", "flags/t", {"percentage": 5})
+    switch("disable", 412, if_version=7)
     for bad in {"value": {}}, {"kind": "config"}, {"other": 1}, {"key": ""}:
-        switch("enable", 400, **bad)
-    assert [switch("enable")["changed"] for _ in range(2)] == [1, 0]
-    assert http(leader, "GET", "flags/t")["definition"] == {
-        "enabled": True, "percentage": 5, "state": "ENABLED"}
+        switch("disable", 400, **bad)
+    assert [switch("disable")["changed"] for _ in range(2)] == [1, 0]
+    assert http(leader, "GET", "flags/t")["definition"] == {"percentage": 5, "state": "DISABLED"}
 
 
 def test_disabling_a_flag_that_becomes_inherited(cluster):

@@ -48,7 +48,7 @@ struct rest_call {
     struct access_request *access;
     struct change_set *change; /* a change of several keys; see rest_prepare_change */
     struct flag_call *flag;
-    const struct jdoc *flag_switch; /* the change of ROUTE_TXN that enables or disables a flag */
+    const struct jdoc *flag_switch; /* the change of ROUTE_TXN that disables a flag */
     struct mesh_rest_request *mesh;
     struct push_message *push; /* the query of ROUTE_SUBSCRIBE, or the message of ROUTE_SAY */
     struct rollout_rest_request *rollout;

@@ -519,7 +519,8 @@ static int rewrite_state(const struct options *o, struct arena *arena, bool enab
         json_object_set_new(definition, "state", json_string(enables ? "ENABLED" : "DISABLED"));
         json_t *change = change_of("flag", o->args[1], definition);
         json_object_set_new(change, "if_version", json_integer(own_version(flag)));
-        status = send_change(o, change, "another version than if_version", conflict);
+        status =
+            send_change(o, change, enables ? NULL : "another version than if_version", conflict);
     }
     json_decref(flag);
     return status;
@@ -527,20 +528,20 @@ static int rewrite_state(const struct options *o, struct arena *arena, bool enab
 
 /* A conditional write works with every server and for an inherited flag, but a distant client can
  * lose every race. After a conflict the server therefore makes the change, if it can. */
-static int set_state(const struct options *o, struct arena *arena, bool enables)
+static int run_disable(const struct options *o, struct arena *arena)
 {
     enum { ATTEMPTS_MAX = 50 };
     bool again;
-    int status = rewrite_state(o, arena, enables, &again);
+    int status = rewrite_state(o, arena, false, &again);
     if (again) {
-        json_t *change = json_pack("{s:s,s:s,s:s}", "op", enables ? "enable" : "disable", "kind",
-                                   "flag", "key", o->args[1]);
+        json_t *change =
+            json_pack("{s:s,s:s,s:s}", "op", "disable", "kind", "flag", "key", o->args[1]);
         /* An older server refuses this, and so does any server if the flag is inherited by now.
          * After any refusal, the conditional write either succeeds or reports the reason. */
         status = send_change(o, change, "", &again);
     }
     for (int attempt = 1; again && attempt < ATTEMPTS_MAX; attempt++)
-        status = rewrite_state(o, arena, enables, &again);
+        status = rewrite_state(o, arena, false, &again);
     if (again)
         cli_error(status,
                   "flag %s %s: nothing was written, because another client keeps changing the "
@@ -549,14 +550,11 @@ static int set_state(const struct options *o, struct arena *arena, bool enables)
     return status;
 }
 
+/* Fails after a concurrent change, because that change may be a kill. */
 static int run_enable(const struct options *o, struct arena *arena)
 {
-    return set_state(o, arena, true);
-}
-
-static int run_disable(const struct options *o, struct arena *arena)
-{
-    return set_state(o, arena, false);
+    bool conflict;
+    return rewrite_state(o, arena, true, &conflict);
 }
 
 /* ---- confman flag ---- */

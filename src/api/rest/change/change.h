@@ -84,7 +84,7 @@ enum err change_count(const struct jdoc *object, const char *name, struct arena 
                       int64_t *out, const char **detail) MUST_CHECK;
 /* Asks whether all keys of the items may be read, and waits for the state to be new enough. */
 void change_read_first(struct rest_call *call, struct arena *arena);
-/* Sets call->flag_switch if the transaction enables or disables a flag. */
+/* Sets call->flag_switch if the transaction disables a flag. */
 enum err flag_switch_parse(struct rest_call *call, struct arena *arena,
                            const char **detail) MUST_CHECK;
 /* Builds that change from the stored flag. Returns false with an error response in *out. */

@@ -1,24 +1,19 @@
-/* The operations enable and disable of POST /v1/txn. Each attempt turns one into a write of the
- * stored definition with the new state, so a concurrent edit is kept and causes no conflict. */
+/* The operation "disable" of POST /v1/txn. Each attempt turns it into a write of the stored flag
+ * with the state DISABLED, so a concurrent edit is kept and causes no conflict. */
 #include "api/rest/change/change.h"
 
-/* "kill" and "enabled" switch a flag off too, so enabling clears them. */
-static void write_definition(struct buf *b, const struct jdoc *stored, bool enables)
+static void write_definition(struct buf *b, const struct jdoc *stored)
 {
-    const char *state = enables ? "\"ENABLED\"" : "\"DISABLED\"", *comma = "";
+    const char *state = "\"DISABLED\"", *comma = "";
     buf_text(b, "{");
     for (uint32_t i = 0; i < stored->n; i++) {
         const struct jdoc *field = &stored->items[i];
-        if (enables && span_is(field->name, "kill") && jdoc_get_bool(stored, "kill"))
-            continue;
         buf_text(b, comma);
         comma = ",";
         jdoc_write_text(field->name, b);
         buf_text(b, ":");
         if (span_is(field->name, "state"))
             buf_text(b, state);
-        else if (enables && span_is(field->name, "enabled"))
-            buf_text(b, "true");
         else
             jdoc_write(field, b);
     }
@@ -27,7 +22,7 @@ static void write_definition(struct buf *b, const struct jdoc *stored, bool enab
     buf_text(b, "}");
 }
 
-/* Replaces the list of changes with a write of this definition in the requested state. */
+/* Replaces the list of changes with a write of this definition in the state DISABLED. */
 static enum err expand(struct rest_call *call, struct span definition, struct arena *arena,
                        const char **detail)
 {
@@ -39,7 +34,7 @@ static enum err expand(struct rest_call *call, struct span definition, struct ar
                            "the flag's definition is damaged; write it again");
     buf_open(&b, arena->alloc);
     buf_text(&b, "[{\"value\":");
-    write_definition(&b, stored, span_is(jdoc_get_text(item, "op"), "enable"));
+    write_definition(&b, stored);
     for (uint32_t i = 0; i < item->n; i++) {
         if (span_is(item->items[i].name, "op"))
             continue;
@@ -59,12 +54,12 @@ enum err flag_switch_parse(struct rest_call *call, struct arena *arena, const ch
 {
     const struct jdoc *list = call->change->list;
     struct span op = list->n ? jdoc_get_text(list->items, "op") : SPAN_NONE;
-    if (!span_is(op, "enable") && !span_is(op, "disable"))
+    if (!span_is(op, "disable"))
         return ERR_OK;
     if (list->n > 1 || !span_is(jdoc_get_text(list->items, "kind"), "flag") ||
         jdoc_get(list->items, "value"))
         return http_refuse(detail, ERR_BAD_REQUEST,
-                           "enable or disable must be the only change, with the kind flag and "
+                           "disable must be the only change, with the kind flag and "
                            "without a value");
     call->flag_switch = list->items;
     /* The placeholder lets the request be routed and authorized. It is never written. */
