@@ -162,6 +162,11 @@ class TwoRegions(unittest.TestCase):
         self.eu.door.stop()
         self.eu.door.start().wait_ready()
         eventually(lambda: [i.get("age_ms", 0) > 3000 for i in far()] == [True] * 7)
+        for query in "", "&region=us", "&region=*":
+            stale = request(self.eu.door.port, "GET",
+                            "/v1/services/big?max_staleness_ms=3000" + query)
+            self.assertEqual((stale.status, stale.json["code"]), (503, "region_stale"))
+        self.assertEqual(len(self.eu.get("services/big?max_staleness_ms=600000")), 7)
         self.us.door.start().wait_ready()
         for one in ids[:7]:
             self.us.do("POST", "deregister", dict(instance_id=one))

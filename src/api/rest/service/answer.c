@@ -571,6 +571,17 @@ static void write_regions(struct response_writer *t)
     t->from = first;
 }
 
+/* Returns the listed region whose last message is the oldest. */
+static const struct catalog_region *stalest_region(const struct response_writer *t)
+{
+    const struct catalog_regions *all = t->view->regions;
+    const struct catalog_region *stalest = &t->from;
+    for (size_t i = 0; all && span_is(t->ask->region, "*") && i < all->n; i++)
+        if (all->items[i].age_ms > stalest->age_ms)
+            stalest = &all->items[i];
+    return stalest;
+}
+
 void rest_respond_services(const struct rest_call *call, const struct service_view *view,
                            struct arena *arena, struct http_answer *out)
 {
@@ -579,6 +590,13 @@ void rest_respond_services(const struct rest_call *call, const struct service_vi
     struct buf b;
     if (!choose_region(&t)) {
         http_build_error(ERR_REGION_UNKNOWN, NULL, arena, out);
+        return;
+    }
+    const struct catalog_region *stalest = stalest_region(&t);
+    if (view->max_staleness_ms && stalest->age_ms > view->max_staleness_ms) {
+        const char *detail = arena_format(arena, "the instances of region %.*s are %lld ms old",
+                                          SPAN_ARG(stalest->name), (long long)stalest->age_ms);
+        http_build_error(ERR_REGION_STALE, detail, arena, out);
         return;
     }
     bool as_targets = request->verb == SERVICE_TARGETS;

@@ -83,6 +83,8 @@ struct service_view {
     /* the catalogs of other regions, or NULL if there are none */
     const struct catalog_regions *regions;
     size_t bytes_max; /* A response is refused as soon as it grows beyond this size. */
+    /* A lookup fails if it needs a region that has been silent for longer; 0 means no limit. */
+    int64_t max_staleness_ms;
 };
 
 /*
