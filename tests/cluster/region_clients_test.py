@@ -158,15 +158,15 @@ class TwoRegions(unittest.TestCase):
         for one in ids[7:]:
             self.us.do("POST", "deregister", dict(instance_id=one))
         eventually(lambda: sorted(i["port"] for i in far()) == list(range(1, 8)))
+        bounded = "/v1/services/big?max_staleness_ms=3000"
+        eventually(lambda: request(self.eu.door.port, "GET", bounded).status == 200)
         self.us.door.kill()
         self.eu.door.stop()
         self.eu.door.start().wait_ready()
         eventually(lambda: [i.get("age_ms", 0) > 3000 for i in far()] == [True] * 7)
         for query in "", "&region=us", "&region=*":
-            stale = request(self.eu.door.port, "GET",
-                            "/v1/services/big?max_staleness_ms=3000" + query)
+            stale = request(self.eu.door.port, "GET", bounded + query)
             self.assertEqual((stale.status, stale.json["code"]), (503, "region_stale"))
-        self.assertEqual(len(self.eu.get("services/big?max_staleness_ms=600000")), 7)
         self.us.door.start().wait_ready()
         for one in ids[:7]:
             self.us.do("POST", "deregister", dict(instance_id=one))

@@ -65,13 +65,19 @@ static void on_encoded(struct call *call, void *context, const struct encoded *r
         call_refuse_http(call, result->err, result->detail);
 }
 
+static bool is_too_stale(void *context, struct span region)
+{
+    const struct call *call = ((const struct call_request *)context)->call;
+    return registry_remote_staleness_ms(call->node, region) > call->staleness_ms;
+}
+
 static void respond_from_catalog(struct call_request *request)
 {
     struct call *call = request->call;
     struct service_view view = { .catalog = registry_catalog(call->node),
                                  .may_read = may_read,
                                  .context = request,
-                                 .max_staleness_ms = call->staleness_ms,
+                                 .is_too_stale = call->staleness_ms ? is_too_stale : NULL,
                                  .bytes_max = call_rest_body_bytes_max(call) };
     struct http_answer *a = ARENA_NEW(&call->arena, struct http_answer);
     if (!view.catalog || (awaits_other_regions(call->node, call->rest->service) &&

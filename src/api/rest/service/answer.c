@@ -571,15 +571,17 @@ static void write_regions(struct response_writer *t)
     t->from = first;
 }
 
-/* Returns the listed region whose last message is the oldest. */
-static const struct catalog_region *stalest_region(const struct response_writer *t)
+/* Returns the name of a region that the lookup needs and whose copy is too old, or no name. */
+static struct span find_stale_region(const struct response_writer *t)
 {
-    const struct catalog_regions *all = t->view->regions;
-    const struct catalog_region *stalest = &t->from;
-    for (size_t i = 0; all && span_is(t->ask->region, "*") && i < all->n; i++)
-        if (all->items[i].age_ms > stalest->age_ms)
-            stalest = &all->items[i];
-    return stalest;
+    const struct service_view *v = t->view;
+    for (size_t i = 0; v->is_too_stale && v->regions && i < v->regions->n; i++) {
+        struct span name = v->regions->items[i].name;
+        if ((span_is(t->ask->region, "*") || span_equal(name, t->from.name)) &&
+            v->is_too_stale(v->context, name))
+            return name;
+    }
+    return SPAN_NONE;
 }
 
 void rest_respond_services(const struct rest_call *call, const struct service_view *view,
@@ -592,10 +594,11 @@ void rest_respond_services(const struct rest_call *call, const struct service_vi
         http_build_error(ERR_REGION_UNKNOWN, NULL, arena, out);
         return;
     }
-    const struct catalog_region *stalest = stalest_region(&t);
-    if (view->max_staleness_ms && stalest->age_ms > view->max_staleness_ms) {
-        const char *detail = arena_format(arena, "the instances of region %.*s are %lld ms old",
-                                          SPAN_ARG(stalest->name), (long long)stalest->age_ms);
+    struct span stale = find_stale_region(&t);
+    if (stale.len) {
+        const char *detail =
+            arena_format(arena, "the instances of region %.*s may be older than max_staleness_ms",
+                         SPAN_ARG(stale));
         http_build_error(ERR_REGION_STALE, detail, arena, out);
         return;
     }

@@ -83,8 +83,8 @@ struct service_view {
     /* the catalogs of other regions, or NULL if there are none */
     const struct catalog_regions *regions;
     size_t bytes_max; /* A response is refused as soon as it grows beyond this size. */
-    /* A lookup fails if it needs a region that has been silent for longer; 0 means no limit. */
-    int64_t max_staleness_ms;
+    /* True if the copy of another region's catalog is older than the caller allows. May be NULL. */
+    bool (*is_too_stale)(void *context, struct span region);
 };
 
 /*
