@@ -29,7 +29,7 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
     const char *detail = json_string_value(json_object_get(json, "detail"));
     const char *code = json_string_value(json_object_get(json, "code"));
     int status = EXIT_DONE;
-    if (detail && expected_text && strstr(detail, expected_text)) {
+    if (http_status < 500 && detail && expected_text && strstr(detail, expected_text)) {
         expected_error_occurred = true;
         json_decref(json);
         return EXIT_REFUSED;

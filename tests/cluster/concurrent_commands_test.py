@@ -96,6 +96,10 @@ def test_update_refuses_to_remove_part_of_a_wider_permission(cluster):
         assert "wider permission" in remove(400, part)["detail"]
     remove(200, {"right": "write", "prefix": "a/b/"}, {"right": "read", "key": "a0"})
     assert remove(200, narrow, wide)["permissions"] == []
+    http(cluster.leader(), "PUT", "roles/w",
+         {"permissions": [dict(wide, right="readwrite"), dict(narrow, right="write")]})
+    remove(400, narrow)
+    remove(400, narrow, dict(wide, right="write"))
 
 
 def test_update_does_not_recreate_a_deleted_role(cluster):

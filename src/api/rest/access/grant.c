@@ -327,15 +327,24 @@ static bool includes(const struct auth_permission *wide, const struct auth_permi
            (ends_within || span_equal(wide->range_end, SPAN("\0")));
 }
 
+/* True if the list has an entry for exactly this range that shares a right with `of`. */
+static bool lists_right(const struct auth_permission *items, size_t n,
+                        const struct auth_permission *range, const struct auth_permission *of)
+{
+    const struct auth_permission *p = find_range(items, n, range);
+    return p &&
+           (p->right == of->right || p->right == AUTH_READ_WRITE || of->right == AUTH_READ_WRITE);
+}
+
 /* True if the role has a range of remove_permissions only through a wider one that it keeps. */
 static bool removal_is_ineffective(const struct auth_permissions *held, const struct auth_goal *g)
 {
-    for (size_t i = 0; i < g->n_taken; i++) {
-        if (find_range(held->items, held->n, &g->taken[i]))
+    for (const struct auth_permission *p = g->taken; p < g->taken + g->n_taken; p++) {
+        if (lists_right(held->items, held->n, p, p))
             continue;
         for (size_t k = 0; k < held->n; k++)
-            if (includes(&held->items[k], &g->taken[i]) &&
-                !find_range(g->taken, g->n_taken, &held->items[k]))
+            if (includes(&held->items[k], p) &&
+                !lists_right(g->taken, g->n_taken, &held->items[k], p))
                 return true;
     }
     return false;
