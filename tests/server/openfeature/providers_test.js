@@ -158,7 +158,7 @@ function chance(seed) {
   const below = (n) => { state = (state * 48271) % 2147483647; return state % n; };
   const one = (list) => list[below(list.length)];
   const text = () => one(['gold', 'free', 'ann@example.com', '']);
-  const version = () => one(['1.2.3', '1.10.0', 'v2.0.0-rc.1', '2', '1.02.0']);
+  const version = (...invalid) => one(['1.2.3', '1.10.0', 'v2.0.0-rc.1', '2', ...invalid]);
   const conditions = [
     () => ({ [one(['==', '!=', '===', '!=='])]: [{ var: 'plan' }, text()] }),
     () => ({ [one(['<', '<=', '>', '>='])]: [{ var: 'age' }, below(60)] }),
@@ -178,7 +178,7 @@ function chance(seed) {
     rule: () => ({ if: [condition(), result(), condition(), result(), result()] }),
     context: () => ({
       targetingKey: `user-${below(1000)}`, email: one(['ann@example.com', 'bob@example.org']),
-      age: below(70), tags: one([['gold'], [], ['free', 'gold']]), version: version(),
+      age: below(70), tags: one([['gold'], [], ['free', 'gold']]), version: version('1.02.0'),
       ...(below(3) ? { plan: text() } : {}),
     }),
   };
