@@ -190,21 +190,27 @@ TEST(provisional_compaction_keeps_the_result)
     }
 }
 
+static enum err copy_journal(struct member *from, struct member *to, int64_t age_ms, bool restarted)
+{
+    struct buf copy;
+    buf_open(&copy, &from->heap);
+    provisional_writes_encode_pending(journal(from), 0, SIZE_MAX, &copy);
+    enum err e = provisional_writes_load_entries(journal(to), buf_all(&copy), age_ms, restarted);
+    buf_close(&copy);
+    return e;
+}
+
 /* The copy's times are inexact, and its member may request the ages before the first merge. */
 TEST(provisional_copy_is_not_merged_again)
 {
     for (uint64_t seed = 0; seed < SEEDS; seed++) {
         struct member a, b;
-        struct buf copy;
         open_member(&a);
         open_member(&b);
-        buf_open(&copy, &a.heap);
         write_randomly(&a, seed, 2 + seed % 7, false);
         int expected = summarize(&a);
         b.now_ms = a.now_ms += 1000;
-        provisional_writes_encode_pending(journal(&a), 0, SIZE_MAX, &copy);
-        EXPECT(provisional_writes_load_entries(journal(&b), buf_all(&copy),
-                                               (int64_t)(seed % 41) - 20, false) == ERR_OK);
+        EXPECT(copy_journal(&a, &b, (int64_t)(seed % 41) - 20, false) == ERR_OK);
         if (seed % 3)
             begin_round(&b, &a);
         merge(&a, &b);
@@ -212,7 +218,6 @@ TEST(provisional_copy_is_not_merged_again)
         finish_round(&b, &a);
         merge(&b, &a);
         EXPECT(summarize(&a) == expected && summarize(&b) == expected);
-        buf_close(&copy);
         close_member(&a);
         close_member(&b);
     }
@@ -222,24 +227,20 @@ TEST(provisional_copy_is_not_merged_again)
 TEST(provisional_dropped_update_is_not_merged_from_a_copy)
 {
     struct member a, b;
-    struct buf copy;
     struct catalog_check c = check_of(true, CATALOG_CRITICAL);
     const enum catalog_op ops[] = { CATALOG_CHECK_ADD, CATALOG_CHECK_UPDATE, CATALOG_CHECK_REMOVE,
                                     CATALOG_CHECK_ADD };
     open_member(&a);
     open_member(&b);
-    buf_open(&copy, &a.heap);
     for (size_t i = 0; i < 4; i++)
         submit(&a, (struct catalog_write){ .op = ops[i], .check = &c, .check_id = c.id }, false);
     int expected = summarize(&a);
     b.now_ms = a.now_ms;
-    provisional_writes_encode_pending(journal(&a), 0, SIZE_MAX, &copy);
-    EXPECT(provisional_writes_load_entries(journal(&b), buf_all(&copy), 0, true) == ERR_OK);
+    EXPECT(copy_journal(&a, &b, 0, true) == ERR_OK);
     b.now_ms = a.now_ms += 1000;
     merge(&b, &a);
     merge(&a, &b);
     EXPECT(summarize(&a) == expected);
-    buf_close(&copy);
     close_member(&a);
     close_member(&b);
 }
@@ -247,22 +248,18 @@ TEST(provisional_dropped_update_is_not_merged_from_a_copy)
 TEST(provisional_old_update_survives_a_restarted_members_merge)
 {
     struct member a, b;
-    struct buf copy;
     struct catalog_write update = { .op = CATALOG_CHECK_UPDATE,
                                     .check_id = SPAN("a"),
                                     .status = CATALOG_CRITICAL };
     open_member(&a);
     open_member(&b);
-    buf_open(&copy, &a.heap);
     submit(&a, update, false);
     int expected = summarize(&a);
     b.now_ms = a.now_ms += 2 * CATALOG_TOMBSTONE_MS;
-    provisional_writes_encode_pending(journal(&a), 0, SIZE_MAX, &copy);
-    EXPECT(provisional_writes_load_entries(journal(&b), buf_all(&copy), 0, true) == ERR_OK);
+    EXPECT(copy_journal(&a, &b, 0, true) == ERR_OK);
     merge(&b, &a);
     merge(&a, &b);
     EXPECT(summarize(&a) == expected);
-    buf_close(&copy);
     close_member(&a);
     close_member(&b);
 }

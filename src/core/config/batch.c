@@ -543,8 +543,7 @@ bool batch_key_has_value_of_revision(const struct kv *kv, struct span key, int64
     if (now && now->mod_revision <= revision)
         return true;
     return kv_get_from_retained_history(kv, key, revision, &then) == ERR_OK &&
-           (then && now ? then->type == now->type && span_equal(kv_value(then), kv_value(now))
-                        : then == now);
+           config_versions_have_same_value(then, now);
 }
 
 bool batch_key_was_changed_by_others(struct pending_writes *index, struct span key)

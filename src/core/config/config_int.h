@@ -361,7 +361,12 @@ struct span flag_build_store_key(enum keys_prefix_id keys, struct span environme
 void import_keep_stored_format_if_value_is_equal(const struct import *import, const struct kv *kv,
                                                  struct change *change, struct arena *arena);
 
-/* ---- batch.c ---- */
+/* ---- gather.c ---- */
+
+/* True if both versions have the same type and value, or if both are NULL. */
+bool config_versions_have_same_value(const struct kv_version *a, const struct kv_version *b);
+
+/* ---- batch.c: finding the step that writes a key ---- */
 
 /* Opens an index of the changes in a batch's pending steps. It is valid until the store changes. */
 struct pending_writes *batch_index_pending_writes(const struct batch *b, const struct kv *kv,

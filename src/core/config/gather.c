@@ -66,7 +66,7 @@ static void add_change(struct batch_planner *g, struct span key, const struct kv
     g->bytes += x->key.len + x->value.len;
 }
 
-static bool equal(const struct kv_version *a, const struct kv_version *b)
+bool config_versions_have_same_value(const struct kv_version *a, const struct kv_version *b)
 {
     return a == b || (a && b && a->type == b->type && span_equal(kv_value(a), kv_value(b)));
 }
@@ -153,7 +153,7 @@ static void diff_pages(struct batch_planner *g, const struct kv_page *then,
         struct span key = kv_key(order <= 0 ? x : y);
         if (span_compare(key, until) >= 0)
             break;
-        if (!equal(order <= 0 ? x : NULL, order >= 0 ? y : NULL) ||
+        if (!config_versions_have_same_value(order <= 0 ? x : NULL, order >= 0 ? y : NULL) ||
             change_would_end_active_rollout(g->c, key, kv_value(x), &g->scratch))
             add_change(g, key, order <= 0 ? x : NULL, order >= 0);
         i += order <= 0;
@@ -225,7 +225,7 @@ static void undo_key(void *context, struct span key, bool deleted)
     enum err e = kv_get_from_retained_history(g->kv, key, g->undone_revision - 1, &was);
     if (e != ERR_OK)
         g->err = e;
-    bool same = e == ERR_OK && equal(was, now);
+    bool same = e == ERR_OK && config_versions_have_same_value(was, now);
     if (e != ERR_OK ||
         (same && !(was && change_would_end_active_rollout(g->c, key, kv_value(was), &g->scratch))))
         return;

@@ -395,7 +395,7 @@ enum err kv_compact_with_retention(struct kv *kv, int64_t revision,
 /* From here on keys keep their history, and numbers go on over deletions
  * (kv_version_counted_across_deletes). To be called at the same place among all calls that change
  * something, on every node. Costs a look at each key that keeps its history. Checkpoints have
- * another format from then on, which tells it. */
+ * another format from then on, which records this setting. */
 void kv_enable_history_retention(struct kv *kv);
 bool kv_is_retention_enabled(const struct kv *kv);
 /* From here on it is kept when the first version of such a key goes

@@ -54,10 +54,10 @@ static const char *why_not_ready(const struct node *n)
 void status_track_leader_loss(struct node *n)
 {
     int64_t *lost_ms = &n->state.serve->lost_leader_ms;
-    int64_t unit_ms = n->params.election_timeout_ms > 1000 ? n->params.election_timeout_ms : 1000;
     if (!replica_leader_id(n))
         *lost_ms = *lost_ms ? *lost_ms : loop_now_ms(n->loop);
-    else if (*lost_ms && (replica_is_leader(n) || replica_staleness_ms(n) < 2 * unit_ms))
+    else if (*lost_ms &&
+             (replica_is_leader(n) || replica_staleness_ms(n) < replica_lag_limit_ms(n)))
         *lost_ms = 0;
 }
 

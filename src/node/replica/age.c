@@ -71,6 +71,11 @@ static int64_t stall_unit_ms(const struct node *n)
     return n->params.election_timeout_ms > 1000 ? n->params.election_timeout_ms : 1000;
 }
 
+int64_t replica_lag_limit_ms(const struct node *n)
+{
+    return BEHIND * stall_unit_ms(n);
+}
+
 /* True if this member's state lags the cluster's by more than the limit BEHIND. A leader can lag
  * too: if its disk is slow, its followers can commit entries that it has not stored and cannot
  * apply yet. */
@@ -78,7 +83,7 @@ static bool is_behind(const struct node *n)
 {
     const struct replica *r = n->state.replica;
     const struct staleness_tracker *t = replica_is_leader(n) ? &r->age.reported : &r->age.confirmed;
-    int64_t before_ms = loop_lasting_ms() - BEHIND * stall_unit_ms(n);
+    int64_t before_ms = loop_lasting_ms() - replica_lag_limit_ms(n);
     if (replica_is_leader(n))
         return t->due.at_ms && t->due.at_ms < before_ms && t->due.index > r->update.commit_index;
     return !t->at_ms || t->at_ms < before_ms;

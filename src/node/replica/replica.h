@@ -70,6 +70,8 @@ bool upkeep_will_free_versions(const struct node *n);
 /* Returns the maximum staleness of this member's state. Every entry that was committed more than
  * that many milliseconds ago has been applied. */
 int64_t replica_staleness_ms(struct node *n);
+/* Returns the staleness above which a member counts as lagging behind the cluster. */
+int64_t replica_lag_limit_ms(const struct node *n);
 /* True if this member is applying entries soon after they are committed. False while it replays its
  * log or lags behind. */
 bool replica_is_caught_up(struct node *n);
