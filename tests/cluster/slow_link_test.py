@@ -11,6 +11,7 @@ from lib.cluster import Cluster, Member
 from lib.discovery import Request
 from lib.etcd_api import pb
 from lib.node import free_port, wait_until
+from lib.web import Answer, curl
 
 
 @pytest.fixture(name="cluster")
@@ -60,6 +61,27 @@ def test_a_read_with_a_staleness_limit_waits_for_a_delayed_write(cluster: Cluste
     assert (status, json.loads(body)["value"]) == (200, 2)
     write(cluster, 3)
     assert get(follower.consul_port, "/v1/kv/a?raw&max_stale=500ms")[2] == b"3"
+
+
+@pytest.mark.check
+@pytest.mark.parametrize("kind", ["password", "key"])
+def test_a_credential_works_before_the_follower_has_enabled_auth(cluster: Cluster,
+                                                                 kind: str) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    cluster.etcdctl("user", "add", "root:secret")
+    cluster.etcdctl("user", "grant-role", "root", "root")
+    account = "/v1/service-accounts/a"
+    assert Request(leader.port, "PUT", account, {"roles": ["root"]}).result()[0] < 300
+    key = curl(f"{leader.url}{account}?action=key", "--json", "{}").json["key"]
+    login = ("-u", "root:secret") if kind == "password" else ("--oauth2-bearer", key)
+
+    def put() -> Answer:
+        return curl(follower.url + "/v3/kv/put", *login, body=b'{"key": "YQ=="}')
+
+    assert put().status == 200  # Without authentication, the credential is ignored.
+    cluster.proxy.tell("delay", leader.number, follower.number, 100)
+    assert Request(leader.port, "POST", "/v3/auth/enable", {}).result()[0] == 200
+    assert put().status == 200
 
 
 @pytest.mark.check

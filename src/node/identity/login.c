@@ -395,9 +395,10 @@ void login_on_mesh_ca_changed(struct node *n)
     token_cache_clear(&n->state.identity->logins.certificates);
 }
 
-/* Auth is disabled on this member, but a login token can show that it has been enabled since.
- * Returns true if the call now waits for this member to catch up. */
-static bool await_newer_token(struct call *call, struct span token)
+/* Auth is disabled on this member, but may have been enabled through another one. A login token
+ * shows whether it is newer than this member's state; other credentials do not. Returns true if the
+ * call now waits for this member to catch up. */
+static bool await_auth_enable(struct call *call, struct span token)
 {
     struct node *n = call->node;
     struct span letters;
@@ -411,6 +412,10 @@ static bool await_newer_token(struct call *call, struct span token)
         call->caller.index = index;
         wait_at_most(call, REQUEST_TIMEOUT_MS);
     }
+    if (!call->caller.waits && may_lag(n) &&
+        (call->caller.basic || account_token_has_key_prefix(token) ||
+         oidc_token_looks_like_jwt(n, token)))
+        catch_up(call, LOGIN_CATCH_UP_MS);
     if (call->caller.waits)
         call->caller.said = arena_copy(&call->arena, token);
     return call->caller.waits;
@@ -442,7 +447,7 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
             c->err = ERR_AUTH_TOKEN;
         return;
     }
-    if (look && !c->basic && await_newer_token(call, said))
+    if (look && await_auth_enable(call, said))
         return;
     if (enabled || !unary || c->basic)
         save_credential(call, said, unary);
@@ -721,7 +726,8 @@ void login_retry_authentication(struct call *call)
     c->index = 0;
     c->until_ms = 0;
     oidc_stop_waiting_for_keys(call);
-    c->err = c->said.len ? unavailable_if_behind(call, authenticate(call, c->said, true)) : ERR_OK;
+    bool needed = c->said.len && (c->exchanged || auth_enabled(call->node->machine.auth));
+    c->err = needed ? unavailable_if_behind(call, authenticate(call, c->said, true)) : ERR_OK;
     if (!c->waits)
         call->caller.ops->known(call);
 }
