@@ -344,7 +344,7 @@ static void report(double took_s, double cpu_s, uint64_t count)
     const struct latency *a = &l.latency;
     printf("workload=%s connections=%u streams=%u requests=%llu errors=%lld seconds=%.2f "
            "per_s=%.0f p50_us=%lld p90_us=%lld p99_us=%lld p999_us=%lld max_us=%lld "
-           "server_cpu_us=%.2f rss_kib=%ld\n",
+           "server_cpu_us=%.3f rss_kib=%ld\n",
            l.workload, l.connections, l.streams, (unsigned long long)count, (long long)l.errors,
            took_s, (double)count / took_s, (long long)latency_at(a, 0.5),
            (long long)latency_at(a, 0.9), (long long)latency_at(a, 0.99),
