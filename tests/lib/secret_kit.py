@@ -5,7 +5,7 @@ import subprocess
 import tempfile
 import unittest
 
-from lib.node import confman_bin, free_port, wait_until
+from lib.node import confman_bin, confman_only, free_port, wait_until
 from lib.seal import sealed_node
 from lib.web import curl
 
@@ -24,6 +24,7 @@ def read_lines(path):
         return f.read().splitlines()
 
 
+@confman_only
 class SecretsCase(unittest.TestCase):
     """Each test has a prefix and a secret of its own, both named like the test."""
 

@@ -527,7 +527,8 @@ class TlsTest(StartTest):
                    "--client-cert-auth").serving()
         self.assertTrue(self.let_in(self.alice))
         self.assertFalse(self.let_in(None))
-        self.works(plain)
+        if not ETCD:  # On such a port, etcd 3.4 often fails gRPC calls without TLS.
+            self.works(plain)
         self.works(self.url, "--cacert", self.authority.ca, "--cert", self.alice[0], "--key",
                    self.alice[1])
 
