@@ -182,6 +182,13 @@ class Side:
                                for name in ("CreateIndex", "ModifyIndex")})
                 for key, entry in self.entries.items()]
 
+    def has_rewritten_released_keys(self):
+        """A key loses its Session at once, and gets its new ModifyIndex shortly afterwards."""
+        status, found, _ = self.send(0, "GET", "kv/?recurse")
+        pairs = [(self.entries.get(e["Key"], {}), e) for e in (found if status == 200 else [])]
+        return all(old["ModifyIndex"] != new["ModifyIndex"] for old, new in pairs
+                   if old.get("Session") and not new.get("Session"))
+
     def watch(self, token, path, result):
         index = self.indexes.get((token, path))
         if not index:  # The read was refused.
@@ -423,6 +430,7 @@ class Client:
             except AssertionError:
                 self.compare(request, theirs, self.confman.ask(*request))
             self.counts["requests"] += 1
+        wait_until(self.confman.has_rewritten_released_keys, 10, "released keys are rewritten")
 
     def token_for(self, path, body=None):
         token = self.requests.token()
