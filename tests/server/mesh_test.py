@@ -19,6 +19,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from lib.etcd_api import pb
 from lib.mesh_kit import (CLUSTERS, ENDPOINTS, LISTENERS, PATIENCE, ROUTES, Api, Stream, field,
                           seal_options, values)
 from lib.node import ROOT, Node, ServerTest, confman_only, free_port, wait_until
@@ -403,10 +404,13 @@ class Authority(unittest.TestCase):
             del self.node.ready
             self.node.start()
 
-    def stream(self, identity=(), **more):
+    def channel(self, identity):
         files = [pathlib.Path(self.node.cert), *reversed(identity)]
         login = grpc.ssl_channel_credentials(*[f.read_bytes() for f in files])
-        stream = Stream(grpc.secure_channel(self.node.endpoint, login), **more)
+        return grpc.secure_channel(self.node.endpoint, login)
+
+    def stream(self, identity=(), **more):
+        stream = Stream(self.channel(identity), **more)
         self.addCleanup(stream.close)
         return stream
 
@@ -434,8 +438,31 @@ class Authority(unittest.TestCase):
         self.assertIn("revoked", self.verify(api.identity[0], self.trust()))
         self.assertRaises(OSError, api.overview)
         self.assertIn("was revoked", self.certify("stolen").stderr)
-        with self.assertRaisesRegex(grpc.RpcError, "UNAVAILABLE"):
+        with self.assertRaisesRegex(grpc.RpcError, "UNAVAILABLE|UNAUTHENTICATED"):
             s.take(CLUSTERS)
+
+    def test_a_revoked_certificate_gets_no_later_change_or_lock(self):
+        identity = self.join("waiter").identity
+        self.root.post("/v3/auth/user/grant", user="mesh:default/waiter", role="root")
+        for lease in 71, 72:
+            self.root.post("/v3/lease/grant", ID=lease, TTL=600)
+        held = self.root.post("/v3/lock/lock", name="bA==", lease=71)["key"]
+        channel = self.enterContext(self.channel(identity))
+        create = pb.WatchRequest(create_request=dict(key=b"l/", range_end=b"l0"))
+        watch = channel.stream_stream("/etcdserverpb.Watch/Watch",
+                                      response_deserializer=pb.WatchResponse.FromString)(
+            iter([create.SerializeToString()]), timeout=PATIENCE)
+        self.assertTrue(next(watch).created)
+        lock = channel.unary_unary("/v3lockpb.Lock/Lock").future(
+            pb.LockRequest(name=b"l", lease=72).SerializeToString(), timeout=PATIENCE)
+        self.assertTrue(next(watch).events)  # The waiter is in the queue.
+        serial = x509.load_pem_x509_certificate(identity[0].read_bytes()).serial_number
+        Api(self.node, identity=identity).post("/v1/mesh/revoke", serial=f"{serial:032x}")
+        self.root.post("/v3/lock/unlock", key=held)
+        with self.assertRaisesRegex(grpc.RpcError, "UNAVAILABLE"):
+            for response in watch:
+                self.assertFalse(response.events)
+        self.assertIn(lock.code().name, ("UNAVAILABLE", "UNAUTHENTICATED"))
 
     def test_rotation_to_a_root_key_outside(self):
         chain, left = self.join("turning").identity[0], self.join("left")

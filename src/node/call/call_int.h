@@ -151,6 +151,8 @@ struct conn {
     unsigned serves;             /* SERVES_ bits of the listener */
     const struct subsystem *own; /* the subsystem that owns the listener, or NULL */
     int64_t mesh_until_ms;       /* Unix time at which the mesh certificate is verified again */
+    /* Closes the connection after its mesh certificate was revoked. */
+    struct loop_timer mesh_close;
     /* NULL unless the call was forwarded by another region, in which case there is no socket. */
     struct forwarded_call *relay;
     struct buf relayed; /* the response message of a relayed gRPC call */

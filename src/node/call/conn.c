@@ -15,6 +15,7 @@ static struct conn *conn_open(const struct listener *l, int fd)
     c->from.fd = fd;
     buf_open(&c->from.author, &n->alloc);
     buf_open(&c->from.certificate, &n->alloc);
+    buf_open(&c->from.mesh_serial, &n->alloc);
     c->next = s->conns;
     if (c->next)
         c->next->prev = c;
@@ -56,6 +57,8 @@ static void on_gone(struct net_conn *net)
         call_on_disconnect(c->call);
     conn_drop_postponed_calls(c);
     net_release_closed_conn(net);
+    loop_timer_clear(n->loop, &c->mesh_close);
+    buf_close(&c->from.mesh_serial);
     buf_close(&c->from.certificate);
     buf_close(&c->from.author);
     login_clear_conn_cache(&c->from);

@@ -3,6 +3,24 @@
 #include "core/mesh/mesh.h"
 #include "node/call/call_int.h"
 
+static void on_close_timer(void *context)
+{
+    net_close_after_flush(context);
+}
+
+/* Withholds all later changes from the connection's calls, and closes it. Closing waits for a
+ * timer, because the request that revoked the certificate may use this connection. */
+static void close_if_revoked(struct conn *c)
+{
+    struct node *n = c->node;
+    if (!c->from.mesh || c->from.mesh_revoked ||
+        !n->subsystems.hooks->mesh_serial_is_revoked(n, buf_all(&c->from.mesh_serial)))
+        return;
+    c->from.mesh_revoked = true;
+    c->mesh_close = (struct loop_timer){ .callback = on_close_timer, .context = &c->net };
+    loop_timer_set(n->loop, &c->mesh_close, loop_now_ms(n->loop) + 1);
+}
+
 void listen_set_mesh_ca_roots(struct node *n, struct span roots)
 {
     if (n->state.serve->tls)
@@ -11,6 +29,7 @@ void listen_set_mesh_ca_roots(struct node *n, struct span roots)
      * connections are spaced 10 ms apart, because verifying a signature is slow. */
     int64_t at_ms = loop_wall_ms(n->loop);
     for (struct conn *c = n->state.serve->conns; c; c = c->next) {
+        close_if_revoked(c);
         /* Mark the connection, so that its mesh certificate is verified at once if a request
          * arrives before the scheduled time. */
         c->from.mesh_changed = c->from.mesh;
@@ -25,8 +44,9 @@ void listen_set_mesh_ca_roots(struct node *n, struct span roots)
 static bool verify_mesh_certificate(struct conn *c)
 {
     buf_reset(&c->from.author);
+    buf_reset(&c->from.mesh_serial);
     c->mesh_until_ms = c->node->subsystems.hooks->mesh_authenticate_certificate(
-        c->node, buf_all(&c->from.certificate), &c->from.author);
+        c->node, buf_all(&c->from.certificate), &c->from);
     return c->mesh_until_ms > 0;
 }
 

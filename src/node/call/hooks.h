@@ -14,6 +14,7 @@ struct http_answer;
 struct http_request;
 struct mesh_name;
 struct node;
+struct origin;
 struct reply;
 struct request;
 struct secret_ask;
@@ -88,7 +89,8 @@ struct hooks {
 
     void (*xds)(struct call *call, struct span message);
     int64_t (*mesh_authenticate_certificate)(struct node *n, struct span certificate,
-                                             struct buf *user);
+                                             struct origin *peer);
+    bool (*mesh_serial_is_revoked)(struct node *n, struct span serial);
     int64_t (*certificate_end_ms)(struct node *n, struct span der);
     void (*mesh_append_service_settings)(struct node *n, const struct mesh_name *of, bool rules,
                                          struct buf *out);

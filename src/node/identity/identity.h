@@ -73,6 +73,8 @@ struct origin {
     /* The peer is a service, authenticated by a mesh certificate; `author` holds its name. */
     bool mesh;
     bool mesh_changed; /* the mesh CA has changed since the certificate was verified */
+    bool mesh_revoked; /* the certificate was revoked, and the connection is about to close */
+    struct buf mesh_serial;
     struct buf author; /* common name of the client certificate */
     /* The client certificate: PEM if it is a mesh certificate, otherwise DER. */
     struct buf certificate;

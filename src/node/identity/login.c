@@ -833,12 +833,18 @@ static bool password_login_is_revoked(const struct call *call, struct span user)
            (call->caller.revision && call->caller.revision < l->disabled_revision);
 }
 
+static bool mesh_cert_is_revoked(const struct call *call)
+{
+    return call->from && call->from->mesh_revoked;
+}
+
 bool login_credential_is_revoked(struct call *call, struct span user)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
     struct span part;
     uint64_t index;
+    c->lost |= mesh_cert_is_revoked(call);
     if (c->lost || !(c->said.len || c->ticket) || !auth_enabled(n->machine.auth))
         return c->lost;
     if (c->ticket)
@@ -919,7 +925,7 @@ static void recheck_streams(struct node *n)
 
 bool login_stream_must_pause(struct call *call, struct span user)
 {
-    return call->node->state.identity->logins.look &&
+    return (call->node->state.identity->logins.look || mesh_cert_is_revoked(call)) &&
            (login_credential_is_revoked(call, user) || login_user_is_blocked(call->node, user));
 }
 

@@ -4,6 +4,13 @@
 #include "node/mesh/mesh_int.h"
 #include "node/replication/replication.h"
 
+bool mesh_serial_is_revoked(struct node *n, struct span serial)
+{
+    const struct mesh *m = n->state.mesh;
+    return ca_is_serial_revoked_in_any_region(&m->authority, &m->regions, serial) ||
+           mesh_denylist_has_cert(n, serial);
+}
+
 /* Returns NULL if the certificate is valid, or else the reason. */
 static const char *validate_certificate(struct node *n, struct span chain, bool renewal,
                                         struct x509_cert_info *facts, struct mesh_name *name)
@@ -15,22 +22,23 @@ static const char *validate_certificate(struct node *n, struct span chain, bool 
         !mesh_parse_spiffe_id(facts->uri, &domain, name) ||
         !span_equal(domain, m->authority.domain))
         return "the old certificate is not from this mesh's authority: join again";
-    if (ca_is_serial_revoked_in_any_region(&m->authority, &m->regions, facts->serial) ||
-        mesh_denylist_has_cert(n, facts->serial))
+    if (mesh_serial_is_revoked(n, facts->serial))
         return "the old certificate was revoked: join again";
     if (mesh_now_s(n) >= facts->until_s + (renewal ? AUTHORITY_GRACE_S : 0))
         return "the old certificate expired more than 7 days ago: join again";
     return !renewal && mesh_now_s(n) < facts->from_s ? "the certificate is not valid yet" : NULL;
 }
 
-int64_t mesh_authenticate_certificate(struct node *n, struct span certificate, struct buf *user)
+int64_t mesh_authenticate_certificate(struct node *n, struct span certificate, struct origin *peer)
 {
     struct x509_cert_info facts;
     struct mesh_name name;
     if (validate_certificate(n, certificate, false, &facts, &name))
         return 0;
-    if (user)
-        buf_span(user, mesh_format_name(MESH_USER, name, &n->turn));
+    if (peer) {
+        buf_span(&peer->author, mesh_format_name(MESH_USER, name, &n->turn));
+        buf_span(&peer->mesh_serial, facts.serial);
+    }
     return facts.until_s * 1000;
 }
 

@@ -8,6 +8,7 @@
 struct call;
 struct mesh_name;
 struct node;
+struct origin;
 struct secrets_verify_counts;
 struct subsystem;
 
@@ -22,8 +23,9 @@ bool mesh_can_decrypt_ca_private_keys(struct node *n, struct span stored_ca);
 
 void mesh_handle_xds_request(struct call *call, struct span message);
 /* Validates a mesh certificate (PEM) as a credential. Returns its expiry in Unix milliseconds, or 0
- * if it is invalid. Appends the user name to user unless that is NULL. */
-int64_t mesh_authenticate_certificate(struct node *n, struct span certificate, struct buf *user);
+ * if it is invalid. Adds the user name and the serial number to `peer`, unless that is NULL. */
+int64_t mesh_authenticate_certificate(struct node *n, struct span certificate, struct origin *peer);
+bool mesh_serial_is_revoked(struct node *n, struct span serial);
 /* True if the service has an instance in any region. If `tag` is not empty, the instance must have
  * that tag. Also returns true while the regions' catalogs are still loading. */
 bool mesh_is_service_registered(struct node *n, const struct mesh_name *name, struct span tag);

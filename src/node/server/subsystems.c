@@ -145,6 +145,7 @@ static const struct hooks hooks = {
     .lock_read = locks_handle_leader_query,
     .xds = mesh_handle_xds_request,
     .mesh_authenticate_certificate = mesh_authenticate_certificate,
+    .mesh_serial_is_revoked = mesh_serial_is_revoked,
     .certificate_end_ms = conn_get_client_cert_expiry_ms,
     .mesh_append_service_settings = mesh_append_service_settings_json,
     .registered = mesh_is_service_registered,
