@@ -103,6 +103,42 @@ class BatchValidation(unittest.TestCase):
         self.resume()
         self.assertEqual(self.resolved("app/a"), dict(z=dict(p=6)))
 
+    def test_a_write_breaks_a_value_that_is_invalid_between_steps(self):
+        for compacts in False, True:
+            self.setUp()
+            self.put("app/z", 50)
+            self.put("other", dict(p="${app/z}"))
+            self.call("PUT", "/v1/schemas/app/b", dict(items=AT_MOST_10))
+            valid = {"a%d" % i: "${other}" for i in range(300)}
+            self.interrupt(b=["${other}"], z=5, **valid)
+            self.put("other", dict(p=60))
+            if compacts:
+                revision = self.call("PUT", "/v1/config/x", dict(value=1))["revision"]
+                self.call("POST", "/v3/kv/compaction", dict(revision=revision))
+            for _ in range(2):
+                self.resume("app/b in default violates its schema")
+            self.put("other", dict(p=6))
+            self.resume()
+
+    def test_a_write_breaks_the_result_in_an_inheriting_environment(self):
+        for name, parent in ("a", "default"), ("b", "a"):
+            self.call("PUT", "/v1/environments/" + name, dict(parent=parent))
+        self.put("app/z", 50)
+        self.put("other", dict(p="${app/z}"))
+        self.call("PUT", "/v1/schemas/app/b", dict(items=AT_MOST_10))
+        self.interrupt(b=["${other}"], z=5)
+        self.put("other?environment=b", dict(p=60))
+        self.resume("app/b in b violates its schema")
+
+    def test_force_does_not_excuse_a_config_of_the_batch(self):
+        self.put("app/z", 1)
+        self.put("other", 1)
+        self.interrupt("&force=true", a="${other}")
+        self.put("other", "${app/z}")
+        self.resume("app/a in default has a reference that does not resolve")
+        self.call("POST", "/v1/rollback", dict(batch=1))
+        self.assertEqual(str(self.resolved("other")), "1")
+
     def test_a_value_that_was_invalid_before_does_not_stop_the_batch(self):
         self.call("POST", IMPORT, dict(a=50, z=5))
         self.put("other", ["${app/a}", "${app/z}"])

@@ -546,18 +546,29 @@ bool batch_key_has_value_of_revision(const struct kv *kv, struct span key, int64
            config_versions_have_same_value(then, now);
 }
 
+int64_t batch_base_revision(const struct batch *b)
+{
+    int64_t created = kv_create_revision(b->head);
+    /* If the home region has moved, the stored revision is another region's. */
+    return !b->validated_revision || b->validated_revision > created ? created
+                                                                     : b->validated_revision;
+}
+
+int64_t batch_revision_of_write(struct pending_writes *index, struct span key)
+{
+    struct change x;
+    const struct step_node *step = find_step(index, &index->completed, key, &x);
+    return step ? step->revision : 0;
+}
+
 bool batch_key_was_changed_by_others(struct pending_writes *index, struct span key)
 {
-    int64_t created = kv_create_revision(index->batch->head);
-    int64_t since = index->batch->validated_revision;
     struct change x;
-    /* If the home region has moved, the stored revision is another region's. */
-    if (!since || since > created)
-        since = created;
     if (find_step(index, &index->pending, key, &x))
         return false;
-    const struct step_node *step = find_step(index, &index->completed, key, &x);
-    return !batch_key_has_value_of_revision(index->kv, key, step ? step->revision : since);
+    int64_t written = batch_revision_of_write(index, key);
+    return !batch_key_has_value_of_revision(index->kv, key,
+                                            written ? written : batch_base_revision(index->batch));
 }
 
 /* ---- quotas ---- */

@@ -76,7 +76,7 @@ struct guard {
     /* True if the guard's JSON contains "rollout" or "reporters", which older releases do not
      * know. */
     bool names_rollout, names_reporters;
-    bool flags;                      /* the guard also covers flags */
+    bool flags; /* the guard also covers flags */
     /* True if changing a guarded value through the plain key-value API (etcd's) needs the
      * permission "override". */
     bool refuse_raw;
@@ -196,6 +196,9 @@ bool links_may_have_children(const struct links *l, struct span environment, str
 void links_for_each_guarded_environment(const struct links *l,
                                         bool (*visit)(void *context, struct span name),
                                         void *context);
+
+/* Returns the first key after `after` that refers to anything, or an empty span. */
+struct span links_next_source(const struct links *l, struct span after);
 
 /* Calls the callback for each key that refers to `name`, until the callback returns false.
  * `place` selects which of these keys are visited:
@@ -374,6 +377,10 @@ struct pending_writes *batch_index_pending_writes(const struct batch *b, const s
 /* True if a pending step puts or deletes the key. For a put, sets *puts to true and fills *out. */
 bool batch_find_pending_write(struct pending_writes *index, struct span key, bool *puts,
                               struct typed_value *out);
+/* Returns the revision against which the batch was validated. */
+int64_t batch_base_revision(const struct batch *b);
+/* Returns the revision of the completed step that wrote the key, or 0. */
+int64_t batch_revision_of_write(struct pending_writes *index, struct span key);
 /* True if a completed step wrote the key, and nobody has changed it since. */
 bool batch_wrote_current_value(struct pending_writes *index, struct span key);
 /* True if the key has the same value now as at `revision`, or is absent at both times. False if the

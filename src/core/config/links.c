@@ -432,6 +432,18 @@ void links_for_each_guarded_environment(const struct links *l,
     }
 }
 
+struct span links_next_source(const struct links *l, struct span after)
+{
+    struct span next = SPAN_NONE;
+    for (const struct tree_node *node = l ? l->sources.root : NULL; node;) {
+        bool later = source_compare(&after, node) < 0;
+        if (later)
+            next = source_of(node)->key;
+        node = node->child[!later];
+    }
+    return next;
+}
+
 size_t links_for_each_referrer(const struct links *l, enum reference_kind kind, bool exactly,
                                struct span place, struct span name, struct arena *arena,
                                bool (*visit)(void *context, struct span key), void *context)

@@ -8,6 +8,7 @@
 #include <stddef.h>
 #include <stdio.h>
 #include "base/check.h"
+#include "core/config/batch_verify.h"
 #include "node/config/config_int.h"
 
 enum {
@@ -39,6 +40,7 @@ struct running {
     /* The revision of the batch's metadata key when we last proposed to end the batch. It keeps a
      * repeated proposal from being logged and counted twice. */
     int64_t ending_revision;
+    struct batch_verification verification;
 };
 
 struct batches {
@@ -53,10 +55,16 @@ struct batches {
 
 /* ---- the list of running batches ---- */
 
+static void close_running(struct running *r)
+{
+    buf_close(&r->from);
+    batch_verification_close(&r->verification);
+}
+
 static void clear_running(struct batches *b)
 {
     for (size_t i = 0; i < b->running.n; i++)
-        buf_close(&b->running.items[i].from);
+        close_running(&b->running.items[i]);
     b->running.n = 0;
     b->looked = false;
 }
@@ -80,7 +88,7 @@ static void refresh_running(struct node *n, struct batches *b)
         if (runs)
             b->running.items[kept++] = b->running.items[i];
         else
-            buf_close(&b->running.items[i].from);
+            close_running(&b->running.items[i]);
     }
     b->running.n = kept;
     for (size_t k = count; k-- > 0 && b->running.n < BATCHES_RUNNING_MAX;) {
@@ -88,6 +96,7 @@ static void refresh_running(struct node *n, struct batches *b)
             continue;
         struct running r = { .id = all[k].id };
         buf_open(&r.from, &n->alloc);
+        batch_verification_open(&r.verification, &n->alloc);
         VEC_PUSH(&b->running, &n->alloc, r);
     }
     b->looked = true;
@@ -224,6 +233,18 @@ static void on_step_reply(struct waiter *t, const struct reply *reply)
 
 static const struct waiter_ops flight_ops = { .replied = on_step_reply };
 
+/* Verifies a part of the batch's result. Returns true if more remains, or else ends the batch. */
+static bool verify_and_end(struct node *n, struct running *r, const struct batch *b)
+{
+    struct change_author author = { n, kv_author(n->machine.kv, b->head) };
+    struct config_callbacks world = config_make_author_validation_callbacks(&author);
+    const char *why;
+    if (batch_verification_continue(&r->verification, &world, b, n->machine.kv, &n->turn, &why))
+        return true;
+    put_state(n, b, why ? BATCH_STOPPED : BATCH_DONE, why);
+    return false;
+}
+
 /* Proposes the next transaction of a batch, which is a bulk write split into several transactions.
  * Returns false if the batch can make no progress now. */
 static bool propose_step(struct node *n, struct running *r, struct flight *f)
@@ -242,12 +263,10 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
             return false;
         bool from_begin = !r->from.len;
         /* There is no stored step after r->from. An earlier step may still be stored because its
-         * proposal failed, so scan again from the start. The batch is done when a scan from the
+         * proposal failed, so scan again from the start. All are written when a scan from the
          * start finds no step. */
         buf_reset(&r->from);
-        if (from_begin)
-            put_state(n, &b, BATCH_DONE, NULL);
-        return !from_begin;
+        return !from_begin || verify_and_end(n, r, &b);
     }
     const char *why = make_step(n, &b, next, &request);
     if (why) {

@@ -1,0 +1,266 @@
+/* Verifies the result of a batch after its last step. Other clients' writes are validated without
+ * the batch's pending steps, so such a write and the batch can each be valid and together break a
+ * config. Only a config with references can depend on both.
+ *
+ * The verification needs no snapshot, because later writes are validated against the result. */
+#include "core/config/batch_verify.h"
+#include "base/format.h"
+#include "core/config/impact.h"
+
+/* Work is counted in the units of IMPACT_WORK_MAX. One call examines at most 128 configs. */
+enum { CALL_WORK = 512 << 10, ITEM_COST = 4096, SCHEMA_STEP_COST = 32 };
+
+struct verifier {
+    const struct batch *batch;
+    const struct kv *kv;
+    struct arena *arena;
+    struct pending_writes *writes;
+    struct impact impact; /* holds the author's permissions, and counts the work */
+    const char *why;
+};
+
+/* One config as one environment reads it, and what is known of the keys that it is made from. */
+struct reading {
+    struct verifier *v;
+    struct span environment, name;
+    int64_t revision;
+    struct span source;
+    struct typed_value value;
+    bool by_batch, by_others, hidden;
+};
+
+static void note_input(void *context, struct span key)
+{
+    struct reading *r = context;
+    struct verifier *v = r->v;
+    struct span environment, name;
+    config_split_key(key, &environment, &name);
+    struct span keys[] = { key, environment_record_key(v->arena, environment) };
+    for (size_t i = 0; i < 2; i++) {
+        r->by_batch = r->by_batch || batch_revision_of_write(v->writes, keys[i]);
+        r->by_others = r->by_others || batch_key_was_changed_by_others(v->writes, keys[i]);
+    }
+    const struct kv_version *stored;
+    if (kv_get_from_retained_history(v->kv, key, r->revision, &stored) == ERR_OK && stored)
+        r->hidden = r->hidden || !impact_caller_may_read_key(&v->impact, key);
+}
+
+/* Returns ERR_NOT_FOUND, ERR_COMPACTED, or the errors of resolve(). */
+static enum err read_config(struct reading *r)
+{
+    struct verifier *v = r->v;
+    struct span chain[ENVIRONMENT_LEVELS_MAX];
+    size_t levels = environment_load_ancestry(v->kv, r->environment, r->revision, v->arena, chain);
+    const struct kv_version *stored = NULL;
+    for (size_t i = 0; i < levels && !stored; i++) {
+        r->source = config_build_store_key(v->arena, chain[i], r->name);
+        note_input(r, r->source);
+        if (kv_get_from_retained_history(v->kv, r->source, r->revision, &stored) != ERR_OK)
+            return ERR_COMPACTED;
+    }
+    if (!stored)
+        return ERR_NOT_FOUND;
+    struct config_callbacks anybody = { .provides = v->impact.world->provides,
+                                        .context = v->impact.world->context };
+    struct resolve_context c = { .world = &anybody,
+                                 .kv = v->kv,
+                                 .arena = v->arena,
+                                 .revision = r->revision,
+                                 .on_lookup = note_input,
+                                 .on_lookup_context = r };
+    r->value = (struct typed_value){ kv_value(stored), stored->type };
+    enum err e =
+        resolve(&c, r->source, r->environment, r->value.value, r->value.type, &r->value.value);
+    v->impact.work += kv_value(stored).len + resolve_reset_limits(&c);
+    return e;
+}
+
+static bool violates_schema(const struct reading *r)
+{
+    struct verifier *v = r->v;
+    struct key_prefix_iterator walk = { .key = r->name };
+    struct schema_report report = { .arena = v->arena };
+    struct jdoc *tree = NULL;
+    bool violates = false;
+    while (!violates && config_key_prefix_iterator_next(&walk)) {
+        const struct kv_version *rule =
+            config_find_schema_or_guard(v->kv, KEYS_SCHEMA, walk.name, v->arena);
+        /* The outcome must not reveal a value to the schema's author (schema_access.c). */
+        if (!rule ||
+            (r->hidden && schema_author_is_caller_with_limited_read_access(&v->impact, rule)))
+            continue;
+        const struct schema *schema = schema_cache_get(v->impact.world->schemas, rule);
+        tree = tree ? tree : impact_analysis_parse_config_value(&v->impact, r->value, v->arena);
+        violates = schema && (!tree || schema_validate(schema, tree, &report) != ERR_OK);
+    }
+    v->impact.work += SCHEMA_STEP_COST * report.steps;
+    return violates;
+}
+
+static bool was_invalid(struct verifier *v, struct span environment, struct span name)
+{
+    struct reading old = {
+        .v = v, .environment = environment, .name = name, .revision = batch_base_revision(v->batch)
+    };
+    enum err e = read_config(&old);
+    return e == ERR_OK ? violates_schema(&old) : e != ERR_NOT_FOUND && e != ERR_COMPACTED;
+}
+
+static void verify_config(struct verifier *v, struct span key, struct span environment,
+                          struct span name)
+{
+    struct reading r = { .v = v, .environment = environment, .name = name };
+    enum err e = read_config(&r);
+    if (!span_equal(r.source, key) || !r.by_batch || !r.by_others ||
+        (e == ERR_OK && !violates_schema(&r)))
+        return;
+    /* As in a transaction, a config that is not written may stay invalid, and may lose its target
+     * to a forced deletion. */
+    struct span own = config_build_store_key(v->arena, environment, name);
+    bool written = span_equal(own, key) && batch_revision_of_write(v->writes, key);
+    if (!written && ((e == ERR_REFERENCE_UNKNOWN && !v->batch->without_force) ||
+                     was_invalid(v, environment, name)))
+        return;
+    bool named = written || (impact_caller_may_read_key(&v->impact, key) &&
+                             impact_caller_may_read_key(&v->impact, own));
+    struct span subject = named ? name : SPAN("a dependent config");
+    v->why =
+        arena_format(v->arena,
+                     "%.*s in %.*s %s after a concurrent write: correct it or the configs that it "
+                     "refers to",
+                     SPAN_ARG(subject), SPAN_ARG(environment),
+                     e == ERR_OK ? "violates its schema" : "has a reference that does not resolve");
+}
+
+/* ---- the scan ---- */
+
+/* Returns the first config with references that is below the prefix and sorts after `after`. */
+static struct span next_referrer(const struct verifier *v, struct span prefix, struct span after)
+{
+    struct span key = links_next_source(v->impact.world->links, after.len ? after : prefix);
+    return span_starts(key, prefix) ? key : SPAN_NONE;
+}
+
+/* Reads one change of the history. Without another client's write, nothing needs verifying. */
+static void find_other_write(struct verifier *v, struct batch_verification *at)
+{
+    const struct kv_version *change;
+    if (at->history.revision <= kv_compact_revision(v->kv)) {
+        at->phase = VERIFY_CONFIGS;
+        return;
+    }
+    if (!kv_past(v->kv, &at->history, &change, 1) || change->mod_revision > at->last_revision) {
+        at->phase = VERIFY_FINISHED;
+        return;
+    }
+    struct span key = kv_key(change);
+    v->impact.work += IMPACT_LOOKUP_COST;
+    if (!span_starts(key, keys_prefix(KEYS_CONFIG)) && !span_starts(key, keys_prefix(KEYS_ENV)))
+        return;
+    v->impact.work += ITEM_COST;
+    if (batch_key_was_changed_by_others(v->writes, key))
+        at->phase = VERIFY_CONFIGS;
+    else if (batch_revision_of_write(v->writes, key) == change->mod_revision)
+        at->history = (struct kv_cursor){ .revision = change->mod_revision + 1 }; /* a step */
+}
+
+static bool scope_overlaps(const struct verifier *v, struct span prefix)
+{
+    return span_starts(v->batch->scope, prefix) || span_starts(prefix, v->batch->scope);
+}
+
+/* Loads the environment's ancestry. Returns 0 if the batch cannot affect the environment. */
+static size_t load_affected_chain(struct verifier *v, struct span environment, struct span *chain)
+{
+    size_t levels = environment_load_ancestry(v->kv, environment, 0, v->arena, chain);
+    bool affected = links_may_cross_environments(v->impact.world->links);
+    for (size_t i = 0; i < levels && !affected; i++)
+        affected = scope_overlaps(v, config_build_store_key(v->arena, chain[i], SPAN_NONE));
+    return affected ? levels : 0;
+}
+
+static void next_environment(struct verifier *v, struct batch_verification *at)
+{
+    struct kv_range range = environment_records_range(v->arena);
+    struct kv_range_result found;
+    range.key = ARENA_JOIN(v->arena, keys_prefix(KEYS_ENV), buf_all(&at->heir), SPAN("\0"));
+    range.limit = 1;
+    buf_reset(&at->heir);
+    at->level = 1;
+    if (kv_range(v->kv, &range, v->arena, &found) == ERR_OK && found.n)
+        buf_span(&at->heir, span_from(kv_key(found.items[0]), keys_prefix(KEYS_ENV).len));
+    else
+        at->phase = VERIFY_FINISHED;
+}
+
+/* Visits each config in its own environment first, and then what each environment inherits. */
+static void verify_next_config(struct verifier *v, struct batch_verification *at)
+{
+    struct span chain[ENVIRONMENT_LEVELS_MAX], heir = buf_all(&at->heir), owner, name;
+    struct span key = SPAN_NONE, after = buf_all(&at->key);
+    size_t levels = heir.len ? load_affected_chain(v, heir, chain) : 0;
+    v->impact.work += ITEM_COST;
+    if (!heir.len)
+        key = next_referrer(v, keys_prefix(KEYS_CONFIG), after);
+    else if (at->level < levels)
+        key =
+            next_referrer(v, config_build_store_key(v->arena, chain[at->level], SPAN_NONE), after);
+    buf_reset(&at->key);
+    buf_span(&at->key, key);
+    if (key.len) {
+        config_split_key(key, &owner, &name);
+        if (heir.len || load_affected_chain(v, owner, chain))
+            verify_config(v, key, heir.len ? heir : owner, name);
+    } else if (++at->level >= levels) {
+        next_environment(v, at);
+    }
+}
+
+static void begin(struct verifier *v, struct batch_verification *at)
+{
+    struct span configs = keys_prefix(KEYS_CONFIG);
+    bool needed = scope_overlaps(v, configs) && next_referrer(v, configs, SPAN_NONE).len;
+    at->phase = needed ? VERIFY_HISTORY : VERIFY_FINISHED;
+    at->history = (struct kv_cursor){ .revision = batch_base_revision(v->batch) + 1 };
+    at->last_revision = kv_revision(v->kv);
+    buf_reset(&at->heir);
+    buf_reset(&at->key);
+}
+
+bool batch_verification_continue(struct batch_verification *at,
+                                 const struct config_callbacks *author, const struct batch *b,
+                                 const struct kv *kv, struct arena *arena, const char **why)
+{
+    struct verifier v = { .batch = b,
+                          .kv = kv,
+                          .arena = arena,
+                          .writes = batch_index_pending_writes(b, kv, arena),
+                          .impact = { .world = author, .kv = kv, .arena = arena } };
+    if (at->phase == VERIFY_NOT_STARTED)
+        begin(&v, at);
+    while (at->phase != VERIFY_FINISHED && !v.why) {
+        if (v.impact.work >= CALL_WORK)
+            return true;
+        if (at->phase == VERIFY_HISTORY)
+            find_other_write(&v, at);
+        else
+            verify_next_config(&v, at);
+    }
+    if (v.why)
+        at->phase = VERIFY_NOT_STARTED;
+    *why = v.why;
+    return false;
+}
+
+void batch_verification_open(struct batch_verification *at, struct alloc *alloc)
+{
+    *at = (struct batch_verification){ .phase = VERIFY_NOT_STARTED };
+    buf_open(&at->heir, alloc);
+    buf_open(&at->key, alloc);
+}
+
+void batch_verification_close(struct batch_verification *at)
+{
+    buf_close(&at->heir);
+    buf_close(&at->key);
+}

@@ -1,0 +1,22 @@
+/* batch_verify: checks that concurrent writes have not made a batch's result invalid. */
+#pragma once
+#include "core/config/config.h"
+
+/* The position of a verification. It is not replicated: a new leader starts again. */
+struct batch_verification {
+    enum { VERIFY_NOT_STARTED, VERIFY_HISTORY, VERIFY_CONFIGS, VERIFY_FINISHED } phase;
+    struct kv_cursor history;
+    int64_t last_revision; /* where the search of the history ends */
+    struct buf heir;       /* the environment whose inherited configs are visited, if any */
+    size_t level;          /* the index of the visited ancestor in the ancestry of `heir` */
+    struct buf key;        /* the last config visited */
+};
+
+void batch_verification_open(struct batch_verification *at, struct alloc *alloc);
+void batch_verification_close(struct batch_verification *at);
+/* Verifies a few more configs of a batch that has no pending steps. Returns true if more remain.
+ * Otherwise sets *why to the reason why the result is invalid, or to NULL. After an invalid result,
+ * the next call starts again. */
+bool batch_verification_continue(struct batch_verification *at,
+                                 const struct config_callbacks *author, const struct batch *b,
+                                 const struct kv *kv, struct arena *arena, const char **why);
