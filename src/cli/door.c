@@ -63,9 +63,9 @@ static int read_answer(const struct options *o, const char *method, struct buf *
     *out = NULL;
     if (status == EXIT_DONE && flags & PRINT_ANSWER)
         printf("%.*s\n", SPAN_ARG(answer));
-    else if (status == EXIT_DONE && answer.len && jsonr_read_lossless(answer, out, why) != ERR_OK)
+    else if (status == EXIT_DONE && answer.len && jsonr_read_response(answer, out, why) != ERR_OK)
         status = cli_report_malformed_response();
-    else if (status == EXIT_REFUSED && o->quiet && jsonr_read_lossless(answer, out, why) != ERR_OK)
+    else if (status == EXIT_REFUSED && o->quiet && jsonr_read_response(answer, out, why) != ERR_OK)
         *out = NULL;
     if (c && flags & REPORT_UNCERTAIN && client_write_is_uncertain(c, status))
         status = cli_error(EXIT_UNREACHABLE,

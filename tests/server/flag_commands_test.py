@@ -36,6 +36,33 @@ class FlagCommandsTest(ServerTest):
     def history(self, env, name):
         return json.loads(self.cli("flag", "history", name, "-e", env, "--json"))["items"]
 
+    def test_a_flag_with_repeated_fields_can_be_disabled(self):
+        text = rb"""{"state": "ENABLED", "defaultVariant": "a", "state": "ENABLED", "variants": {
+            "a": {"x": 1, "x": 2} , "b": {}, "\u0061": {"n": 12345678901234567891,
+            "list": [{"\"\\" : ",", "": 1, "\"\\": 2, "": 3}]}}}"""
+        for name in "cli", "txn":
+            path = f"/v1/flags/{name}?environment=repeated"
+            curl(self.node.url + path, "-X", "PUT", "-H", "Content-Type: application/json",
+                 body=text)
+            guard = dict(flags=True, approvals=1, environments=["repeated"])
+            self.assertEqual(self.http("PUT", "/v1/guards/" + name, guard).status, 201)
+            self.assertIn(name, self.cli("flag", "list", "-e", "repeated"))
+            if name == "cli":
+                self.cli("flag", "disable", name, "-e", "repeated", "--dry-run")
+                self.cli("flag", "disable", name, "-e", "repeated")
+            else:
+                change = dict(op="disable", kind="flag", key=name, environment="repeated")
+                self.assertEqual(self.http("POST", "/v1/txn", [change]).status, 200)
+            self.assertEqual(self.http("GET", path).json["definition"],
+                             dict(json.loads(text), state="DISABLED"))
+            self.cli("flag", "history", name, "-e", "repeated")
+            self.http("DELETE", "/v1/guards/" + name)
+
+    def test_disable_must_be_the_only_change(self):
+        changes = [dict(key="a", value=1), dict(op="disable", kind="flag", key="a")]
+        for order in changes, changes[::-1]:
+            self.assertIn("only change", self.http("POST", "/v1/txn", order).json["detail"])
+
     def test_history_diff_and_rollback(self):
         self.cli("flag", "set", "a-b", '{"percentage": 10}', "-e", "h", "--change-log", "start")
         self.cli("flag", "disable", "a-b", "-e", "h", "--change-log", "stop")

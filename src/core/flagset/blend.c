@@ -2,6 +2,7 @@
  * third-party evaluators agree on whether a user gets the old or the new one. */
 #include "core/flagset/flagset_int.h"
 #include "base/format.h"
+#include "wire/jdoc/jdoc.h"
 #include <float.h>
 
 struct side {
@@ -114,13 +115,63 @@ static bool has_same_field(const struct fval *object, const struct fval_member *
     return same;
 }
 
+/* Appends the text from *from up to a field that is not the last of its object, and moves *from
+ * past the field's comma. */
+static void skip_field(const struct fval_member *m, const uint8_t **from, struct buf *out)
+{
+    const uint8_t *start = m->raw.data - 1, *end = m->raw.data + m->raw.len;
+    while (*start != '"')
+        start--;
+    /* That quote closes the name. Every quote inside the name follows a backslash. */
+    start--;
+    while (*start != '"' || start[-1] == '\\')
+        start--;
+    while (*end != ',')
+        end++;
+    buf_put(out, *from, (size_t)(start - *from));
+    *from = end + 1;
+}
+
+static void skip_repeated_fields(const struct fval *v, const uint8_t **from, struct buf *out)
+{
+    for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
+        skip_repeated_fields(&v->items[i], from, out);
+    for (uint32_t i = 0; v->type == FVAL_OBJECT && i < v->n; i++) {
+        const struct fval_member *m = &v->members[i];
+        if (fval_find(v, m->name) == &m->value)
+            skip_repeated_fields(&m->value, from, out);
+        else
+            skip_field(m, from, out);
+    }
+}
+
+struct span flagset_drop_repeated_fields(struct span definition, struct arena *arena)
+{
+    struct jdoc *strict;
+    struct jdoc_fault fault;
+    struct fval def;
+    char why[FLAG_WHY_MAX];
+    const uint8_t *from = definition.data;
+    struct buf out;
+    /* The strict parser rules out repeated fields without the quadratic search. */
+    if (definition.len > FLAG_BYTES_MAX ||
+        jdoc_read(definition, arena, &strict, &fault) == ERR_OK ||
+        fval_read(definition, arena, &def, why) != ERR_OK)
+        return definition;
+    buf_open(&out, arena->alloc);
+    skip_repeated_fields(&def, &from, &out);
+    buf_span(&out, span_from(definition, (size_t)(from - definition.data)));
+    return arena_take(arena, &out);
+}
+
 bool flagset_change_only_switches_off(struct span before, struct span after, struct arena *arena)
 {
     struct fval old, new;
     char why[FLAG_WHY_MAX];
     if (!flagset_is_flag_switched_off(after, arena) ||
-        fval_read(after, arena, &new, why) != ERR_OK ||
-        fval_read(before, arena, &old, why) != ERR_OK || old.type != FVAL_OBJECT)
+        fval_read(flagset_drop_repeated_fields(after, arena), arena, &new, why) != ERR_OK ||
+        fval_read(flagset_drop_repeated_fields(before, arena), arena, &old, why) != ERR_OK ||
+        old.type != FVAL_OBJECT)
         return false;
     for (uint32_t i = 0; i < old.n; i++)
         if (!fval_find(&new, old.members[i].name))
@@ -146,6 +197,7 @@ struct span flagset_apply_kill_switch(struct span definition, struct span off, s
     char why[FLAG_WHY_MAX];
     struct span name = SPAN("state"), value = SPAN("\"DISABLED\"");
     struct buf out;
+    definition = flagset_drop_repeated_fields(definition, arena);
     if (fval_read(definition, arena, &def, why) != ERR_OK || def.type != FVAL_OBJECT ||
         fval_read(off, arena, &other, why) != ERR_OK || other.type != FVAL_OBJECT)
         return off;

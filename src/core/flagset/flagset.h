@@ -137,6 +137,9 @@ const char *flagset_combine_old_and_new_flag_by_condition(struct span before, st
                                                           struct arena *arena, struct buf *out);
 /* Whether the definition switches its flag off for everybody. */
 bool flagset_is_flag_switched_off(struct span definition, struct arena *arena);
+/* Keeps only the last of the fields with the same name, at every depth. A stored flag may repeat a
+ * field, but a transaction may not. The remaining text is unchanged. */
+struct span flagset_drop_repeated_fields(struct span definition, struct arena *arena);
 /* True if `after` switches the flag off and differs from `before` in nothing else. A kill that
  * can switch somebody on, because the default variant is true or "on", does not count. */
 bool flagset_change_only_switches_off(struct span before, struct span after, struct arena *arena);

@@ -117,9 +117,15 @@ enum err jsonr_read_lossless(struct span text, json_t **out, char *why)
     return read_marked(text, &json_read_limits, out, why);
 }
 
+enum err jsonr_read_response(struct span text, json_t **out, char *why)
+{
+    const struct json_read_limits limits = { JSONR_BYTES_MAX, JSONR_VALUES_MAX, true };
+    return read_marked(text, &limits, out, why);
+}
+
 enum err jsonr_read_file(struct span text, bool exact, json_t **out, char *why)
 {
-    const struct json_read_limits room = { JSONR_FILE_BYTES_MAX, JSONR_FILE_VALUES_MAX };
+    const struct json_read_limits room = { JSONR_FILE_BYTES_MAX, JSONR_FILE_VALUES_MAX, false };
     return exact ? read_marked(text, &room, out, why)
                  : json_parse_with_limits(text, &room, out, why);
 }

@@ -4,7 +4,7 @@
 
 static struct alloc *memory;
 static _Thread_local struct alloc *thread_memory;
-const struct json_read_limits json_read_limits = { JSONR_BYTES_MAX, JSONR_VALUES_MAX };
+const struct json_read_limits json_read_limits = { JSONR_BYTES_MAX, JSONR_VALUES_MAX, false };
 
 struct alloc *json_allocator(void)
 {
@@ -78,8 +78,9 @@ enum err json_parse_with_limits(struct span text, const struct json_read_limits 
         tell(why, 1, 1, "there is no text");
         return ERR_BODY_NOT_JSON;
     }
-    *out = json_loadb((const char *)text.data, text.len,
-                      JSON_REJECT_DUPLICATES | JSON_DECODE_ANY | JSON_ALLOW_NUL, &error);
+    size_t strict = room->repeated_names ? 0 : JSON_REJECT_DUPLICATES;
+    *out = json_loadb((const char *)text.data, text.len, strict | JSON_DECODE_ANY | JSON_ALLOW_NUL,
+                      &error);
     if (*out)
         return ERR_OK;
     tell(why, error.line, error.column, error.text);

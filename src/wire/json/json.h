@@ -40,6 +40,9 @@ enum err jsonr_read(struct span text, json_t **out, char *why) MUST_CHECK;
  * its functions; strings are to be had by jsonr_append_unquoted. */
 enum err jsonr_read_lossless(struct span text, json_t **out, char *why) MUST_CHECK;
 void jsonr_write_lossless(const json_t *value, struct buf *out);
+/* Like jsonr_read_lossless, but the last of repeated names counts. A server's response can contain
+ * them, because it has a flag's definition as it was written. */
+enum err jsonr_read_response(struct span text, json_t **out, char *why) MUST_CHECK;
 /* A string to put into what was read so; NULL: it is not UTF-8. */
 json_t *jsonr_new_string(struct span s);
 /* Appends a string as it is, everything else as JSON. */

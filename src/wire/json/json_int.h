@@ -4,6 +4,7 @@
 
 struct json_read_limits {
     size_t bytes, values; /* a text that exceeds either limit is rejected */
+    bool repeated_names;  /* accept them; the last one counts */
 };
 extern const struct json_read_limits json_read_limits; /* the limits of jsonr_read */
 struct alloc *json_allocator(void);                    /* Returns the allocator set by jsonr_use. */

@@ -1,6 +1,7 @@
 /* The operation "disable" of POST /v1/txn. Each attempt turns it into a write of the stored flag
  * with the state DISABLED, so a concurrent edit is kept and causes no conflict. */
 #include "api/rest/change/change.h"
+#include "core/flagset/flagset.h"
 
 static void write_definition(struct buf *b, const struct jdoc *stored)
 {
@@ -29,6 +30,7 @@ static enum err expand(struct rest_call *call, struct span definition, struct ar
     const struct jdoc *item = call->flag_switch;
     struct jdoc *stored, *list;
     struct buf b;
+    definition = flagset_drop_repeated_fields(definition, arena);
     if (change_body(definition, arena, &stored, detail) != ERR_OK || stored->type != JDOC_OBJECT)
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "the flag's definition is damaged; write it again");
@@ -53,8 +55,10 @@ static enum err expand(struct rest_call *call, struct span definition, struct ar
 enum err flag_switch_parse(struct rest_call *call, struct arena *arena, const char **detail)
 {
     const struct jdoc *list = call->change->list;
-    struct span op = list->n ? jdoc_get_text(list->items, "op") : SPAN_NONE;
-    if (!span_is(op, "disable"))
+    bool disables = false;
+    for (uint32_t i = 0; i < list->n && !disables; i++)
+        disables = span_is(jdoc_get_text(&list->items[i], "op"), "disable");
+    if (!disables)
         return ERR_OK;
     if (list->n > 1 || !span_is(jdoc_get_text(list->items, "kind"), "flag") ||
         jdoc_get(list->items, "value"))
