@@ -58,13 +58,11 @@ class BatchValidation(unittest.TestCase):
         self.resume()
         self.assertEqual(self.resolved("app/y"), dict(p=7))
 
-    def test_an_imported_config_has_the_limits_of_a_single_write(self):
-        largest = "x" * (2 << 20)
-        for value, why in (largest + "x", "--request-bytes-max"), ([0] * (1 << 18), "JSON values"):
-            for query, others in ("", {}), ("&dry_run=true", {}), ("", FILLER):
-                refusal = self.call("POST", IMPORT + query, dict(others, z=value), status=[400])
-                self.assertIn(why, str(refusal))
-        self.assertEqual(self.call("POST", IMPORT, dict(a=largest, z=largest))["changed"], 2)
+    def test_an_imported_config_may_exceed_the_limits_of_a_single_write(self):
+        configs = dict(a="x" * (3 << 20), z=[0] * 300000)
+        self.call("POST", IMPORT, configs)
+        for name, value in configs.items():
+            self.assertTrue(self.resolved("app/" + name) == value, name)
 
     def test_a_target_is_deleted(self):
         self.put("other", 5)

@@ -119,7 +119,6 @@ struct config_callbacks {
     /* Returns a hash that changes when the caller's identity, any config or the permissions change,
      * or 0 if it is unknown. It is the key under which a list's ETag is cached. */
     uint64_t (*list_state)(void *context);
-    size_t body_bytes_max; /* the size limit of a single write; 0 for none */
     struct schemas *schemas;
     const struct links *links; /* index of references; NULL is treated as empty */
     /* NULL if the cluster version does not support rollouts yet. */
@@ -273,7 +272,7 @@ struct resolve_context {
     const struct kv_txn *txn; /* pending transaction whose writes count as applied, or NULL */
     struct read_set *seen;    /* records the keys that were read; may be NULL */
     const struct rollout_view *view; /* the rollout values that this reader gets, or NULL */
-    bool secrets; /* true to decrypt secrets, false to leave their references unresolved */
+    bool secrets;          /* true to decrypt secrets, false to leave their references unresolved */
     /* True to compute template_hash, the hash of the configs' unresolved texts, even if secrets are
      * not decrypted. */
     bool hashes_templates;

@@ -413,9 +413,6 @@ void config_validator_close(struct config_validator *r);
 enum err config_validate_mesh(const struct resolve_context *scope, bool forced, struct span key,
                               struct span value, struct config_errors *errors, struct arena *arena);
 
-/* Counts a JSON value and all values nested in it. */
-size_t config_count_json_values(const struct jdoc *v);
-
 /* Returns the next string value in the JSON text, with its quotes, and moves *at past it. Field
  * names are skipped. Returns an empty span if there is none. */
 struct span config_next_json_string(struct span json, size_t *at);

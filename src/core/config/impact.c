@@ -163,11 +163,11 @@ bool impact_resolve_config(struct impact *m, enum impact_side side, struct span 
     return e == ERR_OK;
 }
 
-size_t config_count_json_values(const struct jdoc *v)
+static size_t count_values(const struct jdoc *v)
 {
     size_t n = 1;
     for (uint32_t i = 0; v->type >= JDOC_ARRAY && i < v->n; i++)
-        n += config_count_json_values(&v->items[i]);
+        n += count_values(&v->items[i]);
     return n;
 }
 
@@ -179,7 +179,7 @@ struct jdoc *impact_analysis_parse_config_value(struct impact *m, struct typed_v
     struct jdoc_fault fault;
     bool parsed = config_value_parse(value.value, value.type, arena, &tree, &fault) == ERR_OK;
     size_t by_bytes = BYTE_COST * value.value.len;
-    size_t by_values = VALUE_COST * (parsed ? config_count_json_values(tree) : value.value.len / 2);
+    size_t by_values = VALUE_COST * (parsed ? count_values(tree) : value.value.len / 2);
     impact_analysis_consume_cpu_budget(m, by_bytes > by_values ? by_bytes : by_values);
     return parsed ? tree : NULL;
 }

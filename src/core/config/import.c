@@ -111,21 +111,6 @@ static struct span escape_references(struct span bytes, struct arena *arena)
     return arena_take(arena, &b);
 }
 
-/* A file may be larger than a single write, but none of its configs may be. */
-static const char *size_error(const struct importer *i, const struct jdoc *value, size_t bytes)
-{
-    size_t max = i->c->world ? i->c->world->body_bytes_max : 0;
-    if (max && bytes > max)
-        return arena_format(i->arena,
-                            "the value has %zu bytes, and the limit is %zu: split it, or "
-                            "raise --request-bytes-max",
-                            bytes, max);
-    if (config_count_json_values(value) > JDOC_VALUES_MAX)
-        return arena_format(i->arena, "a config can hold at most %d JSON values: split it",
-                            JDOC_VALUES_MAX);
-    return NULL;
-}
-
 static void import_value(struct importer *i, const struct jdoc *v)
 {
     static const struct jdoc of_bytes = { .type = JDOC_STRING,
@@ -142,7 +127,7 @@ static void import_value(struct importer *i, const struct jdoc *v)
     x->pointer = pointer_of(i, v);
     if (!detail && config_value_from_json(value, bytes ? &of_bytes : NULL, i->arena, &x->value,
                                           &x->type, &at, &detail))
-        detail = size_error(i, value, x->value.len);
+        detail = NULL;
     if (detail)
         change_set_add_error(c, ERR_BAD_REQUEST, x->pointer, detail);
     else if (bytes && i->m->references_as_text)

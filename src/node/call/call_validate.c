@@ -118,7 +118,6 @@ void call_prepare_rest(struct call *call)
                                         .list_state = list_state,
                                         .context = call };
     config_fill_validation_context(call->node, world);
-    world->body_bytes_max = (size_t)call->node->params.request_bytes_max + SLACK_BYTES;
     call->rest->world = world;
     call->rest->resolves_all = call->method != NULL;
     size_t bytes_max = call->node->state.serve->answer_bytes_max;
