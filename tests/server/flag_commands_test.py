@@ -58,6 +58,17 @@ class FlagCommandsTest(ServerTest):
             self.cli("flag", "history", name, "-e", "repeated")
             self.http("DELETE", "/v1/guards/" + name)
 
+    def test_a_kill_switch_cannot_add_a_repeated_field_to_a_guarded_flag(self):
+        path = "/v1/flags/shadow?environment=shadow"
+        flag = dict(variants=dict(a=dict(x=1)), defaultVariant="a")
+        self.http("PUT", path, flag)
+        self.http("PUT", "/v1/guards/shadow", dict(flags=True, approvals=1))
+        self.addCleanup(self.http, "DELETE", "/v1/guards/shadow")
+        for fields, version in (b'"x": 2, "x": 1', 1), (b'"x": 1', 2):
+            curl(self.node.url + path, "-X", "PUT", "-H", "Content-Type: application/json",
+                 body=b'{"variants": {"a": {%s}}, "defaultVariant": "a", "kill": true}' % fields)
+            self.assertEqual(self.http("GET", path).json["version"], version)
+
     def test_disable_must_be_the_only_change(self):
         changes = [dict(key="a", value=1), dict(op="disable", kind="flag", key="a")]
         for order in changes, changes[::-1]:

@@ -164,14 +164,12 @@ struct span flagset_drop_repeated_fields(struct span definition, struct arena *a
     return arena_take(arena, &out);
 }
 
-bool flagset_change_only_switches_off(struct span before, struct span after, struct arena *arena)
+static bool only_switches_off(struct span before, struct span after, struct arena *arena)
 {
     struct fval old, new;
     char why[FLAG_WHY_MAX];
-    if (!flagset_is_flag_switched_off(after, arena) ||
-        fval_read(flagset_drop_repeated_fields(after, arena), arena, &new, why) != ERR_OK ||
-        fval_read(flagset_drop_repeated_fields(before, arena), arena, &old, why) != ERR_OK ||
-        old.type != FVAL_OBJECT)
+    if (fval_read(after, arena, &new, why) != ERR_OK ||
+        fval_read(before, arena, &old, why) != ERR_OK || old.type != FVAL_OBJECT)
         return false;
     for (uint32_t i = 0; i < old.n; i++)
         if (!fval_find(&new, old.members[i].name))
@@ -180,6 +178,18 @@ bool flagset_change_only_switches_off(struct span before, struct span after, str
         if (!switches_off(&new.members[i]) && !has_same_field(&old, &new.members[i]))
             return false;
     return is_disabled(&new) || !falls_back_to_on(&old);
+}
+
+bool flagset_change_only_switches_off(struct span before, struct span after, struct arena *arena)
+{
+    if (!flagset_is_flag_switched_off(after, arena))
+        return false;
+    if (only_switches_off(before, after, arena))
+        return true;
+    /* The change may drop repeated fields. It may not add a value behind a repeated name, because
+     * clients receive the text, and some JSON parsers use the first field. */
+    struct span plain = flagset_drop_repeated_fields(before, arena);
+    return plain.len != before.len && only_switches_off(plain, after, arena);
 }
 
 static void write_field(struct span name, struct span raw, struct buf *out)
