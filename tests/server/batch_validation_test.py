@@ -1,6 +1,8 @@
 """A batch validates each step again, so other clients' writes cannot make its result invalid."""
 import unittest
 
+import pytest
+
 from lib.node import Node, confman_only, wait_until
 from lib.pipelined import pipelined
 from lib.protocols import Exchange
@@ -135,6 +137,17 @@ class BatchValidation(unittest.TestCase):
         self.interrupt(b=["${other}"], z=5)
         self.put("other?environment=b", dict(p=60))
         self.resume("app/b in b violates its schema")
+
+    @pytest.mark.check
+    def test_an_unrelated_write_does_not_start_a_verification(self):
+        self.call("POST", "/v1/import?format=json", dict(dict.fromkeys(FILLER, "${t}"), t=1))
+        # Verifying every config in all of these environments would take many minutes.
+        for k in range(8):
+            names = ["/v1/environments/e%d" % (100 * k + i) for i in range(100)]
+            pipelined(self.node, *[("PUT", name, dict(parent="default")) for name in names])
+        pipelined(self.node, ("POST", IMPORT + "&wait=false", dict.fromkeys(list(FILLER)[:900], 1)),
+                  ("PUT", "/v1/config/unrelated", dict(value=1)))
+        self.assertEqual(self.ended(2)["state"], "done")
 
     def test_force_does_not_excuse_a_config_of_the_batch(self):
         self.put("app/z", 1)

@@ -141,7 +141,22 @@ static struct span next_referrer(const struct verifier *v, struct span prefix, s
     return span_starts(key, prefix) ? key : SPAN_NONE;
 }
 
-/* Reads one change of the history. Without another client's write, nothing needs verifying. */
+/* False for a config that has no references and is the target of none. A deleted config counts,
+ * because it can expose an inherited one that has references. */
+static bool may_affect_references(struct verifier *v, struct span key)
+{
+    const struct kv_version *now = kv_get(v->kv, key, 0);
+    struct span environment, name;
+    if (!now || !span_starts(key, keys_prefix(KEYS_CONFIG)))
+        return true;
+    config_split_key(key, &environment, &name);
+    v->impact.work += kv_value(now).len / 16;
+    return resolve_has_references(kv_value(now)) ||
+           links_refer_to_config_name(v->impact.world->links, name, v->arena, &v->impact.work);
+}
+
+/* Reads one change of the history. Nothing needs verifying unless another client's write may affect
+ * references. */
 static void find_other_write(struct verifier *v, struct batch_verification *at)
 {
     const struct kv_version *change;
@@ -158,7 +173,7 @@ static void find_other_write(struct verifier *v, struct batch_verification *at)
     if (!span_starts(key, keys_prefix(KEYS_CONFIG)) && !span_starts(key, keys_prefix(KEYS_ENV)))
         return;
     v->impact.work += ITEM_COST;
-    if (batch_key_was_changed_by_others(v->writes, key))
+    if (batch_key_was_changed_by_others(v->writes, key) && may_affect_references(v, key))
         at->phase = VERIFY_CONFIGS;
     else if (batch_revision_of_write(v->writes, key) == change->mod_revision)
         at->history = (struct kv_cursor){ .revision = change->mod_revision + 1 }; /* a step */

@@ -199,6 +199,9 @@ void links_for_each_guarded_environment(const struct links *l,
 
 /* Returns the first key after `after` that refers to anything, or an empty span. */
 struct span links_next_source(const struct links *l, struct span after);
+/* True if anything refers to a config of this name, in any environment. Adds its cost to *work. */
+bool links_refer_to_config_name(const struct links *l, struct span name, struct arena *arena,
+                                size_t *work);
 
 /* Calls the callback for each key that refers to `name`, until the callback returns false.
  * `place` selects which of these keys are visited:

@@ -753,6 +753,19 @@ static bool step(struct node *n)
     return any;
 }
 
+/* Returns how long the awaited batch may write nothing. After its last step, the leader verifies
+ * the result, and other members cannot see that progress. */
+static int64_t queue_timeout_ms(const struct large *x)
+{
+    enum { VERIFICATION_TIMEOUT_MS = 600000 };
+    struct node *n = x->node;
+    const struct kv_version *next;
+    bool verifies =
+        cluster_can_serve_reads(n) && !alarm_any(&n->machine.alarms, ALARM_NOSPACE) &&
+        !batch_list_pending_steps(n->machine.kv, x->awaited, SPAN_NONE, 1, &n->turn, &next);
+    return verifies ? VERIFICATION_TIMEOUT_MS : REQUEST_TIMEOUT_MS;
+}
+
 /* Refuses the requests that are queued behind a batch that makes no progress, for example because
  * the store is full. */
 static void tick(struct node *n)
@@ -761,7 +774,7 @@ static void tick(struct node *n)
     for (size_t i = all->items.n; i-- > 0;) {
         struct large *x = i < all->items.n ? all->items.items[i] : NULL;
         if (x && x->phase == QUEUED && !x->call->ended &&
-            loop_now_ms(n->loop) - x->progress_ms >= REQUEST_TIMEOUT_MS)
+            loop_now_ms(n->loop) - x->progress_ms >= queue_timeout_ms(x))
             refuse(x, ERR_CONFLICT,
                    arena_format(&x->call->arena,
                                 "nothing was written, because batch %lld changes the same prefix "
