@@ -157,7 +157,14 @@ struct auth_goal {
     size_t n_permissions, n_taken;
     bool exact;
     bool deletes_user; /* the user does not exist, instead */
+    /* The preconditions. If one is set and does not hold, the goal is refused. */
+    bool user_must_exist;      /* ERR_USER_NOT_FOUND */
+    uint64_t role_fingerprint; /* ERR_PRECONDITION; see auth_role_fingerprint */
 };
+
+/* Returns a nonzero hash of the role's permissions, or 0 if there is no such role. Commands carry
+ * it, so its computation must never change. */
+uint64_t auth_role_fingerprint(const struct auth *a, struct span role);
 
 enum auth_change_type {
     AUTH_CHANGE_USER_ADD, /* with AUTH_NO_PASSWORD */

@@ -1,5 +1,6 @@
 /* Turns the desired state of a user or role into a list of changes, and applies such a list. */
 #include "base/check.h"
+#include "base/siphash.h"
 #include "base/text.h"
 #include "core/auth/auth_int.h"
 
@@ -40,6 +41,20 @@ static void add_role_change(struct plan *p, enum auth_change_type type, struct a
 
 /* ---- roles ---- */
 
+uint64_t auth_role_fingerprint(const struct auth *a, struct span role)
+{
+    const struct role *r = auth_find_role(a, role);
+    if (!r)
+        return 0;
+    uint64_t hash = 0;
+    for (size_t i = 0; i < r->permissions.n; i++) {
+        const struct auth_permission *p = &r->permissions.items[i];
+        struct siphash_key seed = { hash, (uint64_t)p->key.len << 8 | (uint8_t)p->right };
+        hash = siphash(seed, p->key, p->range_end);
+    }
+    return hash | 1;
+}
+
 static enum err check_role(const struct auth_goal *g, const struct role *r)
 {
     if (!r && g->n_taken)
@@ -79,6 +94,8 @@ static enum err plan_role(struct plan *p, const struct role *r)
     enum err e = check_role(g, r);
     if (e != ERR_OK)
         return e;
+    if (g->role_fingerprint && g->role_fingerprint != auth_role_fingerprint(p->auth, g->role))
+        return ERR_PRECONDITION;
     if (r) {
         plan_role_revocations(p, r);
     } else {
@@ -125,6 +142,8 @@ static enum err plan_user(struct plan *p, const struct user *u)
     const struct auth_goal *g = p->goal;
     if (g->user.len > AUTH_NAME_MAX)
         return ERR_AUTH_LIMIT;
+    if (!u && g->user_must_exist)
+        return ERR_USER_NOT_FOUND;
     enum err e = u ? plan_user_revocations(p, u) : ERR_OK;
     if (!u) {
         p->size_bytes += AUTH_COST_BYTES + g->user.len + AUTH_NO_PASSWORD.len;

@@ -5,7 +5,13 @@
 enum put_flag { PUT_PREV_KV = 1, PUT_IGNORE_VALUE = 2, PUT_IGNORE_LEASE = 4, PUT_FLAGS = 7 };
 enum { KEEP_DAYS_MAX = 1000000 }; /* beyond it the sums would not do */
 enum { RESERVE_CLASS_MASK = 3, RESERVE_PASSES_QUOTAS = 4, RESERVE_FLAGS = 7 };
-enum goal_flag { GOAL_EXACT = 1, GOAL_DELETES_USER = 2, GOAL_FLAGS = 3 };
+enum goal_flag {
+    GOAL_EXACT = 1,
+    GOAL_DELETES_USER = 2,
+    GOAL_USER_MUST_EXIST = 4,
+    GOAL_HAS_FINGERPRINT = 8,
+    GOAL_FLAGS = 15,
+};
 enum delete_flag { DELETE_PREV_KV = 1, DELETE_FLAGS = 1 };
 enum range_flag { RANGE_KEYS_ONLY = 1, RANGE_COUNT_ONLY = 2, RANGE_FILTERS = 4, RANGE_FLAGS = 7 };
 
@@ -259,7 +265,11 @@ static void encode_permissions(struct buf *out, const struct auth_permission *it
 static void encode_auth_update(struct buf *out, const struct request *r)
 {
     const struct auth_goal *g = r->goal;
-    buf_u8(out, (uint8_t)(g->exact * GOAL_EXACT | g->deletes_user * GOAL_DELETES_USER));
+    buf_u8(out, (uint8_t)(g->exact * GOAL_EXACT | g->deletes_user * GOAL_DELETES_USER |
+                          g->user_must_exist * GOAL_USER_MUST_EXIST |
+                          (g->role_fingerprint ? GOAL_HAS_FINGERPRINT : 0)));
+    if (g->role_fingerprint)
+        buf_varint(out, g->role_fingerprint);
     encode_bytes(out, g->user);
     encode_names(out, g->roles, g->n_roles);
     encode_names(out, g->roles_taken, g->n_roles_taken);
@@ -611,6 +621,11 @@ static void decode_auth_update(struct reader *r, struct request *out)
     uint8_t flags = take_byte(r, GOAL_FLAGS);
     g->exact = flags & GOAL_EXACT;
     g->deletes_user = flags & GOAL_DELETES_USER;
+    g->user_must_exist = flags & GOAL_USER_MUST_EXIST;
+    if (flags & GOAL_HAS_FINGERPRINT) {
+        g->role_fingerprint = take_varint(r, UINT64_MAX);
+        r->bad = r->bad || !g->role_fingerprint;
+    }
     g->user = take_bytes(r);
     g->roles = decode_names(r, &g->n_roles);
     g->roles_taken = decode_names(r, &g->n_roles_taken);

@@ -32,7 +32,7 @@
  * guessing. The number is the version of the peer protocol that came with it: a release has one for
  * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 26
+#define MACHINE_LEVEL 27
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
@@ -98,6 +98,7 @@ enum {
     MACHINE_LEVEL_ARCHIVES = 24,  /* see region_enable_saving_deleted_transit_keys */
     MACHINE_LEVEL_REJOINS = 25,   /* see region_enable_rejoin_after_forced_failover */
     MACHINE_LEVEL_CALLERS = 26,   /* provisional writes record their credential and service */
+    MACHINE_LEVEL_AUTH_IF = 27,   /* a struct auth_goal may have preconditions */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

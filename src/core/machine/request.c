@@ -82,7 +82,8 @@ unsigned request_since(const struct request *r)
     if (r->fence)
         return MACHINE_LEVEL_RAW_FENCE;
     if (r->goal)
-        return MACHINE_LEVEL_AUTH_UPDATE;
+        return r->goal->user_must_exist || r->goal->role_fingerprint ? MACHINE_LEVEL_AUTH_IF
+                                                                     : MACHINE_LEVEL_AUTH_UPDATE;
     if (r->reserve.class)
         return MACHINE_LEVEL_RESERVE;
     if (r->type == REQUEST_COMPACT && r->compact.keep_versions)

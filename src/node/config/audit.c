@@ -24,7 +24,7 @@ struct audit_note {
     bool nobody;         /* the caller is anonymous */
     bool is_public;      /* the request can succeed without any permission */
     bool is_attempt;     /* if a compare fails, the call retries the write or logs its refusal */
-    bool is_fenced;      /* a raw write that the call retries if its guard check is outdated */
+    bool is_fenced;      /* the call retries the write if its fence or fingerprint is outdated */
     /* The call that made the proposal, or NULL. It is not freed while the proposal is pending. */
     const struct call *call;
     int64_t proposed_ms;
@@ -551,7 +551,7 @@ struct proposal_observer *audit_begin_write_record(struct call *call, const stru
         buf_text(&note->text, ",\"override\":true");
     /* In etcd's API, a transaction whose compare fails is a success. */
     note->is_attempt = r->type == REQUEST_TXN && !r->goal && (call->rest || !r->plain);
-    note->is_fenced = r->fence != NULL;
+    note->is_fenced = r->fence || (r->goal && r->goal->role_fingerprint);
     note->call = call;
     return await_outcome(call->node->state.config->audit, note);
 }

@@ -78,10 +78,12 @@ static void handle_public(struct call *call)
 
 static void on_goal_reached(struct call *call, enum err e)
 {
-    struct access_request *a = call->rest->access;
-    if (e == ERR_OK && access_plan_repair(a, call->node->machine.auth, &call->arena) &&
-        !auth_start_reconciling(call, &a->goal, RECONCILE_LAST_WRITE, on_goal_reached, &e))
+    if (e == ERR_PRECONDITION && call->rest->access->goal.role_fingerprint) {
+        /* The role has changed, so the revocation is validated and planned again. */
+        call->audited = false;
+        access_on_rest_reply(call, &(struct reply){ .type = REQUEST_ROLE_LIST });
         return;
+    }
     struct reply done = { .type = REQUEST_NONE, .err = e };
     call_answer(call, &done);
 }
@@ -262,12 +264,28 @@ static bool changes_user_or_role(enum access_verb verb)
     return verb == ACCESS_USER_SET || verb >= ACCESS_ROLE_SET;
 }
 
+/* A revocation removes the implied permissions that the role's other grants do not need, so it
+ * requires that the role is unchanged. The last attempt does not, or a stream of other changes
+ * could prevent the revocation. That attempt can still only remove permissions. */
+static void plan_revocation(struct call *call)
+{
+    enum { REVOCATION_ATTEMPTS_MAX = 32 };
+    const struct machine *m = &call->node->machine;
+    struct access_request *a = call->rest->access;
+    bool depends_on_role = access_plan_revocation(a, m->auth, &call->arena);
+    bool is_last = m->level < MACHINE_LEVEL_AUTH_IF || ++a->attempts == REVOCATION_ATTEMPTS_MAX;
+    a->goal.role_fingerprint =
+        depends_on_role && !is_last ? auth_role_fingerprint(m->auth, a->name) : 0;
+}
+
 /* Starts to change a user or role. Returns true if that is already over, with the result in *e. */
 static bool start_change(struct call *call, enum err *e)
 {
     struct access_request *a = call->rest->access;
     if (a->verb == ACCESS_ROLE_REVOKE)
-        access_plan_revocation(a, call->node->machine.auth, &call->arena);
+        plan_revocation(call);
+    if (a->verb == ACCESS_USER_SET && call->node->machine.level >= MACHINE_LEVEL_AUTH_IF)
+        a->goal.user_must_exist = a->must_exist;
     if (a->verb == ACCESS_ROLE_SET && a->must_exist && !a->goal.n_taken)
         access_require_existing_role(&a->goal);
     return auth_start_reconciling(call, &a->goal, RECONCILE_LAST_WRITE, on_goal_reached, e);

@@ -54,7 +54,7 @@ struct access_request {
     bool cookie;          /* for ACCESS_LOGIN: return the token only in a cookie, not in the body */
     struct auth_goal goal; /* the desired state of the user or role, for a set, grant or revoke */
     struct grant *revoked; /* for ACCESS_ROLE_REVOKE */
-    struct grants *lost;   /* what the role had on the revoked ranges; see access_plan_repair */
+    unsigned attempts;     /* how often that revocation was planned */
     bool partial;          /* ?action=update: what the body does not name stays as it is */
     bool must_exist;       /* a partial update without "create" */
     /* Set by the node if the request grants a permission to a role that does not exist yet. */
@@ -91,14 +91,10 @@ bool access_revocation_is_ineffective(const struct access_request *a, const stru
 const char *access_revocation_warning(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena);
 /* Sets a->goal, the role's desired state after an ACCESS_ROLE_REVOKE, from its current
- * permissions. */
-void access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena);
+ * permissions. Returns true if the goal could be different for other permissions. */
+bool access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena);
 /* Makes a goal that only adds permissions fail if its role is deleted before it is applied. */
 void access_require_existing_role(struct auth_goal *g);
-/* Call after an ACCESS_ROLE_REVOKE. A grant that was applied after the revocation was planned may
- * need implied permissions that the revocation has removed. If so, sets a->goal to restore them and
- * returns true, at most once. */
-bool access_plan_repair(struct access_request *a, const struct auth *auth, struct arena *arena);
 
 /* The cookie that holds the web UI's login token. */
 #define REST_SESSION_COOKIE "confman_session"

@@ -424,7 +424,7 @@ static void plan_shared_ranges(const struct auth_permissions *held, struct grant
     }
 }
 
-void access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena)
+bool access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena)
 {
     struct grant g = *a->revoked;
     struct auth_permissions held = { NULL, 0 };
@@ -438,7 +438,7 @@ void access_plan_revocation(struct access_request *a, const struct auth *auth, s
     a->goal.taken = taken->items;
     a->goal.n_taken = taken->n;
     if (!shares)
-        return;
+        return false;
     struct grants *kept = still_needed(&held, &g, taken, arena);
     plan_shared_ranges(&held, taken, kept, arena);
     a->goal.n_taken = taken->n;
@@ -447,15 +447,7 @@ void access_plan_revocation(struct access_request *a, const struct auth *auth, s
     for (size_t i = 0; i < kept->n; i++)
         if (find_range(taken->items, taken->n, &kept->items[i]))
             kept->items[a->goal.n_permissions++] = kept->items[i];
-    a->lost = ARENA_NEW(arena, struct grants);
-    for (size_t i = 0; i < taken->n; i++) {
-        struct auth_permission p = taken->items[i];
-        const struct auth_permission *has = find_range(held.items, held.n, &p);
-        if (!has)
-            continue;
-        p.right = has->right;
-        grants_add(a->lost, p);
-    }
+    return true;
 }
 
 void access_require_existing_role(struct auth_goal *g)
@@ -464,30 +456,6 @@ void access_require_existing_role(struct auth_goal *g)
     static const struct auth_permission no_range = { .right = AUTH_READ };
     g->taken = &no_range;
     g->n_taken = 1;
-}
-
-bool access_plan_repair(struct access_request *a, const struct auth *auth, struct arena *arena)
-{
-    const struct grants *lost = a->lost;
-    struct auth_permissions held;
-    a->lost = NULL;
-    if (!lost || auth_role_permissions(auth, a->name, arena, &held) != ERR_OK)
-        return false;
-    struct grants *none = ARENA_NEW(arena, struct grants);
-    struct grants *needed = still_needed(&held, a->revoked, none, arena);
-    plan_shared_ranges(&held, none, needed, arena);
-    size_t n = 0;
-    for (size_t i = 0; i < needed->n; i++) {
-        struct auth_permission p = needed->items[i];
-        const struct auth_permission *had = find_range(lost->items, lost->n, &p);
-        if (had && (had->right == p.right || had->right == AUTH_READ_WRITE) &&
-            !find_range(held.items, held.n, &p))
-            needed->items[n++] = p;
-    }
-    a->goal.permissions = needed->items;
-    a->goal.n_permissions = n;
-    access_require_existing_role(&a->goal);
-    return n > 0;
 }
 
 /* ---- and back, for people ---- */
