@@ -11,6 +11,7 @@ from lib.discovery import SECONDS, Request, b64
 from lib.etcd_api import pb
 from lib.hung_disk import hung_disk
 from lib.node import free_port, wait_until
+from lib.users import PASSWORD, Users
 
 
 class AuthenticatedCluster(unittest.TestCase):
@@ -62,6 +63,32 @@ class ExpiredTokenTest(AuthenticatedCluster):
 
     def test_a_member_that_was_paused(self):
         self.check_after_absence(self.follower.pause, self.follower.resume)
+
+
+@pytest.mark.check
+def test_a_higher_ttl_does_not_bring_back_an_expired_token():
+    with Cluster(1, args=["--bcrypt-cost", "4", "--hold-level", "26"]) as cluster:
+        member = cluster.leader()
+
+        def login():
+            body = {"user": "root", "password": PASSWORD}
+            return Request(member.port, "POST", "/v1/login", body).result()[1]["token"]
+
+        def restart(ttl_s):
+            member.kill()
+            member.args = ["--auth-token-ttl", str(ttl_s)]
+            member.start().wait_ready()
+            wait_until(lambda: member.metrics()["confman_level"] > 26, 60, "the version is raised")
+        Users(member.endpoint)
+        without_ttl = login()
+        restart(3000)
+        valid = login()
+        restart(1)
+        expired = login()
+        time.sleep(1.1)  # Asking whether the token has expired would renew it.
+        restart(3600)
+        assert [Request(member.port, "GET", "/v1/me", None, token).result()[0]
+                for token in (without_ttl, valid, expired)] == [200, 200, 401]
 
 
 @pytest.mark.check

@@ -290,6 +290,8 @@ static void encode_authenticate(struct buf *out, const struct request *r)
     encode_bytes(out, r->auth.user);
     buf_span(out, r->auth.token_hash);
     buf_varint(out, r->auth.checked_revision);
+    if (r->auth.token_ttl_ms)
+        encode_number(out, r->auth.token_ttl_ms);
 }
 
 static void encode_alarm(struct buf *out, const struct request *r)
@@ -647,6 +649,10 @@ static void decode_authenticate(struct reader *r, struct request *out)
     out->auth.user = take_bytes(r);
     r->bad = r->bad || !span_take(&r->rest, AUTH_TOKEN_HASH_BYTES, &out->auth.token_hash);
     out->auth.checked_revision = take_varint(r, UINT64_MAX);
+    if (r->rest.len) {
+        out->auth.token_ttl_ms = (int64_t)take_varint(r, INT64_MAX);
+        r->bad = r->bad || !out->auth.token_ttl_ms;
+    }
 }
 
 static void decode_alarm(struct reader *r, struct request *out)

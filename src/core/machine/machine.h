@@ -99,6 +99,7 @@ enum {
     MACHINE_LEVEL_REJOINS = 25,   /* see region_enable_rejoin_after_forced_failover */
     MACHINE_LEVEL_CALLERS = 26,   /* provisional writes record their credential and service */
     MACHINE_LEVEL_AUTH_IF = 27,   /* a struct auth_goal may have preconditions */
+    MACHINE_LEVEL_TOKEN_TTL = 27, /* a login may carry the TTL of its token */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 
@@ -220,6 +221,7 @@ struct auth_request {
      * auth_password_fingerprint. */
     struct span token_hash;
     uint64_t checked_revision;
+    int64_t token_ttl_ms; /* AUTHENTICATE: the TTL at the proposing member, or 0 if not recorded */
 };
 
 enum { AUTH_TOKEN_HASH_BYTES = 32 };
@@ -451,6 +453,7 @@ struct reply {
             struct span user; /* USER_DELETE, USER_PASSWORD, AUTHENTICATE */
             struct span token_hash;
             int64_t made_ms;   /* AUTHENTICATE: when it was proposed */
+            int64_t ttl_ms;    /* AUTHENTICATE: the request's token_ttl_ms */
             struct span token; /* the node's to fill in: the command does not have it */
         } login;
         uint8_t outcome;    /* REGION, of a record: enum region_outcome */

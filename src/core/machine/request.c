@@ -84,6 +84,8 @@ unsigned request_since(const struct request *r)
     if (r->goal)
         return r->goal->user_must_exist || r->goal->role_fingerprint ? MACHINE_LEVEL_AUTH_IF
                                                                      : MACHINE_LEVEL_AUTH_UPDATE;
+    if (r->type == REQUEST_AUTHENTICATE && r->auth.token_ttl_ms)
+        return MACHINE_LEVEL_TOKEN_TTL;
     if (r->reserve.class)
         return MACHINE_LEVEL_RESERVE;
     if (r->type == REQUEST_COMPACT && r->compact.keep_versions)

@@ -510,6 +510,8 @@ static void propose_token(struct login *l)
     r.auth.checked_revision = m->level >= MACHINE_LEVEL_LOGINS
                                   ? auth_password_fingerprint(m->auth, user_of(l))
                                   : l->revision;
+    if (m->level >= MACHINE_LEVEL_TOKEN_TTL)
+        r.auth.token_ttl_ms = login_token_ttl_ms(l->node);
     l->call->caller.ops->propose(l->call, &r); /* if the proposal fails, l has been freed */
 }
 

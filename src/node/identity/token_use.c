@@ -25,7 +25,11 @@ void login_cache_newly_issued_token(struct node *n, const struct reply *reply)
     bool knows_lag = l->caught_up_ms && n->machine.applied_index > replica_last_index_at_startup(n);
     if (knows_lag && lag_ms < age_ms)
         age_ms = lag_ms;
-    int64_t left_ms = l->ttl_ms - (age_ms > 0 ? age_ms : 0);
+    /* A TTL that was raised after the login must not bring back an expired token. */
+    int64_t ttl_ms = reply->login.ttl_ms;
+    if (!ttl_ms || ttl_ms > l->ttl_ms)
+        ttl_ms = l->ttl_ms;
+    int64_t left_ms = ttl_ms - (age_ms > 0 ? age_ms : 0);
     if (left_ms > 0 && reply->login.token_hash.len == TOKEN_HASH && !l->key)
         token_cache_add(&l->simple, reply->login.token_hash.data, reply->login.user,
                         n->machine.applied_index, loop_now_ms(n->loop) + left_ms);
