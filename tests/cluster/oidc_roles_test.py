@@ -10,6 +10,7 @@ import grpc
 import pytest
 
 from lib.cluster import Cluster, Member
+from lib.discovery import Request
 from lib.etcd_api import pb
 from lib.issuer import Issuer
 from lib.node import confman_only, wait_until
@@ -56,6 +57,23 @@ class RolesTest(unittest.TestCase):
         old = self.issuer.token(groups=["admin"], iat=int(time.time()) - 30)
         self.assertEqual(roles(self.follower, self.issuer.token(groups=["dev"])), ["dev"])
         self.assertEqual(roles(self.leader, old), ["dev"])
+
+    def test_an_uncommitted_new_user_does_not_block_a_restarted_member(self) -> None:
+        member = self.leader
+        known, new = (self.issuer.token(sub=user, groups=["admin"]) for user in ("known", "new"))
+
+        def serves_lookups() -> bool:
+            with contextlib.suppress(ConnectionError):
+                return Request(member.port, "GET", "/v1/services", None, known).result()[0] == 200
+            return False
+
+        roles(member, known)
+        self.follower.kill()
+        with contextlib.closing(Request(member.port, "GET", "/v1/services", None, new).connection):
+            wait_until(lambda: not member.metrics()["etcd_server_has_leader"], 30, "no leader")
+        member.stop()
+        member.start()
+        wait_until(serves_lookups, 30, "the member answers lookups")
 
     def test_without_a_quorum(self) -> None:
         member = self.follower

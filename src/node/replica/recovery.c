@@ -77,6 +77,15 @@ static enum err load_members(struct recovered *r, struct raft_member *members, s
     return ERR_OK;
 }
 
+/* True for a login, and for the command with which a login creates its user or only adds roles. */
+static bool is_login_without_revocation(const struct request *q)
+{
+    if (q->type != REQUEST_AUTH_UPDATE || q->auth_revision != REQUEST_BY_NODE)
+        return q->type == REQUEST_AUTHENTICATE;
+    const struct auth_goal *g = q->goal;
+    return !g->role.len && !g->exact && !g->n_roles_taken && !g->deletes_user;
+}
+
 static void scan_auth_entries(struct recovered *r)
 {
     struct node *n = r->node;
@@ -88,7 +97,7 @@ static void scan_auth_entries(struct recovered *r)
             continue;
         n->state.replica->auth_index = e->index;
         bool readable = machine_command_read(e->data, &r->arena, &q) == ERR_OK;
-        if (!readable || q.type != REQUEST_AUTHENTICATE)
+        if (!readable || !is_login_without_revocation(&q))
             n->state.replica->auth_change_index = e->index;
         if (readable)
             n->state.replica->auth_asked =
