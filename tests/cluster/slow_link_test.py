@@ -1,6 +1,7 @@
 """The age of a follower's state includes the delay on the link from its leader."""
 import http.client
 import json
+import select
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -90,6 +91,11 @@ def test_a_follower_behind_a_slow_link_is_stalled(cluster: Cluster) -> None:
     slow_down(cluster, follower, 6000)
     wait_until(lambda: follower.metrics()["confman_stalled"] == 1, 30, "the follower is stalled")
     assert get(follower.port, "/health/ready")[0] == 503
+    # A lookup with a credential does not wait to catch up, so later lookups do not overtake it.
+    first = Request(follower.port, "GET", "/v1/services", None, "cmk_unused")
+    assert [get(follower.port, "/v1/services")[0] for _ in range(2)] == [200, 200]
+    assert select.select([first.connection.sock], [], [], 0)[0]
+    assert first.result()[0] == 200
     cluster.proxy.tell("delay", leader.number, follower.number, 0)
     wait_until(lambda: get(follower.port, "/health/ready")[0] == 200, 30, "the follower recovers")
 

@@ -412,7 +412,8 @@ static bool await_auth_enable(struct call *call, struct span token)
         call->caller.index = index;
         wait_at_most(call, REQUEST_TIMEOUT_MS);
     }
-    if (!call->caller.waits && may_lag(n) &&
+    /* A stalled member would delay every lookup by the whole timeout, and still not catch up. */
+    if (!call->caller.waits && may_lag(n) && !replica_is_stalled(n) &&
         (call->caller.basic || account_token_has_key_prefix(token) ||
          oidc_token_looks_like_jwt(n, token)))
         catch_up(call, LOGIN_CATCH_UP_MS);
