@@ -315,14 +315,15 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
     return true;
 }
 
-/* True if this member built the write from its own state, or checked it against guards. Such a
+/* True if a member built the write from its own state, or checked it against guards. Such a
  * write fails if that state changes first. If it keeps failing, the leader briefly holds back
  * competing writes of this kind (node/replica/write_turn.h). Other key-value writes and lock
  * operations are never held back. */
 static bool is_planned(const struct call *call, const struct request *r)
 {
     bool keys = r->type == REQUEST_TXN || r->type == REQUEST_PUT || r->type == REQUEST_DELETE;
-    return keys && (r->fence || call->work->ops == &busy_ops || (call->rest && !r->plain));
+    return keys && (r->fence || call->work->ops == &busy_ops || (call->rest && !r->plain) ||
+                    call->work->ops->delegated);
 }
 
 static enum err send_proposal(struct call *call, const struct request *r, bool planned)

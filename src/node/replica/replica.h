@@ -46,6 +46,13 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
  * leader delays competing writes while this member retries (write_turn.h). */
 enum err replica_propose_planned(struct node *n, const struct request *r, struct waiter *t,
                                  uint8_t conflicts) MUST_CHECK;
+/* Call this when the compares of a write that another region has planned fail. If the write is
+ * contended and this member has the turn, the turn lasts until replica_note_retry_arrived is called
+ * with the same nonzero ID, or until it times out. A turn is extended for one write only. */
+void replica_extend_turn_for_retry(struct node *n, uint64_t write_id, uint8_t conflicts);
+void replica_note_retry_arrived(struct node *n, uint64_t write_id);
+/* True if an attempt of this duration can finish before a turn times out. */
+bool replica_retry_fits_in_turn(int64_t attempt_ms);
 /* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of
  * replica_propose. A follower that cannot keep up with the log refuses with ERR_UNHEALTHY. It would
  * otherwise flood the log, because callers retry until they see the transaction applied locally. */

@@ -124,12 +124,16 @@ static void end_turn(struct node *n)
 {
     struct write_turns *t = &n->state.replica->turns;
     int64_t now_ms = loop_now_ms(n->loop), took_ms = now_ms - t->since_ms;
+    if (took_ms > WRITE_TURN_MS)
+        took_ms = WRITE_TURN_MS;
     int64_t backoff_ms = took_ms < WRITE_TURN_MS ? took_ms : WRITE_TURN_BACKOFF_MS;
     struct turn_backoff *oldest = t->backoffs;
     for (size_t i = 1; i < RAFT_MEMBERS_MAX; i++)
         if (t->backoffs[i].until_ms < oldest->until_ms)
             oldest = &t->backoffs[i];
-    if (t->member != n->header.member_id && delays_other_members(n))
+    if (t->extended_for) /* The leader's own turn has waited for another region. */
+        *oldest = (struct turn_backoff){ t->member, now_ms + took_ms };
+    else if (t->member != n->header.member_id && delays_other_members(n))
         *oldest = (struct turn_backoff){ t->member, now_ms + backoff_ms };
     n->metrics.write_turns_expired += took_ms >= WRITE_TURN_MS;
     release_writes(n, t->member);
@@ -152,6 +156,8 @@ static void begin_next_turn(struct node *n)
             n->metrics.write_turns++;
             t->member = member;
             t->since_ms = now_ms;
+            t->extended_for = 0;
+            t->awaits_retry = false;
             wake_ms = now_ms + WRITE_TURN_MS;
             release_writes(n, member);
             break;
@@ -166,7 +172,30 @@ static bool is_turn_over(const struct node *n)
 {
     const struct write_turns *t = &n->state.replica->turns;
     return !replica_is_leader(n) || loop_now_ms(n->loop) - t->since_ms >= WRITE_TURN_MS ||
-           (t->member == n->header.member_id && t->index && n->machine.applied_index >= t->index);
+           (t->member == n->header.member_id && t->index && n->machine.applied_index >= t->index &&
+            !t->awaits_retry);
+}
+
+bool replica_retry_fits_in_turn(int64_t attempt_ms)
+{
+    return attempt_ms < WRITE_TURN_MS;
+}
+
+void replica_extend_turn_for_retry(struct node *n, uint64_t write_id, uint8_t conflicts)
+{
+    struct write_turns *t = &n->state.replica->turns;
+    bool has_turn = replica_is_leader(n) ? t->member == n->header.member_id : t->granted_by != 0;
+    if (!has_turn || t->extended_for || conflicts < WRITE_TURN_CONFLICTS)
+        return;
+    t->extended_for = write_id;
+    t->awaits_retry = true;
+}
+
+void replica_note_retry_arrived(struct node *n, uint64_t write_id)
+{
+    struct write_turns *t = &n->state.replica->turns;
+    if (t->extended_for == write_id)
+        t->awaits_retry = false;
 }
 
 void cas_scheduler_grant_next_retry_window_if_due(struct node *n)
@@ -208,7 +237,7 @@ void cas_scheduler_announce_retry_window_start_or_end(struct node *n)
         else if (peers_protocol_version(n, t->member) >= peer_since(PEER_TURN))
             peers_send(n, t->member, &f);
     }
-    if (t->granted_by && n->machine.applied_index >= t->granted_index &&
+    if (t->granted_by && n->machine.applied_index >= t->granted_index && !t->awaits_retry &&
         !has_pending_contended_write(r)) {
         struct peer_frame f = { .type = PEER_TURN_END, .turn_end = { t->granted_index } };
         if (peers_protocol_version(n, t->granted_by) >= peer_since(PEER_TURN_END))
@@ -224,6 +253,8 @@ void cas_scheduler_receive_retry_window_start_or_end(struct node *n, uint64_t fr
     if (f->type == PEER_TURN) {
         t->granted_by = from;
         t->granted_index = f->turn.index;
+        t->extended_for = 0;
+        t->awaits_retry = false;
     } else if (from == t->member && f->turn_end.index == t->index) {
         end_turn(n);
     }

@@ -11,6 +11,9 @@
  * 4. The leader proposes these writes, beginning with the one that has lost most often, and then
  *    the held writes that are not contended.
  *
+ * A write that another region has planned must be planned again there (node/routing/delegate.c).
+ * The member then extends step 3 until the retry arrives, within the same time limit.
+ *
  * Turns affect only liveness: the compares still decide, and a held write is checked for admission
  * when it is released. Other writes may overtake it, like any write whose outcome is not known. */
 #pragma once
@@ -57,6 +60,11 @@ struct write_turns {
      * frame), and the log index that we must apply first. `granted_by` is reset to 0 when we report
      * that we are done (TURN_END). */
     uint64_t granted_by, granted_index;
+
+    /* On the member that has the turn: the ID of the write for which it has extended the turn, or
+     * 0, and whether the retry of that write has yet to arrive. */
+    uint64_t extended_for;
+    bool awaits_retry;
 };
 
 void cas_scheduler_open(struct node *n);

@@ -4,7 +4,11 @@
  *
  * This member sends the shared writes to the home region, waits until they have been replicated
  * back, and then makes the local writes. The body of the home region's response is an error code,
- * which is "precondition" if the transaction's compares failed. */
+ * which is "precondition" if the transaction's compares failed. The write is then planned again.
+ * If it keeps failing, the home region gives it a turn (node/replica/write_turn.h). */
+#include "base/format.h"
+#include "base/hash.h"
+#include "base/number.h"
 #include "core/keys/keys.h"
 #include "node/config/config.h"
 #include "node/routing/routing_int.h"
@@ -12,6 +16,8 @@
 /* Request headers that name the user and the token owner whose rate limits apply to a write. */
 #define RATE_USER_HEADER "x-confman-rate-user"
 #define RATE_OWNER_HEADER "x-confman-rate-owner"
+/* Request header with the number of attempts that a write has lost. Older releases ignore it. */
+#define CONFLICTS_HEADER "x-confman-conflicts"
 
 struct span routing_encode_delegated_write(struct call *call, const struct request *r)
 {
@@ -81,6 +87,7 @@ static void on_replicated(struct routing_call_state *x)
     struct request local;
     x->answerer = SPAN_NONE;
     call->retry_ms = x->retry_ms;
+    x->fits_in_turn |= replica_retry_fits_in_turn(loop_now_ms(call->node->loop) - x->delegated_ms);
     if (x->answer && !session_token_wait_is_over(x))
         reply.err = ERR_HOME_SILENT;
     if (reply.err == ERR_OK && x->rest_of_command.len) {
@@ -108,6 +115,28 @@ static bool is_logout_in_drained_region(const struct node *n, const struct reque
            span_starts(r->txn.success[0].put.key, keys_prefix(KEYS_REVOKED));
 }
 
+static void add_header(struct call *call, struct http_request *request, const char *name,
+                       struct span value)
+{
+    struct http_header *h =
+        ARENA_ARRAY(&call->arena, struct http_header, request->header_count + 1);
+    for (size_t i = 0; i < request->header_count; i++)
+        h[i] = request->headers[i];
+    h[request->header_count++] = (struct http_header){ span_text(name), value };
+    request->headers = h;
+}
+
+/* Reports the write's conflicts, so that it can get a turn. They are left out if the link is too
+ * slow, because the turn would then only delay the home region's writes. */
+static void add_conflicts_header(struct routing_call_state *x, struct http_request *request)
+{
+    struct call *call = x->call;
+    if (call->conflicts && x->fits_in_turn)
+        add_header(call, request, CONFLICTS_HEADER,
+                   arena_format_span(&call->arena, "%d", call->conflicts));
+    x->delegated_ms = loop_now_ms(call->node->loop);
+}
+
 /* Asks the home region to apply its rate limits to a Vault request, unless the request is exempt.
  * Only the first write counts, so that a request with several writes is not refused halfway. */
 static void add_rate_limit_headers(struct routing_call_state *x, struct http_request *request)
@@ -118,12 +147,9 @@ static void add_rate_limit_headers(struct routing_call_state *x, struct http_req
         return;
     x->charged_at_home = true;
     struct span user = login_set_request_author(call, &who) == ERR_OK ? who.author : SPAN_NONE;
-    struct http_header *h = ARENA_ARRAY(&call->arena, struct http_header, 2);
-    h[0] = (struct http_header){ SPAN(RATE_USER_HEADER), user };
+    add_header(call, request, RATE_USER_HEADER, user);
     if (call->token_owner)
-        h[1] = (struct http_header){ SPAN(RATE_OWNER_HEADER), *call->token_owner };
-    request->headers = h;
-    request->header_count = call->token_owner ? 2 : 1;
+        add_header(call, request, RATE_OWNER_HEADER, *call->token_owner);
 }
 
 bool routing_try_delegate_write_to_home_region(struct call *call, const struct request *r)
@@ -146,6 +172,7 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
                                     .body = routing_encode_delegated_write(call, &remote) };
     if (splits)
         add_rate_limit_headers(x, &request);
+    add_conflicts_header(x, &request);
     x->rest_of_command =
         splits && local.txn.n_success ? routing_encode_delegated_write(call, &local) : SPAN_NONE;
     x->target = arena_copy(&call->arena, place.home);
@@ -167,15 +194,34 @@ static void write_error_code(enum err e, const char *detail, struct arena *arena
     *out = (struct http_answer){ .status = err_http(e), .body = span_text(err_code(e)) };
 }
 
+static uint8_t conflicts_of(const struct call *call)
+{
+    struct span text;
+    int64_t count;
+    bool valid = http_header_find(&call->http, CONFLICTS_HEADER, &text) &&
+                 number_read(text, &count) && count <= UINT8_MAX;
+    return valid ? (uint8_t)count : 0;
+}
+
+/* Returns a nonzero ID that all attempts of a write share. */
+static uint64_t write_id_of(struct call *call)
+{
+    return hash_bytes(call_request_id(call), 0) | 1;
+}
+
 static void on_applied(struct call *call, const struct reply *reply)
 {
     bool failed = reply->err == ERR_OK && reply->type == REQUEST_TXN && !reply->txn.succeeded;
     struct http_answer a;
+    if (failed)
+        replica_extend_turn_for_retry(call->node, write_id_of(call), conflicts_of(call));
     write_error_code(failed ? ERR_PRECONDITION : reply->err, NULL, NULL, &a);
     call_answer_http(call, &a);
 }
 
-static const struct work_ops command_ops = { .replied = on_applied, .problem = write_error_code };
+static const struct work_ops command_ops = { .replied = on_applied,
+                                             .problem = write_error_code,
+                                             .delegated = true };
 
 /* Turns value compares on the seal's keys back into revision compares, using this region's
  * revisions. The sending region converted them with by_value. A value compare needs read permission
@@ -214,6 +260,8 @@ void routing_run_write_delegated_by_other_region(struct call *call, enum err ref
     struct request r;
     enum err e = refusal ? refusal : machine_command_read(call->http.body, &call->arena, &r);
     call->handler.ops = &command_ops;
+    call->conflicts = conflicts_of(call);
+    replica_note_retry_arrived(call->node, write_id_of(call));
     if (e == ERR_OK)
         e = federation_hooks.head(call, &call->http);
     if (e == ERR_OK && r.type != REQUEST_TXN && !request_changes_users_or_roles(r.type))

@@ -122,6 +122,8 @@ struct routing_call_state {
     /* A write that has waited for this region to obtain its lease as home region. */
     struct request *held_write;
     struct span rest_of_command; /* the local writes of a transaction split between regions */
+    int64_t delegated_ms;        /* when the last attempt of a delegated write was sent */
+    bool fits_in_turn;           /* an attempt took less time than a turn in the home may last */
 };
 
 /* ---- federation.c ---- */
