@@ -131,6 +131,23 @@ class Placement(unittest.TestCase):
 
 
 @confman_only
+class Shutdown(unittest.TestCase):
+    def test_a_stopping_member_answers_its_forwarded_blocking_queries(self):
+        flags = ["--consul-config-prefix=configs"]
+        eu, us = self.enterContext(Federation(flags, eu=1, us=1)).join()
+        eu.do("PUT", "config/polled", dict(value=1))
+        path = "/v1/kv/configs/default/polled?dc=eu"
+        eventually(lambda: request(us.consul, "GET", path).status == 200)
+        index = request(us.consul, "GET", path).headers["x-consul-index"]
+        client = http.client.HTTPConnection("127.0.0.1", us.consul, 90)
+        self.addCleanup(client.close)
+        client.request("GET", path + "&wait=10m&index=" + index)
+        eventually(lambda: eu.door.metrics()["confman_config_polls_waiting"] == 1)
+        us.door.stop()
+        self.assertGreaterEqual(client.getresponse().status, 500)
+
+
+@confman_only
 class Refusals(unittest.TestCase):
     @classmethod
     def setUpClass(cls):

@@ -150,6 +150,7 @@ static void close(struct node *n)
 
 const struct subsystem federation_subsystem = { .name = "federation",
                                                 .open = open,
+                                                .stop = forward_end_blocking_queries,
                                                 .end = end,
                                                 .close = close,
                                                 .dropped =

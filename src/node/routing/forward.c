@@ -287,6 +287,18 @@ void forward_reauthorize_blocking_queries(struct node *n)
     }
 }
 
+void forward_end_blocking_queries(struct node *n)
+{
+    const struct federation *f = n->state.federation;
+    for (size_t i = f->blocking.n; i-- > 0;) {
+        if (i >= f->blocking.n || f->blocking.items[i]->call->ended)
+            continue;
+        /* cancel() sends nothing during shutdown, because the links may be closed by then. */
+        send_cancellation(f->blocking.items[i]);
+        call_end(f->blocking.items[i]->call, ERR_STOPPED);
+    }
+}
+
 static void on_consul_response(struct routing_call_state *x)
 {
     bool valid = x->answer && x->answer->status >= 200 && x->answer->status <= 599;

@@ -236,6 +236,7 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
                          void (*done)(struct call *call, enum err e, const struct http_answer *a));
 /* Ends the forwarded blocking queries whose credential is no longer valid. */
 void forward_reauthorize_blocking_queries(struct node *n);
+void forward_end_blocking_queries(struct node *n); /* at shutdown */
 /* Returns the encoded headers for a request that this member sends on its own behalf, and not for a
  * client. */
 struct span forward_build_headers_for_internal_request(struct node *n, struct arena *arena);
