@@ -167,6 +167,7 @@ class TwoRegions(unittest.TestCase):
         for query in "", "&region=us", "&region=*":
             stale = request(self.eu.door.port, "GET", bounded + query)
             self.assertEqual((stale.status, stale.json["code"]), (503, "region_stale"))
+        self.assertEqual(self.eu.ask("GET", "services/big?max_staleness_ms=0").status, 503)
         self.us.door.start().wait_ready()
         for one in ids[:7]:
             self.us.do("POST", "deregister", dict(instance_id=one))

@@ -127,6 +127,7 @@ class Placement(unittest.TestCase):
             eventually(lambda: self.us.ask("GET", "config?max_staleness_ms=600").status == 503)
             for path in "changes?", "changes?consistency=bounded&", "me?":
                 self.assertEqual(self.us.ask("GET", path + "max_staleness_ms=50").status, 503)
+                self.assertEqual(self.us.ask("GET", path + "max_staleness_ms=0").status, 503)
                 self.us.do("GET", path + "max_staleness_ms=900000")
 
 

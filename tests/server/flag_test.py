@@ -65,6 +65,14 @@ class FlagTest(ServerTest):
         broken = curl(self.node.url + "/v1/flags/bad", "-X", "PUT", body=b'{"a":')
         self.assertEqual(broken.status, 400)
 
+    def test_ofrep_refuses_a_revision(self):
+        self.put("colour", COLOUR)
+        for path in "/ofrep/v1/evaluate/flags", "/ofrep/v1/evaluate/flags/colour":
+            refused = self.call("POST", path + "?revision=1", {})
+            self.assertEqual(refused.status, 400)
+            self.assertIn("revision", refused.json["errorDetails"])
+            self.assertEqual(self.call("POST", path + "?flagConfigEtag=1", {}).status, 200)
+
     def test_ofrep(self):
         self.put("colour", COLOUR)
         one = self.ofrep("colour", targetingKey="u", email="a@example.com")

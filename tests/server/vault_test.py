@@ -283,6 +283,8 @@ class KvTest(unittest.TestCase):
                 ("auth/approle/role/odd", {"bind_secret_id": True, "local_secret_ids": True},
                  "local_secret_ids"),
                 ("secret/data/odd", {"data": {}, "options": {"later": 1}}, "options.later"),
+                ("secret/data/odd", {"data": {}, "options": {"cass": 0}}, "only option is cas"),
+                ("secret/data/odd", {"data": {}, "options": {"CAS": "0"}}, "only option is cas"),
                 ("secret/metadata/odd", {"later" * 50: 1}, "a member that is not offered")):
             a = self.vault(path, json.dumps(body).encode())
             self.assertEqual(a.status, 400, (path, body, a))

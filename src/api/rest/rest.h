@@ -116,6 +116,7 @@ struct rest_call {
     bool resolve;         /* references are */
     bool dry_run;         /* of a write: what it would do */
     bool bounded;         /* a read takes a state that is so old at most: */
+    bool has_max_staleness; /* the parameter was given, even if the read is linearizable */
     int64_t staleness_ms;
     int64_t revision;   /* to read at; 0: newest */
     struct span after;  /* of a list: the page before ended so */

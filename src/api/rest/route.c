@@ -284,6 +284,7 @@ static enum err check_staleness(struct rest_call *c, bool reads, const char **de
         return http_refuse(detail, ERR_BAD_REQUEST, "max_staleness_ms is for reads");
     if (!(routes[c->route].options & STALE))
         return http_refuse(detail, ERR_BAD_REQUEST, "this route does not accept max_staleness_ms");
+    c->has_max_staleness = true;
     c->bounded = c->request.serializable || c->service;
     return ERR_OK;
 }

@@ -19,9 +19,27 @@ static const char *parse_versions(json_t *list, struct secret_ask *a)
     return NULL;
 }
 
+/* True if an unknown option has the value 0. Elsewhere such a field counts as empty and is ignored,
+ * but "cas": 0 means "create only", so ignoring a misspelling would overwrite a secret. */
+static bool has_unknown_zero_option(json_t *options)
+{
+    const char *name;
+    json_t *value;
+    json_object_foreach(options, name, value)
+    {
+        bool zero = json_is_number(value) ? json_number_value(value) == 0
+                                          : span_is(jsonr_string_to_span(value), "0");
+        if (zero && strcmp(name, "cas") != 0)
+            return true;
+    }
+    return false;
+}
+
 static const char *parse_options(json_t *given, struct arena *arena, struct secret_ask *a)
 {
     const char *why = NULL;
+    if (has_unknown_zero_option(given))
+        return "options has a field that is not offered here; the only option is cas";
     json_t *options = vault_normalize_params("cas:s", given, arena, &why);
     const char *cas = jsonr_get_string(options, "cas");
     if (!options)

@@ -412,6 +412,7 @@ void call_dispatch_rest(struct call *call)
     }
     e = parse_rest(call, &detail);
     if (call->method && call->bounded) { /* confman's gRPC API has the limit in its metadata */
+        call->rest->has_max_staleness = true;
         call->bounded = call->rest->request.serializable || call->rest->service;
     } else {
         call->bounded = call->rest->bounded;

@@ -77,7 +77,7 @@ static void respond_from_catalog(struct call_request *request)
     struct service_view view = { .catalog = registry_catalog(call->node),
                                  .may_read = may_read,
                                  .context = request,
-                                 .is_too_stale = call->staleness_ms ? is_too_stale : NULL,
+                                 .is_too_stale = call->bounded ? is_too_stale : NULL,
                                  .bytes_max = call_rest_body_bytes_max(call) };
     struct http_answer *a = ARENA_NEW(&call->arena, struct http_answer);
     if (!view.catalog || (awaits_other_regions(call->node, call->rest->service) &&

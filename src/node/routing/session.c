@@ -18,7 +18,7 @@ enum consistency routing_requested_consistency_level(const struct call *call)
 
 bool call_has_max_staleness(const struct call *call)
 {
-    return call->bounded || call->staleness_ms ||
+    return call->bounded || (call->rest && call->rest->has_max_staleness) ||
            routing_requested_consistency_level(call) == CONSISTENCY_BOUNDED;
 }
 

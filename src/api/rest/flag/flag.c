@@ -91,6 +91,9 @@ static enum err take_pair(void *context, struct span name, struct span value)
         a->call->consent.forced = span_is(value, "true");
     else if (span_is(name, "change_log") && (what == FLAG_PUT || what == FLAG_DELETE))
         a->flag->change_log = arena_copy(a->arena, value);
+    else if (span_is(name, "revision") && what >= OFREP_ONE)
+        return http_refuse(a->detail, ERR_BAD_REQUEST,
+                           "OFREP uses the current flags; remove the parameter revision");
     else if (what < OFREP_ONE) /* OFREP: what a later version adds is passed over */
         return http_refuse(
             a->detail, ERR_BAD_REQUEST,
