@@ -122,6 +122,15 @@ class Placement(unittest.TestCase):
         self.eu.do("PUT", "config/polled", dict(value=2))
         self.assertEqual(clients[1].getresponse().status, 200)
 
+    def test_a_linearizable_read_in_the_home_region_meets_a_staleness_limit_of_zero(self):
+        self.eu.do("PUT", "config/fresh", dict(value=1))
+        path = "config/fresh?max_staleness_ms=0&consistency="
+        self.us.do("GET", path + "home")
+        with self.all.without(self.us):
+            eventually(lambda: self.eu.ask("GET", "config?max_staleness_ms=50").status == 503)
+            for level in "linearizable", "home":
+                self.eu.do("GET", path + level)
+
     def test_linearizable_routes_honor_the_maximum_staleness(self):
         with self.all.without(self.us):
             eventually(lambda: self.us.ask("GET", "config?max_staleness_ms=600").status == 503)
@@ -146,6 +155,7 @@ class Shutdown(unittest.TestCase):
         eventually(lambda: eu.door.metrics()["confman_config_polls_waiting"] == 1)
         us.door.stop()
         self.assertGreaterEqual(client.getresponse().status, 500)
+        eventually(lambda: eu.door.metrics()["confman_config_polls_waiting"] == 0)
 
 
 @confman_only

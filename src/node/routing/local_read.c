@@ -49,7 +49,7 @@ static void classify(struct routing_call_state *x, struct span key, struct span 
     x->key = HOME_KEY;
     x->groups = x->absent = 0;
     x->arriving = x->incomplete = x->unopened = x->homed_elsewhere = false;
-    x->homed_here = x->home_in_transit = false;
+    x->homed_here = x->has_no_home = x->home_in_transit = false;
     session_record_accessed_key_range(x, key, range_end);
     x->key = SPAN_NONE;
 }

@@ -469,6 +469,7 @@ __attribute__((noinline)) static bool classify_and_route(struct call *call, stru
     x->incomplete = probe.incomplete;
     x->homed_elsewhere = probe.homed_elsewhere;
     x->homed_here = probe.homed_here;
+    x->has_no_home = probe.has_no_home;
     x->key = probe.key;
     x->reads = probe.reads;
     x->forwardable = probe.forwardable;

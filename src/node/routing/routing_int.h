@@ -72,6 +72,7 @@ struct routing_call_state {
     bool incomplete;
     bool homed_elsewhere; /* the call accesses a key whose home is another region */
     bool homed_here;      /* the call accesses a key whose home is this region */
+    bool has_no_home;     /* the call accesses a shared key that every region can write */
     /* The call accesses a key whose home region is changing, or this region is the key's home and
      * is still catching up. */
     bool home_in_transit;

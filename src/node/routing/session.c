@@ -110,6 +110,7 @@ static bool track_one_key(struct routing_call_state *x, struct span key)
         x->arriving |= may_have_changed_group(x, place);
     x->unopened |= call_has_session_token(x->call) && awaits_existing_keys(x, place);
     x->incomplete |= region_key_awaits_initial_sync(m->region, key);
+    x->has_no_home |= !place.home.len;
     x->homed_elsewhere |= place.may == REGION_ELSEWHERE;
     if (place.kind == REGION_HOME) {
         x->homed_here |= place.may == REGION_WRITABLE || place.may == REGION_DRAINED;
@@ -309,6 +310,15 @@ static bool reject_without_authority(struct routing_call_state *x, bool bounded)
     return true;
 }
 
+/* True for a linearizable read with max_staleness_ms=0 of keys that only this region writes. It
+ * misses no write, although the last heartbeat of any other region is older than the limit. */
+static bool meets_zero_staleness_at_home(const struct routing_call_state *x)
+{
+    return !x->call->staleness_ms && !x->call->bounded &&
+           routing_requested_consistency_level(x->call) != CONSISTENCY_BOUNDED && x->homed_here &&
+           !x->homed_elsewhere && !x->has_no_home && !home_is_fenced(x);
+}
+
 bool session_admit_call_unless_region_stale(struct routing_call_state *routing)
 {
     struct call *call = routing->call;
@@ -316,7 +326,10 @@ bool session_admit_call_unless_region_stale(struct routing_call_state *routing)
     enum err e = cluster_can_serve_reads(call->node) ? coverage(routing) : ERR_UNHEALTHY;
     uint64_t lost = e == ERR_OK ? drop_lost(routing) : 0;
     bool bounded = routing->reads && call_has_max_staleness(call);
-    int64_t age = bounded ? staleness_ms(routing, SPAN_NONE, &worst) : 0;
+    struct span only = bounded && meets_zero_staleness_at_home(routing)
+                           ? regions_local_name(call->node->machine.regions)
+                           : SPAN_NONE;
+    int64_t age = bounded ? staleness_ms(routing, only, &worst) : 0;
     if (e != ERR_OK)
         call_end(call, e);
     else if (has_abandoned_copy(routing, bounded))
