@@ -116,6 +116,7 @@ TEST(jdoc_depth_and_values_are_bounded)
         buf_text(&b, "1,");
     buf_text(&b, "1]");
     EXPECT(jdoc_read(buf_all(&b), &arena, &v, &fault) == ERR_BODY_TOO_LARGE);
+    EXPECT(span_is(span_text(fault.why), "it has too many values"));
     buf_close(&b);
     arena_close(&arena);
     EXPECT(heap.used == 0);

@@ -361,13 +361,15 @@ static enum err read_all(struct span text, size_t values_max, struct arena *aren
         ok = r.at == text.len || bad(&r, "something stands behind the value");
     }
     *out = root;
+    if (r.too_many)
+        fault->why = "it has too many values";
     return ok ? ERR_OK : r.too_many ? ERR_BODY_TOO_LARGE : ERR_BODY_NOT_JSON;
 }
 
 enum err jdoc_read(struct span text, struct arena *arena, struct jdoc **out,
                    struct jdoc_fault *fault)
 {
-    *fault = (struct jdoc_fault){ .why = "" };
+    *fault = (struct jdoc_fault){ .why = "it is too large" };
     if (text.len > JDOC_BYTES_MAX)
         return ERR_BODY_TOO_LARGE;
     return read_all(text, JDOC_VALUES_MAX, arena, out, fault);
@@ -376,7 +378,7 @@ enum err jdoc_read(struct span text, struct arena *arena, struct jdoc **out,
 enum err jdoc_read_large(struct span text, struct arena *arena, struct jdoc **out,
                          struct jdoc_fault *fault)
 {
-    *fault = (struct jdoc_fault){ .why = "" };
+    *fault = (struct jdoc_fault){ .why = "it is too large" };
     if (text.len > JDOC_LARGE_BYTES_MAX)
         return ERR_BODY_TOO_LARGE;
     return read_all(text, JDOC_LARGE_VALUES_MAX, arena, out, fault);
