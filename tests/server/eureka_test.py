@@ -210,6 +210,7 @@ class EurekaTest(unittest.TestCase):
                             (dict(good, app="other"), "different apps"),
                             (dict(good, dataCenterInfo=None), "Missing dataCenterInfo"),
                             (dict(good, ipAddr="http://x"), "ipAddr must be"),
+                            (dict(good, metadata={"a": "x" * 100000}), "at most 64 KiB"),
                             (dict(good, port={"$": 70000}), "port must be")):
             answer = self.ask("POST", "apps/BAD", dict(instance=broken), 400)
             self.assertIn(why, answer.json["detail"])

@@ -23,11 +23,12 @@ static struct catalog_write make_write(struct eureka_query *q, const struct cata
 static void finish(struct call *call, enum err e)
 {
     struct http_answer a = { .status = eureka_of(call)->call.op == EUREKA_REGISTER ? 204 : 200 };
+    const char *why = eureka_of(call)->why;
     if (e == ERR_OK)
         call_answer_http(call, &a);
     else
         eureka_refuse(eureka_of(call), e == ERR_CHECK_NOT_FOUND ? ERR_INSTANCE_NOT_FOUND : e,
-                      eureka_of(call)->why);
+                      why ? why : registry_explain_write_error(call, e));
 }
 
 /* ---- registering ---- */
