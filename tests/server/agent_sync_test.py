@@ -1,6 +1,7 @@
 """`confman agent` repairs the catalog's copy of its definitions."""
 import http.client
 import http.server
+import json
 import os
 import select
 import shutil
@@ -42,16 +43,42 @@ class Recorder(http.server.BaseHTTPRequestHandler):
     do_PUT = do_GET
 
 
+class Partitioned(Recorder):
+    """While `cut` is set, accepts writes provisionally and never commits them. It lists the node's
+    checks as `listed`, and has not yet noticed that it lacks a quorum."""
+
+    def do_GET(self):
+        if not self.server.cut or self.command == "GET" and "health/node" not in self.path:
+            return super().do_GET()
+        self.server.paths.append(self.path)
+        self.rfile.read(int(self.headers["Content-Length"]))
+        listed = self.server.listed
+        if self.command == "GET" and listed is None:
+            return self.wfile.write(b"HTTP/1.0 500 Error\r\nContent-Length: 0\r\n\r\n")
+        body = json.dumps(listed).encode() if self.command == "GET" else b""
+        self.wfile.write(b"HTTP/1.0 200 OK\r\nX-Confman-Quorum: true\r\n%s\r\n"
+                         b"Content-Length: %d\r\n\r\n%s" % (
+                             b"X-Confman-History: %s/0" % self.server.cluster_id if body
+                             else b"X-Confman-Provisional: true", len(body), body))
+
+    do_PUT = do_GET
+
+    def send_header(self, name, value):
+        if name.lower() == "x-confman-history":
+            self.server.cluster_id = value.split("/")[0].encode()
+        super().send_header(name, value)
+
+
 class DriftTest(DiscoveryTest):
     def agent(self, *args):
         agent = Agent("127.0.0.1:%d" % self.node.consul_port, args=["--sync-interval", "1s", *args])
         self.addCleanup(agent.close)
         return agent.start()
 
-    def proxy(self):
-        proxy = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Recorder)
+    def proxy(self, handler=Recorder):
+        proxy = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
         proxy.member_port, proxy.paths, proxy.drops = self.node.consul_port, [], False
-        proxy.journals = False
+        proxy.journals, proxy.cut, proxy.listed = False, False, None
         threading.Thread(target=proxy.serve_forever, args=(0.05,), daemon=True).start()
         self.addCleanup(proxy.server_close)
         self.addCleanup(proxy.shutdown)
@@ -168,6 +195,51 @@ class DriftTest(DiscoveryTest):
         agent.must("PUT", "agent/service/register?replace-existing-checks",
                    {"ID": "web", "Name": "shop"})
         wait_until(lambda: checks() == ["serfHealth"], SECONDS, "the repair")
+
+    def check_ids(self):
+        return {c["CheckID"] for c in self.must("GET", "health/node/host-a")} - {"serfHealth"}
+
+    def agent_before_a_partition(self, services):
+        proxy = self.proxy(Partitioned)
+        agent = Agent("127.0.0.1:%d" % proxy.server_port, args=["--sync-interval", "1h"])
+        self.addCleanup(agent.close)
+        agent.args += ["--data-dir", agent.folder + "/data"]
+        agent.start()
+        for name in services:
+            agent.must("PUT", "agent/service/register", {"Name": name})
+        return proxy, agent
+
+    @pytest.mark.check
+    def test_provisional_maintenance_is_repeated_after_a_failover(self):
+        proxy, agent = self.agent_before_a_partition("abcde")
+        for path in ["maintenance"] + ["service/maintenance/" + name for name in "bcde"]:
+            agent.must("PUT", "agent/%s?enable=true" % path)
+        proxy.cut = True
+        for path in ("service/maintenance/a?enable=true", "service/maintenance/b?enable=false",
+                     "maintenance?enable=false", "check/deregister/_service_maintenance:c",
+                     "service/deregister/d"):
+            agent.must("PUT", "agent/" + path)
+        agent.must("PUT", "agent/service/register", {"Name": "d"})
+        agent.must("PUT", "agent/service/register?replace-existing-checks", {"Name": "e"})
+        mark = {"CheckID": "_service_maintenance:a", "Type": "maintenance", "ServiceID": "a",
+                "ServiceName": "a"}
+        proxy.listed, proxy.paths = [{"CheckID": "serfHealth"}, mark], []
+        wait_until(lambda: "/v1/agent/checks" in proxy.paths, SECONDS, "a sync")
+        self.assertGreaterEqual(agent.metric("unsent"), 6)
+        proxy.cut = False
+        wait_until(lambda: self.check_ids() == {mark["CheckID"]} and not agent.metric("unsent"),
+                   SECONDS, "the repeated changes")
+
+    def test_provisional_maintenance_survives_a_restart(self):
+        proxy, agent = self.agent_before_a_partition("ab")
+        for name, number in ("a", signal.SIGTERM), ("b", signal.SIGKILL):
+            proxy.cut = True
+            agent.must("PUT", "agent/service/maintenance/%s?enable=true" % name)
+            proxy.cut = number == signal.SIGKILL
+            agent.stop(number)
+            proxy.cut = False
+            agent.start()
+            wait_until(lambda: "_service_maintenance:" + name in self.check_ids(), SECONDS, name)
 
     def test_a_half_closed_client_gets_its_answers(self):
         with socket.create_connection(("127.0.0.1", self.agent().port), SECONDS) as s:

@@ -36,7 +36,7 @@ void agent_write_metrics(const struct agent *a, struct buf *out)
         const struct agent_registration *e = a->entries.items[i];
         services += !e->gone && e->is.kind == CONSUL_IS_SERVICE;
         checks += !e->gone && e->is.kind == CONSUL_IS_CHECK;
-        unsent += e->gone || e->unsent || e->status_unsent;
+        unsent += e->gone || e->unsent || e->status_unsent || e->is.provisional;
     }
     const struct {
         const char *name, *help;

@@ -425,6 +425,7 @@ bool agent_load_saved_registrations(struct agent *a)
             (!d->service_id.len || agent_registration_get(a, CONSUL_IS_SERVICE, d->service_id)) &&
             (d->kind != CONSUL_IS_CHECK || !agent_check_validate(a, d, false)))
             agent_registration_put(a, d, false)->unsent = d->kind != CONSUL_IS_MAINTENANCE;
+        a->sync.unconfirmed = a->sync.unconfirmed || d->provisional;
     }
     restore_failures(a, &arena);
     arena_close(&arena);

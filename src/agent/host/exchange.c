@@ -209,6 +209,11 @@ static void forget_failures(struct agent *a)
             c->exchange->tried = 0;
 }
 
+bool agent_is_provisional_response(const struct http1_response *r)
+{
+    return r && r->status == 200 && http1_response_header(r, "x-confman-provisional").len;
+}
+
 static void deliver(struct member_connection *c, const struct http1_response *r)
 {
     struct upstream_request *x = c->exchange;
@@ -231,6 +236,8 @@ static void deliver(struct member_connection *c, const struct http1_response *r)
     struct span quorum = http1_response_header(r, CONSUL_QUORUM_HEADER);
     if (quorum.len && (x == &a->sync.heartbeat || x == &a->sync.exchange))
         a->sync.lacks_quorum = span_is(quorum, "false");
+    if (x == &a->sync.exchange && agent_is_provisional_response(r))
+        a->sync.unconfirmed = true;
     if (x == &a->sync.heartbeat)
         forget_failures(a);
     agent_upstream_cancel_request(x);

@@ -104,6 +104,8 @@ void agent_upstream_send_request(struct agent *a, struct upstream_request *reque
 /* Cancels the request `request`. Does nothing if it is not in progress. */
 void agent_upstream_cancel_request(struct upstream_request *request);
 void agent_upstream_close_all(struct agent *a);
+/* True if the member has accepted a write without committing it. `r` may be NULL. */
+bool agent_is_provisional_response(const struct http1_response *r);
 /* Call one of these functions when a member's response to a heartbeat says whether the member has a
  * quorum. agent_move_reads_to_server_with_quorum moves the client reads that are waiting at other
  * members to this member. */
@@ -204,7 +206,8 @@ struct agent_registration {
     struct span former_token;
     /* What the agent has yet to send to the cluster: the entry's removal (`gone`), its definition
      * (`unsent`) or its check status (`status_unsent`). A `gone` entry is freed once its removal is
-     * sent. */
+     * sent. The exception is a maintenance that ended provisionally (is.provisional). It is kept
+     * until a member with a quorum agrees, and is sent only if `unsent` is set too. */
     bool gone, unsent, status_unsent;
     /* A member has refused this entry since the agent last compared its entries with the
      * catalog. */
@@ -278,7 +281,7 @@ struct jdoc;
  * Returns NULL if there is none. */
 struct agent_registration *maintenance_mode_find_for_service_or_node(const struct agent *a,
                                                                      struct span service_id);
-/* True if the agent knows that the cluster has this node, or one of its services, in
+/* True if the agent knows that a member has this node, or one of its services, in
  * maintenance. */
 bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a);
 /* Compares the agent's copy of the maintenance mode of its node and services with the cluster's, as
@@ -312,6 +315,10 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
 /* Records that the service's maintenance, if any, was turned off by a provisional write (one
  * accepted without a quorum). */
 void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id);
+/* Handles the response to a provisional change of maintenance that the agent has repeated. Returns
+ * false if the request has to be retried. Otherwise `mark` may have been freed. */
+bool maintenance_mode_on_change_repeated(struct agent_registration *mark,
+                                         const struct http1_response *r);
 /* Records that the agent is about to register the service again, to correct its name in the
  * catalog. */
 void maintenance_mode_prepare_for_service_rename(struct agent *a, struct span service_id);
@@ -402,6 +409,9 @@ struct agent_sync {
     /* True if the last response to a heartbeat or to another of the agent's own requests reported
      * that there is no quorum. */
     bool lacks_quorum;
+    /* A member has accepted a write provisionally, and the agent has not since read the node's
+     * checks from a member with a quorum. */
+    bool unconfirmed;
     /* The last comparison with the catalog failed with an error that is not transient. */
     bool node_refused;
     /* A lock that keeps other agents on this host from using the same node; may be -1. */

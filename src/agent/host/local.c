@@ -101,7 +101,8 @@ static void add_entries(struct local_read *l, struct span token, struct span rea
             item.visible = is_readable(readable, item_of(e, l->arena));
         if (e->is.kind != CONSUL_IS_CHECK)
             item.status = e->is.kind == CONSUL_IS_SERVICE ? CATALOG_PASSING : CATALOG_MAINTENANCE;
-        if (!e->gone && !(l->current && e->is.kind == CONSUL_IS_MAINTENANCE && !e->unsent))
+        bool pending = e->unsent || e->is.provisional;
+        if (!e->gone && !(l->current && e->is.kind == CONSUL_IS_MAINTENANCE && !pending))
             VEC_PUSH(&l->items, &cli_heap, item);
     }
 }

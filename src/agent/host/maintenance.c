@@ -2,6 +2,9 @@
  * agent keeps a copy in entries called marks. The agent writes its copy back only if the cluster
  * was restored from a backup, or has lost the node or service.
  *
+ * A change that a member accepted provisionally is unknown across a partition. The agent keeps it
+ * until a member with a quorum agrees, and repeats it at any member that shows the earlier state.
+ *
  * A restore can also turn on a maintenance that had ended. The agent turns it off again only if it
  * has seen that same maintenance before, because an unknown one may have been set after the
  * restore.
@@ -33,9 +36,11 @@ struct agent_registration *maintenance_mode_find_for_service_or_node(const struc
 
 bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a)
 {
-    for (size_t i = 0; i < a->entries.n; i++)
-        if (a->entries.items[i]->is.kind == CONSUL_IS_MAINTENANCE && !a->entries.items[i]->unsent)
+    for (size_t i = 0; i < a->entries.n; i++) {
+        const struct agent_registration *e = a->entries.items[i];
+        if (e->is.kind == CONSUL_IS_MAINTENANCE && !e->gone && (!e->unsent || e->is.provisional))
             return true;
+    }
     return false;
 }
 
@@ -76,12 +81,33 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
 
 void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id)
 {
-    const struct agent_registration *mark =
-        maintenance_mode_find_for_service_or_node(a, service_id);
+    struct agent_registration *mark = maintenance_mode_find_for_service_or_node(a, service_id);
     if (!mark)
         return;
     struct late_write *w = add_late_write(a, &mark->is, true);
     w->reversed = w->only_if_renamed = true;
+    agent_registration_remove(mark);
+    mark->is.provisional = true;
+    mark->unsent = mark->unlisted = false;
+}
+
+bool maintenance_mode_on_change_repeated(struct agent_registration *mark,
+                                         const struct http1_response *r)
+{
+    struct agent *a = mark->agent;
+    if (!r || !(r->status == 200 || r->status == 403 || (r->status == 404 && mark->gone)))
+        return false;
+    if (r->status == 403) {
+        a->metrics.refusals++;
+        AGENT_LOG("dropping the provisional change of \"%.*s\": the cluster refuses its token",
+                  SPAN_ARG(mark->is.id));
+    }
+    a->sync.marks_version++;
+    mark->is.provisional = agent_is_provisional_response(r);
+    if (r->status != 200 || (mark->gone && !mark->is.provisional))
+        agent_registration_free(mark);
+    (void)agent_save_registrations(a);
+    return true;
 }
 
 void maintenance_mode_prepare_for_service_rename(struct agent *a, struct span service_id)
@@ -118,10 +144,13 @@ static bool take_late_write(struct agent *a, struct span service_id, bool on, st
 
 /* Called when a maintenance is on at the agent but off in the cluster. The cause may be an old
  * "disable" request that timed out and was applied late; the maintenance is then queued to be
- * enabled again. Otherwise it has really ended, and the agent frees its copy. */
+ * enabled again. Otherwise it has really ended, and the agent frees its copy. A provisional change
+ * is kept until the agent has read from a member with a quorum. */
 static void free_or_resend(struct agent_registration *mark)
 {
-    if (!mark->gone && take_late_write(mark->agent, mark->is.service_id, false, SPAN_NONE, false))
+    if (mark->is.provisional && mark->agent->sync.unconfirmed)
+        mark->unsent = !mark->gone;
+    else if (!mark->gone && take_late_write(mark->agent, mark->is.service_id, false, SPAN_NONE, false))
         mark->unsent = true;
     else
         agent_registration_free(mark);
@@ -169,7 +198,7 @@ static bool replace_restored_mark(struct agent *a, const struct jdoc *check, str
 /* Undoes a request to enable maintenance mode that took effect too late. For example, the request
  * times out, a client then disables maintenance, and only then does the cluster apply the first
  * request. If the catalog's maintenance check `check` arose that way, queues a request to disable
- * it again and returns true. */
+ * it again and returns true. It does the same for a maintenance that has ended provisionally. */
 static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span token,
                           bool renamed)
 {
@@ -183,8 +212,10 @@ static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span
         mark = agent_registration_put(a, &d, false);
         agent_registration_remove(mark);
     }
-    if (!mark || !mark->gone || mark->complained || !span_equal(mark->is.check.notes, reason))
+    if (!mark || !mark->gone || (mark->complained && !mark->is.provisional) ||
+        hash_reason(mark->is.check.notes) != hash_reason(reason))
         return false;
+    mark->unsent = true;
     mark->unlisted = false;
     return true;
 }
@@ -212,12 +243,14 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
      * accepted that rename, so this response is outdated, and the maintenance may have ended
      * since. */
     bool resend = renamed && (service->from_file || (mark && mark->unsent));
+    bool provisional = mark && mark->is.provisional && a->sync.unconfirmed;
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
         consul_build_maintenance_definition(service_id, reason, token, &a->sync.arena, &d);
         mark = agent_registration_put(a, &d, false);
     }
     mark->unlisted = false;
     mark->unsent = resend;
+    mark->is.provisional = provisional;
 }
 
 static bool is_mark(const struct jdoc *check)
@@ -272,6 +305,10 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     if (!a->sync.history.cluster_id)
         load_history(a);
     bool restored = agent_detect_cluster_restored_from_backup(a, r);
+    /* A member reports its revision only after a read index, which proves that it has a quorum.
+     * Members of earlier releases report no history. */
+    if (now.revision || (!now.cluster_id && !a->sync.lacks_quorum))
+        a->sync.unconfirmed = false;
     if (restored || now.revision || !a->sync.history.cluster_id)
         a->sync.history = now;
     return restored;
@@ -317,6 +354,9 @@ static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];
+        /* The service may be hidden from the agent's token, so wait until it has been read. */
+        if (e->is.provisional && agent_registration_get(a, CONSUL_IS_SERVICE, e->is.service_id))
+            continue;
         if (e->unlisted && (e->gone || (!e->is.service_id.len && !e->unsent)))
             free_or_resend(e);
     }
@@ -335,7 +375,7 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
         struct agent_registration *e = a->entries.items[i];
         if (e->is.kind != CONSUL_IS_MAINTENANCE)
             continue;
-        e->unsent = e->unsent || !known || restored;
+        e->unsent = e->unsent || !known || restored || (e->is.provisional && !e->gone);
         e->unlisted = true;
     }
     for (uint32_t i = 0; i < checks->n; i++)
@@ -367,9 +407,10 @@ void maintenance_mode_resolve_catalog_mismatches(struct agent *a,
 void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
                                         const struct jdoc *checks)
 {
-    struct agent_registration *mark = maintenance_mode_find_for_service_or_node(a, service_id);
-    const struct jdoc *listed =
-        jdoc_member(checks, ARENA_JOIN(&a->sync.arena, SPAN("_service_maintenance:"), service_id));
+    struct span id = ARENA_JOIN(&a->sync.arena, SPAN("_service_maintenance:"), service_id);
+    struct agent_registration *mark =
+        agent_registration_get_even_if_removed(a, CONSUL_IS_MAINTENANCE, id);
+    const struct jdoc *listed = jdoc_member(checks, id);
     if (listed && is_mark(listed))
         copy_mark(a, listed);
     else if (mark && !mark->unsent)

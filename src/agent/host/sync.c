@@ -183,7 +183,7 @@ static void on_heartbeat(struct upstream_request *x, const struct http1_response
     /* Prefer a member with a quorum. A member without one cannot pass heartbeats to the leader, and
      * its state becomes stale. */
     if (r->status == 200 && span_is(quorum, "true")) {
-        if (a->no_quorum || a->sync.record_unsent)
+        if (a->no_quorum || a->sync.record_unsent || a->sync.unconfirmed)
             agent_schedule_anti_entropy(a, 0);
         if (a->no_quorum)
             agent_set_timer(a, &a->sync.after_merge, AFTER_MERGE_MS, compare_after_merge, a);
@@ -546,6 +546,8 @@ static void on_entry_sent(struct upstream_request *x, const struct http1_respons
         agent_registration_get_even_if_removed(a, a->sync.kind, a->sync.id);
     bool done = r && (r->status == 200 || (r->status == 404 && a->sync.removes));
     agent_sync_wake_up(a);
+    if (e && e->is.provisional && maintenance_mode_on_change_repeated(e, r))
+        return;
     if (postpones_removal(e, r) || retries_removal(e, r))
         return;
     if (!done) {
@@ -735,7 +737,8 @@ static struct agent_registration *next_entry(const struct agent *a)
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *e = a->entries.items[i];
         enum send_rank rank = rank_of(e);
-        if (e->refused || !(e->gone || e->unsent || e->status_unsent || e->list_due))
+        bool removes = e->gone && !e->is.provisional;
+        if (e->refused || !(removes || e->unsent || e->status_unsent || e->list_due))
             continue;
         if (!best || rank < best_rank || (rank == best_rank && e->sent_ms < best->sent_ms)) {
             best = e;
@@ -798,10 +801,10 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
     agent_sync_wake_up(a);
 }
 
-/* Returns the next service for which the agent must send a request during shutdown, or NULL.
+/* Returns the next entry for which the agent must send a request during shutdown, or NULL.
  *
  * Services whose state has yet to be read from the cluster come first, because each such read saves
- * the agent's entries to disk.
+ * the agent's entries to disk. So do the provisional changes of maintenance that the member lacks.
  *
  * Services to deregister come next. A service in maintenance mode is never deregistered. If the
  * node stays registered (`node_stays`), every other service needs a request. If the node is
@@ -812,6 +815,11 @@ static struct agent_registration *next_to_leave(const struct agent *a, bool node
     for (size_t i = 0; i < a->entries.n; i++)
         if (a->entries.items[i]->list_due && !a->entries.items[i]->gone)
             return a->entries.items[i];
+    for (size_t i = 0; i < a->entries.n; i++) {
+        struct agent_registration *e = a->entries.items[i];
+        if (e->is.provisional && e->unsent && !e->refused)
+            return e;
+    }
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *e = a->entries.items[i];
         if (e->is.kind == CONSUL_IS_SERVICE && (node_stays || e->is.token.len) &&
@@ -838,7 +846,7 @@ static void leave(struct agent *a)
                                           agent_sync_build_url_path(a, NODE_CHECKS_PATH, a->node),
                                           a->token, SPAN_NONE, on_last_checks);
     } else if (e) {
-        if (!e->list_due)
+        if (e->is.kind == CONSUL_IS_SERVICE && !e->list_due)
             agent_registration_remove(e);
         agent_sync_send_registration(e);
     } else {

@@ -68,6 +68,14 @@ static struct agent_registration *target_of(const struct client_write *w)
                                   w->call.name);
 }
 
+/* Returns the maintenance that the write ends by deregistering its check, or NULL. */
+static struct agent_registration *deregistered_mark(const struct client_write *w)
+{
+    if (w->call.op != CONSUL_CHECK_DEREGISTER)
+        return NULL;
+    return agent_registration_get(w->agent, CONSUL_IS_MAINTENANCE, w->call.name);
+}
+
 /* ---- changing the entries ---- */
 
 /* Removes a service, check or maintenance entry from the agent. `sent` is true if a member has
@@ -102,7 +110,7 @@ static void apply_registration(struct client_write *w)
     }
 }
 
-static void apply_maintenance(struct client_write *w)
+static void apply_maintenance(struct client_write *w, bool provisional)
 {
     struct consul_definition d;
     consul_build_maintenance_definition(w->call.name, w->call.reason, w->token, &w->arena, &d);
@@ -111,11 +119,14 @@ static void apply_maintenance(struct client_write *w)
      * now, because it may be outdated for other services. */
     w->agent->sync.marks_version++;
     agent_schedule_anti_entropy(w->agent, 0);
-    if (!w->call.enable)
+    if (!w->call.enable && !provisional) {
         remove_entry(agent_registration_get_even_if_removed(w->agent, CONSUL_IS_MAINTENANCE, d.id),
                      true);
-    else if (!d.service_id.len || target_of(w))
-        agent_registration_put(w->agent, &d, false)->unsent = false;
+    } else if (w->call.enable && (!d.service_id.len || target_of(w))) {
+        struct agent_registration *mark = agent_registration_put(w->agent, &d, false);
+        mark->unsent = false;
+        mark->is.provisional = provisional;
+    }
 }
 
 static void apply_update(struct client_write *w, struct agent_registration *e, bool sent)
@@ -133,19 +144,25 @@ static void apply_update(struct client_write *w, struct agent_registration *e, b
     buf_span(&e->reporter, w->token);
 }
 
-static void apply(struct client_write *w, bool sent)
+/* `r` is the response of the member that accepted the write, or NULL if none is reachable. */
+static void apply(struct client_write *w, const struct http1_response *r)
 {
+    bool sent = r != NULL, provisional = agent_is_provisional_response(r);
     enum consul_op op = w->call.op;
     if (is_update(op))
         apply_update(w, target_of(w), sent);
     else if (is_registration(op))
         apply_registration(w);
     else if (is_maintenance(op))
-        apply_maintenance(w);
+        apply_maintenance(w, provisional);
+    else if (deregistered_mark(w))
+        remove_entry(deregistered_mark(w), sent);
     else
         remove_entry(target_of(w), sent);
     bool saved = is_update(op) || agent_save_registrations(w->agent);
-    if (w->client)
+    if (w->client && saved && provisional)
+        agent_relay_response(w->client, r);
+    else if (w->client)
         agent_respond_text(w->client, saved ? 200 : 500,
                            saved ? SPAN_NONE
                                  : SPAN("The change is made, but the agent cannot write it to its "
@@ -194,15 +211,15 @@ static void note_maintenance(struct client_write *w, const struct upstream_reque
     const struct consul_call *c = &w->call;
     bool replaces = c->op == CONSUL_SERVICE_REGISTER && c->replaces_checks;
     struct consul_definition d;
-    bool ends = replaces || c->op == CONSUL_SERVICE_DEREGISTER ||
-                (c->op == CONSUL_SERVICE_MAINTENANCE && !c->enable);
-    if (ends && r && http1_response_header(r, "x-confman-provisional").len)
-        maintenance_mode_on_disabled_without_quorum(w->agent,
-                                                    replaces ? w->defined.items[0].id : c->name);
+    const struct agent_registration *mark = deregistered_mark(w);
+    struct span id = mark ? mark->is.service_id : replaces ? w->defined.items[0].id : c->name;
+    bool ends = mark || replaces || c->op == CONSUL_SERVICE_DEREGISTER ||
+                (is_maintenance(c->op) && !c->enable);
+    if (ends && agent_is_provisional_response(r))
+        maintenance_mode_on_disabled_without_quorum(w->agent, id);
     if (!(replaces || is_maintenance(c->op)) || (r && r->status / 100 == 4))
         return;
-    consul_build_maintenance_definition(replaces ? w->defined.items[0].id : c->name, c->reason,
-                                        w->token, &w->arena, &d);
+    consul_build_maintenance_definition(id, c->reason, w->token, &w->arena, &d);
     maintenance_mode_record_request_outcome(w->agent, &d, !replaces && c->enable,
                                             r && r->status == 200, x->abandoned);
 }
@@ -230,7 +247,7 @@ static void on_response(struct upstream_request *x, const struct http1_response 
         return;
     }
     if (accepted || (!r && is_by_owner(w)))
-        apply(w, accepted);
+        apply(w, r);
     else if (w->client && r)
         agent_relay_response(w->client, r);
     else if (w->client)
@@ -349,7 +366,7 @@ void agent_process_next_client_write(struct agent *a)
         return;
     }
     if (!status)
-        apply(w, false);
+        apply(w, NULL);
     else if (w->client)
         agent_respond_text(w->client, status, why);
     drop_first(a);

@@ -101,6 +101,7 @@ static bool decode(struct consul_request_parser *r, const struct jdoc *v,
     if (out->kind == CONSUL_IS_MAINTENANCE) {
         out->service_id = text_of(v, "ServiceID", NULL);
         out->check.notes = text_of(v, "Reason", NULL);
+        out->provisional = jdoc_get_bool(v, "Provisional");
         out->id = out->service_id.len
                       ? ARENA_JOIN(r->arena, SPAN("_service_maintenance:"), out->service_id)
                       : SPAN("_node_maintenance");
@@ -125,6 +126,17 @@ void consul_copy_definition(const struct consul_definition *d, struct arena *are
     CHECK(decode(&s.r, v, out));
 }
 
+static void write_maintenance(struct jsonw *w, const struct consul_definition *d)
+{
+    jsonw_object(w);
+    jsonw_put_text(w, "ServiceID", d->service_id);
+    jsonw_put_text(w, "Reason", d->check.notes);
+    jsonw_put_text(w, "Token", d->token);
+    if (d->provisional)
+        jsonw_put_bool(w, "Provisional", true);
+    jsonw_object_end(w);
+}
+
 void consul_build_maintenance_definition(struct span service_id, struct span reason,
                                          struct span token, struct arena *arena,
                                          struct consul_definition *out)
@@ -133,11 +145,9 @@ void consul_build_maintenance_definition(struct span service_id, struct span rea
     struct jsonw w;
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_put_text(&w, "ServiceID", service_id);
-    jsonw_put_text(&w, "Reason", reason);
-    jsonw_put_text(&w, "Token", token);
-    jsonw_object_end(&w);
+    struct consul_definition d = { .service_id = service_id, .token = token };
+    d.check.notes = reason;
+    write_maintenance(&w, &d);
     consul_copy_definition(
         &(struct consul_definition){ .kind = CONSUL_IS_MAINTENANCE, .json = buf_all(&b) }, arena,
         out);
@@ -495,7 +505,9 @@ void consul_write_definitions(const struct consul_definition *const *list, size_
     for (unsigned kind = 0; kind <= CONSUL_IS_MAINTENANCE; kind++) {
         jsonw_put_array(&w, names[kind]);
         for (size_t i = 0; i < n; i++)
-            if (list[i]->kind == kind)
+            if (list[i]->kind == kind && kind == CONSUL_IS_MAINTENANCE)
+                write_maintenance(&w, list[i]);
+            else if (list[i]->kind == kind)
                 jsonw_raw(&w, list[i]->json);
         jsonw_array_end(&w);
     }

@@ -30,6 +30,8 @@ struct consul_definition {
     struct catalog_check check;    /* for maintenance, check.notes is the reason */
     const struct span *args; /* a script's arguments; none if check.target is a shell command */
     size_t n_args;
+    /* For maintenance: a member has accepted the last change, but may not have committed it. */
+    bool provisional;
 };
 
 /* The definitions parsed from one file or request body, allocated in the arena. On failure, `why`
