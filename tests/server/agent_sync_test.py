@@ -265,6 +265,34 @@ class DriftTest(DiscoveryTest):
         self.node.kill()
         self.assertEqual(statuses(), [500, 500, 200])
 
+    def test_a_refused_token_cannot_deregister_while_no_member_is_reachable(self):
+        def grant(name, right):
+            self.must("PUT", "/v1/roles/" + name,
+                      {"permissions": [{"right": right, "prefix": "confman/"}]})
+
+        def update(name):
+            return agent.call("PUT", "agent/check/pass/service:" + name, token=tokens[name])[0]
+
+        self.enable_auth()
+        tokens = {name: self.add_reader(name) for name in ("deleted", "denied", "restored")}
+        agent = Agent("127.0.0.1:%d" % self.node.consul_port)
+        self.addCleanup(agent.close)
+        agent.args += ["--token-file", agent.write("token", self.root)]
+        agent.start()
+        for name, token in tokens.items():
+            grant(name, "readwrite")
+            agent.must("PUT", "agent/service/register", {"Name": name, "Check": {"TTL": "1h"}},
+                       token)
+            grant(name, "read")
+        self.must("DELETE", "/v1/users/deleted")
+        self.assertEqual(agent.call("GET", "catalog/services", token=tokens["deleted"])[0], 403)
+        self.assertEqual([update("denied"), update("restored")], [403, 403])
+        grant("restored", "readwrite")
+        self.assertEqual(update("restored"), 200)
+        self.node.kill()
+        self.assertEqual([agent.call("PUT", "agent/service/deregister/" + name, token=token)[0]
+                          for name, token in tokens.items()], [500, 500, 200])
+
     def test_older_definitions_from_a_backup_are_replaced(self):
         def register(port):
             agent.must("PUT", "agent/service/register", {"Name": "web", "Port": port})

@@ -83,6 +83,7 @@ static struct agent_registration *renew_check(struct agent_registration *e, bool
     e->from_file = from_file;
     e->unsent = e->status_unsent = true;
     e->refused = e->complained = false;
+    e->refused_token = 0;
     e->critical_ms = loop_now_ms(e->agent->loop);
     if (!e->run && e->status != CATALOG_PASSING)
         agent_check_start(e); /* Run the check now, because the service may have just restarted. */

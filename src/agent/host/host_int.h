@@ -163,7 +163,8 @@ bool agent_dns_handle_next_query(struct agent_client *c);
 void agent_respond_text(struct agent_client *c, int status, struct span text);
 void agent_relay_response(struct agent_client *c, const struct http1_response *r);
 void agent_respond_unreachable(struct agent_client *c, const struct upstream_request *request);
-/* If `r` is the error "ACL not found", drops all responses that were cached for `credential`. */
+/* If `r` is the error "ACL not found", drops all responses that were cached for `credential`, and
+ * calls agent_distrust_token. */
 void agent_evict_cache_if_token_invalid(struct agent *a, struct span credential,
                                         const struct http1_response *r);
 void agent_dns_on_udp_readable(void *agent, int fd, int events);
@@ -236,6 +237,9 @@ struct agent_registration {
     struct buf output;
     struct buf reporter; /* the ACL token of the last check update that a member accepted */
     bool has_reporter;
+    /* Hash of the entry's token if a member has refused that token since it last accepted a
+     * client's write with it, or else 0. */
+    uint64_t refused_token;
     int64_t critical_ms; /* when the check became critical */
     unsigned successes, failures;
     struct loop_timer timer;
@@ -489,6 +493,8 @@ void agent_queue_client_write(struct agent_client *c, const struct http_request 
 void agent_process_next_client_write(struct agent *a);
 /* True if the response says that the member does not know the service or check. */
 bool agent_is_not_found_response(const struct http1_response *r);
+/* Stops accepting writes with this token while no member is reachable. */
+void agent_distrust_token(struct agent *a, struct span token);
 void agent_free_queued_client_writes(struct agent *a);
 
 /* ---- agent.c ---- */

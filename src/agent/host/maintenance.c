@@ -150,7 +150,8 @@ static void free_or_resend(struct agent_registration *mark)
 {
     if (mark->is.provisional && mark->agent->sync.unconfirmed)
         mark->unsent = !mark->gone;
-    else if (!mark->gone && take_late_write(mark->agent, mark->is.service_id, false, SPAN_NONE, false))
+    else if (!mark->gone &&
+             take_late_write(mark->agent, mark->is.service_id, false, SPAN_NONE, false))
         mark->unsent = true;
     else
         agent_registration_free(mark);

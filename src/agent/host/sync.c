@@ -508,7 +508,7 @@ static void send_step(struct agent *a)
  * the token cannot read the service. */
 static bool retries_removal(struct agent_registration *e, const struct http1_response *r)
 {
-    if (!e || !r || !e->agent->sync.removes || !e->gone)
+    if (!r || !e->agent->sync.removes || !e->gone)
         return false;
     bool hidden = r->status == 404 && e->is.kind == CONSUL_IS_SERVICE && !e->foreign;
     if (!hidden && !(r->status == 403 && (e->is.token.len || e->former_token.len)))
@@ -524,10 +524,20 @@ static bool retries_removal(struct agent_registration *e, const struct http1_res
  * is retried after the next comparison with the catalog, when the quorum may be back. */
 static bool postpones_removal(struct agent_registration *e, const struct http1_response *r)
 {
-    if (!e || !r || !e->gone || !e->agent->sync.ambiguous || r->status != 404)
+    if (!r || !e->gone || !e->agent->sync.ambiguous || r->status != 404)
         return false;
     e->refused = true;
     return true;
+}
+
+/* Handles invalid tokens, provisional maintenance and failed removals. Returns true if nothing is
+ * left to do for the response, in which case `e` may have been freed. */
+static bool handle_special_response(struct agent_registration *e, const struct http1_response *r)
+{
+    agent_evict_cache_if_token_invalid(e->agent, agent_registration_effective_acl_token(e), r);
+    if (e->is.provisional)
+        return maintenance_mode_on_change_repeated(e, r);
+    return postpones_removal(e, r) || retries_removal(e, r);
 }
 
 static void record_outcome(struct agent_registration *e, bool done, bool answered)
@@ -546,9 +556,7 @@ static void on_entry_sent(struct upstream_request *x, const struct http1_respons
         agent_registration_get_even_if_removed(a, a->sync.kind, a->sync.id);
     bool done = r && (r->status == 200 || (r->status == 404 && a->sync.removes));
     agent_sync_wake_up(a);
-    if (e && e->is.provisional && maintenance_mode_on_change_repeated(e, r))
-        return;
-    if (postpones_removal(e, r) || retries_removal(e, r))
+    if (e && handle_special_response(e, r))
         return;
     if (!done) {
         a->sync.paused = !r;

@@ -3,6 +3,7 @@
 #include "agent/host/host_int.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/hash.h"
 
 struct client_write {
     struct agent *agent;
@@ -170,7 +171,7 @@ static void apply(struct client_write *w, const struct http1_response *r)
 }
 
 /* True if the write updates or removes an entry, and uses an ACL token that a member has accepted
- * for that entry before. The agent accepts such a write even while no member can be reached. */
+ * for that entry before. */
 static bool is_by_owner(const struct client_write *w)
 {
     const struct agent_registration *e = target_of(w);
@@ -182,6 +183,47 @@ static bool is_by_owner(const struct client_write *w)
         return false;
     return span_equal(w->token, agent_registration_effective_acl_token(e)) ||
            (e->has_reporter && span_equal(w->token, buf_all(&e->reporter)));
+}
+
+static uint64_t hash_token(struct span token)
+{
+    return hash_bytes(token, 0) | 1;
+}
+
+static bool is_allowed_without_member(const struct client_write *w)
+{
+    return is_by_owner(w) && target_of(w)->refused_token != hash_token(w->token);
+}
+
+static void set_token_trust(struct agent_registration *e, struct span token, bool trusted)
+{
+    if (span_equal(token, agent_registration_effective_acl_token(e)))
+        e->refused_token = trusted ? 0 : hash_token(token);
+    if (!trusted && span_equal(token, buf_all(&e->reporter)))
+        e->has_reporter = false;
+}
+
+void agent_distrust_token(struct agent *a, struct span token)
+{
+    for (size_t i = 0; i < a->entries.n; i++)
+        set_token_trust(a->entries.items[i], token, false);
+}
+
+static struct span service_id_of(const struct agent_registration *e)
+{
+    return e->is.kind == CONSUL_IS_SERVICE ? e->is.id : e->is.service_id;
+}
+
+/* Records whether a member has allowed the write. That applies to the target's service and all of
+ * its checks, because they need the same permission. */
+static void record_permission(const struct client_write *w, bool allowed)
+{
+    const struct agent_registration *target = target_of(w);
+    if (!target || (allowed && !target->refused_token))
+        return;
+    for (size_t i = 0; i < w->agent->entries.n; i++)
+        if (span_equal(service_id_of(w->agent->entries.items[i]), service_id_of(target)))
+            set_token_trust(w->agent->entries.items[i], w->token, allowed);
 }
 
 /* ---- asking a member ---- */
@@ -236,7 +278,8 @@ static void on_response(struct upstream_request *x, const struct http1_response 
      * have lost the service or check. */
     if (!r || r->status >= 500 || r->status == 404)
         agent_schedule_anti_entropy(a, AGENT_RETRY_MS);
-    if (r && (r->status == 403 || agent_is_not_found_response(r)))
+    bool denied = r && (r->status == 403 || agent_is_not_found_response(r));
+    if (denied)
         forget_reporter(w);
     /* "Unknown service" or "unknown check" has two possible causes: the cluster has lost the entry,
      * or the token has lost its permission. Register any lost entries again and retry once. If the
@@ -246,7 +289,9 @@ static void on_response(struct upstream_request *x, const struct http1_response 
         agent_pause_writes_and_resync_catalog(a);
         return;
     }
-    if (accepted || (!r && is_by_owner(w)))
+    if (accepted || denied)
+        record_permission(w, accepted);
+    if (accepted || (!r && is_allowed_without_member(w)))
         apply(w, r);
     else if (w->client && r)
         agent_relay_response(w->client, r);
@@ -360,7 +405,7 @@ void agent_process_next_client_write(struct agent *a)
     struct client_write *w = a->writes;
     struct span why;
     int status = refusal_of(w, &why);
-    if (!status && (a->reachable || !is_by_owner(w))) {
+    if (!status && (a->reachable || !is_allowed_without_member(w))) {
         if (!send_removal_first(w))
             send_write(w);
         return;
