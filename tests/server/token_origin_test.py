@@ -259,8 +259,19 @@ class CertificateTest(Case):
         tokens = self.family_by(certificate, folder / "web/now/identity.key")
         self.assert_valid(tokens, DAY)
         serial = x509.load_pem_x509_certificate(certificate.read_bytes()).serial_number
-        Api(self.root.node, self.root.token).cli("mesh", "revoke", f"{serial:X}", check=True)
-        self.await_revoked(tokens)
+        root = Api(self.root.node, self.root.token)
+        connection = root.connect()
+        self.addCleanup(connection.close)
+        connection.request("GET", "/v1/watch?prefix=a",
+                           headers={"Authorization": "Bearer " + tokens[0].token})
+        watch = connection.getresponse()
+        self.assertEqual(watch.status, 200)
+        root.must("PUT", "/v1/config/a", dict(value="earlier"))
+        self.assertTrue(any(b"earlier" in line for line in watch))
+        root.cli("mesh", "revoke", f"{serial:X}", check=True)
+        root.must("PUT", "/v1/config/a", dict(value="withheld"))
+        self.assertNotIn(b"withheld", watch.read())
+        self.assert_revoked(tokens)
 
     def test_intermediate_ca(self):
         self.start(tls=True)

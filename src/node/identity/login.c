@@ -393,6 +393,8 @@ static bool mesh_cert_is_valid(struct call *call)
 void login_on_mesh_ca_changed(struct node *n)
 {
     token_cache_clear(&n->state.identity->logins.certificates);
+    /* A stream may use a Vault token or URL ticket that came from a revoked certificate. */
+    n->state.identity->logins.look = true;
 }
 
 /* Auth is disabled on this member, but may have been enabled through another one. A login token
