@@ -204,6 +204,8 @@ class DriftTest(DiscoveryTest):
         agent = Agent("127.0.0.1:%d" % proxy.server_port, args=["--sync-interval", "1h"])
         self.addCleanup(agent.close)
         agent.args += ["--data-dir", agent.folder + "/data"]
+        if self.root:
+            agent.args += ["--token-file", agent.write("token", self.root)]
         agent.start()
         for name in services:
             agent.must("PUT", "agent/service/register", {"Name": name})
@@ -229,6 +231,20 @@ class DriftTest(DiscoveryTest):
         proxy.cut = False
         wait_until(lambda: self.check_ids() == {mark["CheckID"]} and not agent.metric("unsent"),
                    SECONDS, "the repeated changes")
+
+    def test_a_provisional_end_of_maintenance_is_repeated_with_its_own_token(self):
+        self.enable_auth()
+        proxy, agent = self.agent_before_a_partition("")
+        agent.must("PUT", "agent/service/register", {"Name": "a"}, self.root)
+        former = self.add_reader("former")
+        self.must("PUT", "/v1/users/former", {"roles": ["root"]})
+        agent.must("PUT", "agent/service/maintenance/a?enable=true", token=former)
+        self.must("DELETE", "/v1/users/former")
+        proxy.cut = True
+        agent.must("PUT", "agent/service/maintenance/a?enable=false", token=self.root)
+        proxy.cut = False
+        wait_until(lambda: not agent.metric("unsent"), SECONDS, "the repeated change")
+        self.assertEqual(self.check_ids(), set())
 
     def test_provisional_maintenance_survives_a_restart(self):
         proxy, agent = self.agent_before_a_partition("ab")

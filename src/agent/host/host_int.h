@@ -317,8 +317,9 @@ void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
 void maintenance_mode_record_request_outcome(struct agent *a, const struct consul_definition *d,
                                              bool enable, bool accepted, bool outcome_unknown);
 /* Records that the service's maintenance, if any, was turned off by a provisional write (one
- * accepted without a quorum). */
-void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id);
+ * accepted without a quorum). The agent repeats the change with that write's `token`. */
+void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id,
+                                                 struct span token);
 /* Handles the response to a provisional change of maintenance that the agent has repeated. Returns
  * false if the request has to be retried. Otherwise `mark` may have been freed. */
 bool maintenance_mode_on_change_repeated(struct agent_registration *mark,

@@ -79,7 +79,8 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
         (void)add_late_write(a, d, enable);
 }
 
-void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id)
+void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id,
+                                                 struct span token)
 {
     struct agent_registration *mark = maintenance_mode_find_for_service_or_node(a, service_id);
     if (!mark)
@@ -88,6 +89,7 @@ void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span se
     w->reversed = w->only_if_renamed = true;
     agent_registration_remove(mark);
     mark->is.provisional = true;
+    mark->is.token = arena_copy(&mark->arena, token);
     mark->unsent = mark->unlisted = false;
 }
 

@@ -258,7 +258,7 @@ static void note_maintenance(struct client_write *w, const struct upstream_reque
     bool ends = mark || replaces || c->op == CONSUL_SERVICE_DEREGISTER ||
                 (is_maintenance(c->op) && !c->enable);
     if (ends && agent_is_provisional_response(r))
-        maintenance_mode_on_disabled_without_quorum(w->agent, id);
+        maintenance_mode_on_disabled_without_quorum(w->agent, id, w->token);
     if (!(replaces || is_maintenance(c->op)) || (r && r->status / 100 == 4))
         return;
     consul_build_maintenance_definition(id, c->reason, w->token, &w->arena, &d);
