@@ -101,7 +101,10 @@ static bool decode(struct consul_request_parser *r, const struct jdoc *v,
     if (out->kind == CONSUL_IS_MAINTENANCE) {
         out->service_id = text_of(v, "ServiceID", NULL);
         out->check.notes = text_of(v, "Reason", NULL);
-        out->provisional = jdoc_get_bool(v, "Provisional");
+        /* jdoc_get needs an index of the fields, which the copy that add() makes does not have. */
+        for (uint32_t i = 0; i < v->n; i++)
+            if (is_named(&v->items[i], "Provisional", NULL) && v->items[i].type == JDOC_BOOL)
+                out->provisional = v->items[i].truth;
         out->id = out->service_id.len
                       ? ARENA_JOIN(r->arena, SPAN("_service_maintenance:"), out->service_id)
                       : SPAN("_node_maintenance");
