@@ -1,6 +1,7 @@
 /* From an HTTP request to its route. */
 #include "api/http/dry_run.h"
 #include "api/vault/vault.h"
+#include "base/number.h"
 #include "base/text.h"
 #include "core/bearer/bearer.h"
 #include "core/policy/policy.h"
@@ -107,6 +108,12 @@ struct query_parser {
     const char *why; /* the error message if parsing fails */
 };
 
+static bool cannot_meet_consistency(const struct vault_request *r, struct span level)
+{
+    return http_is_word(level, "global_quorum") || http_is_word(level, "bounded") ||
+           (http_is_word(level, "home") && r->method < VAULT_POST);
+}
+
 static enum err take_query(void *context, struct span name, struct span value)
 {
     struct query_parser *q = context;
@@ -115,9 +122,7 @@ static enum err take_query(void *context, struct span name, struct span value)
     if (span_is(name, "list") && yes && r->method == VAULT_GET)
         r->method = VAULT_LIST;
     /* The command line adds its --consistency to every request, also to the native routes. */
-    bool unmet = http_is_word(value, "global_quorum") || http_is_word(value, "bounded") ||
-                 (http_is_word(value, "home") && r->method < VAULT_POST);
-    if (span_is(name, "consistency") && (!r->native || unmet))
+    if (span_is(name, "consistency") && (!r->native || cannot_meet_consistency(r, value)))
         return http_refuse(&q->why, ERR_BAD_REQUEST,
                            "consistency is not offered by Vault's API: use /v1/secrets");
     if (value.len && is_one_of(SPAN("read_snapshot_id|recover_snapshot_id"), name))
@@ -126,6 +131,9 @@ static enum err take_query(void *context, struct span name, struct span value)
     if (value.len && r->method == VAULT_DEL && is_one_of(SPAN("version|versions"), name))
         return http_refuse(&q->why, ERR_BAD_REQUEST,
                            "DELETE cannot select versions: POST them to MOUNT/delete/PATH");
+    if (span_is(name, "confirm_deletions") && !number_read(value, &r->confirm_deletions))
+        return http_refuse(&q->why, ERR_BAD_REQUEST,
+                           "confirm_deletions must be the number of keys that may be deleted");
     r->help = r->help || (span_is(name, "help") && yes);
     return ERR_OK;
 }

@@ -97,6 +97,7 @@ struct vault_request {
     bool help;
     int64_t wrap_ttl_s; /* 0: the answer is not wrapped */
     struct span reason; /* for the audit log */
+    int64_t confirm_deletions;
 };
 
 /* Whether the native address hands the path to this door. */

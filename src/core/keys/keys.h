@@ -56,6 +56,8 @@ static inline struct span keys_prefix(enum keys_prefix_id name)
 #define KEYS_DELETED_POLICIES "confman/vault/deleted-policy/"
 /* Written when a Vault mount is disabled; see core/region/parent.h. */
 #define KEYS_DISABLED_STORE "confman/vault/disabled-store"
+/* The prefix of the secret IDs of AppRoles. */
+#define KEYS_SECRET_IDS "confman/vault/secret-id/"
 #define KEYS_RESERVED SPAN("confman/")
 #define KEYS_RESERVED_END SPAN("confman0")
 

@@ -286,7 +286,7 @@ bool region_key_is_user_role_or_account(uint8_t space, struct span key)
     return space == REGION_USER || space == REGION_ROLE || row == KEYS_ACCOUNT ||
            row == KEYS_APPROLE ||
            (row == KEYS_VAULT && (span_starts(key, SPAN("confman/vault/data/auth:")) ||
-                                  span_starts(key, SPAN("confman/vault/secret-id/"))));
+                                  span_starts(key, SPAN(KEYS_SECRET_IDS))));
 }
 
 /* Visits each revocable item (grant) in `e`, such as a user's password or roles. Returns false if

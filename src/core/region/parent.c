@@ -8,7 +8,6 @@
 #include "wire/json/json.h"
 
 #define DATA "confman/vault/data/"
-#define SECRET_IDS "confman/vault/secret-id/"
 #define BUILT_IN_APPROLE "auth:approle"
 
 /* Where to find the storage name of the Vault mount that a key belongs to. */
@@ -25,7 +24,7 @@ static const struct place {
     { MOUNT_RECORDS, IN_RECORD, NULL },
     { "confman/vault/accessor/", IN_VALUE, NULL },
     { DATA, IN_KEY, NULL },
-    { SECRET_IDS, IN_KEY, NULL },
+    { KEYS_SECRET_IDS, IN_KEY, NULL },
     { "confman/approle/", BUILT_IN, BUILT_IN_APPROLE },
     { SECRET_ROOT, IN_KEY, NULL },
     { SECRET_SETTINGS, IN_KEY, NULL },
@@ -97,9 +96,9 @@ size_t revocation_find_owning_mount_or_approle(const struct region_entry *e, str
     if (!store.len)
         return 0;
     out[0] = mount_of(store, arena);
-    if (!span_starts(e->key, SPAN(SECRET_IDS)))
+    if (!span_starts(e->key, SPAN(KEYS_SECRET_IDS)))
         return 1;
-    struct span rest = span_from(e->key, strlen(SECRET_IDS));
+    struct span rest = span_from(e->key, strlen(KEYS_SECRET_IDS));
     take_segment(&rest);
     struct span role = ARENA_JOIN(arena, roles_of(store, arena), take_segment(&rest));
     out[1] = (struct revocation_parent){ role, GRANT_EXISTS };
@@ -133,7 +132,7 @@ void revocation_list_keys_of_mount_or_approle(const struct region_state *s,
         return;
     struct span roles = roles_of(x.store, arena);
     if (p.grant == GRANT_EXISTS && span_starts(p.key, roles)) {
-        x.prefix = ARENA_JOIN(arena, SPAN(SECRET_IDS), x.store, SPAN("/"),
+        x.prefix = ARENA_JOIN(arena, SPAN(KEYS_SECRET_IDS), x.store, SPAN("/"),
                               span_from(p.key, roles.len), SPAN("/"));
         x.place = place_of(x.prefix);
         kv_scan(s->kv, x.prefix, 0, visit_key, &x);

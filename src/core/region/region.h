@@ -396,7 +396,7 @@ struct region_verdict {
     struct span home;       /* the home region of `key`; empty if every region can write the key */
     struct span other_key;  /* for ERR_REGION_MIXED: a key that cannot be written with `key` */
     struct span other_home; /* the home region of `other_key` */
-    size_t deletions;       /* upper bound on deleted shared keys */
+    size_t deletions;       /* upper bound on deleted shared keys, without secret IDs */
     /* Upper bound on the number of operations in the write's replication record. Puts to CRDT keys
      * are not counted. */
     size_t ops;

@@ -89,7 +89,8 @@ static void check_key_deletion(struct check *j, struct span key)
     size_t parts = type ? crdt_count_state_components_of_key(j->state, key) : 0;
     j->out->ops += parts;
     j->out->bytes += parts * (PART_OVERHEAD_BYTES + key.len);
-    j->out->deletions += check_key(j, key, false);
+    /* Logins use up secret IDs, so the limit on mass deletion must not count them. */
+    j->out->deletions += check_key(j, key, false) && !span_starts(key, SPAN(KEYS_SECRET_IDS));
     if (type == REGION_TYPE_BOUNDED)
         refuse(j, ERR_REGION_TYPE, key);
 }

@@ -90,6 +90,11 @@ static void on_replicated(struct routing_call_state *x)
     x->fits_in_turn |= replica_retry_fits_in_turn(loop_now_ms(call->node->loop) - x->delegated_ms);
     if (x->answer && !session_token_wait_is_over(x))
         reply.err = ERR_HOME_SILENT;
+    if (reply.err == ERR_REGION_DELETIONS) {
+        routing_reject_call(call, reply.err, "repeat it with confirm_deletions=%zu",
+                            x->delegated_deletions);
+        return;
+    }
     if (reply.err == ERR_OK && x->rest_of_command.len) {
         CHECK(machine_command_read(x->rest_of_command, &call->arena, &local) == ERR_OK);
         call_propose(call, &local);
@@ -173,6 +178,9 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     if (splits)
         add_rate_limit_headers(x, &request);
     add_conflicts_header(x, &request);
+    struct region_verdict verdict;
+    enum err e = machine_check_region_access(&call->node->machine, &remote, &verdict);
+    x->delegated_deletions = e == ERR_REGION_ELSEWHERE ? verdict.deletions : REGION_OPS_MAX;
     x->rest_of_command =
         splits && local.txn.n_success ? routing_encode_delegated_write(call, &local) : SPAN_NONE;
     x->target = arena_copy(&call->arena, place.home);

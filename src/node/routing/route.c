@@ -601,10 +601,11 @@ static bool on_propose_shared(struct call *call, struct request *r)
     struct routing_call_state *x = routing_get_call_state(call);
     if (await_lease(x, r, &v, e))
         return true;
-    /* Parse confman's own HTTP headers for a Vault request too. Deleting many replicated keys needs
-     * the client's confirmation, and a Vault client can give that only in a header. */
-    if (call_vault(call))
+    /* A Vault request is not routed, so its confirmation of deletions has not been read yet. */
+    if (call_vault(call)) {
+        x->confirm_deletions = call->rest->confirm_deletions;
         on_head(call, &call->http);
+    }
     session_record_accessed_key_range(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_kv_request(call, r) != ERR_OK)
         /* Do not reject an unauthorized write here; the state machine will deny it. The errors

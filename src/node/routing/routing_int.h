@@ -124,6 +124,7 @@ struct routing_call_state {
     struct request *held_write;
     struct span rest_of_command; /* the local writes of a transaction split between regions */
     int64_t delegated_ms;        /* when the last attempt of a delegated write was sent */
+    size_t delegated_deletions;  /* at most how many shared keys that attempt deletes */
     bool fits_in_turn;           /* an attempt took less time than a turn in the home may last */
 };
 

@@ -5,6 +5,7 @@
  * is converted to JSON, those secret IDs stay in its "secret_ids" field. */
 #include "base/hash.h"
 #include "core/bearer/role_json.h"
+#include "core/region/region.h"
 #include "node/vault/vault_int.h"
 
 #define NO_ACCESSOR "failed to find accessor entry for secret_id_accessor: \"%.100s\""
@@ -199,7 +200,7 @@ static struct role find_by_id(struct vault_work *w, const char *id)
 
 static const char *id_key(struct vault_work *w, const struct role *r, const char *hash)
 {
-    return VAULT_TEXT(w, VAULT_SECRET_IDS "%s/%s/%s", w->mount.store, r->name, hash);
+    return VAULT_TEXT(w, KEYS_SECRET_IDS "%s/%s/%s", w->mount.store, r->name, hash);
 }
 
 static bool has_expired(json_t *id, int64_t now_ms)
@@ -270,9 +271,25 @@ static const char *find_by_accessor(struct vault_work *w, const struct role *r,
     return jsonr_get_string(id_list(w, r), accessor);
 }
 
+bool vault_reduce_secret_ids(struct vault_work *w, const char *prefix)
+{
+    enum { STEP = REGION_OPS_MAX / 10 * 9 }; /* leaves room for the other keys of the last write */
+    const struct kv *kv = w->node->machine.kv;
+    struct arena *turn = &w->node->turn;
+    struct kv_range range = { .key = span_text(prefix),
+                              .range_end = kv_prefix_end(span_text(prefix), turn),
+                              .limit = STEP + 1 };
+    struct kv_range_result found;
+    if (!w->node->machine.regions || kv_range(kv, &range, turn, &found) != ERR_OK ||
+        found.n <= STEP)
+        return true;
+    txn_delete(w->txn, range.key, kv_key(found.items[STEP]));
+    return vault_write_and_rerun(w, NULL);
+}
+
 void vault_expire_secret_ids(struct node *n)
 {
-    struct span root = SPAN(VAULT_SECRET_IDS), end = kv_prefix_end(root, &n->turn);
+    struct span root = SPAN(KEYS_SECRET_IDS), end = kv_prefix_end(root, &n->turn);
     const struct kv *kv = n->machine.kv;
     struct kv_page page;
     if (!replica_is_home_region_leader(n) || !cluster_can_serve_reads(n) ||
@@ -376,6 +393,8 @@ bool vault_handle_approle_request(struct vault_work *w)
     if (!vault_check_name(w, r.name))
         return false;
     if (w->request.method == VAULT_DEL) {
+        if (!vault_reduce_secret_ids(w, id_key(w, &r, "")))
+            return false;
         vault_remove(w, r.key);
         vault_remove(w,
                      vault_build_record_key(w, "role-id", jsonr_get_string(r.record, "role_id")));

@@ -518,7 +518,7 @@ static const char *new_store(struct vault_work *w, const char *path, const char 
 static void remove_credentials(struct vault_work *w, const char *store)
 {
     vault_remove_prefix(w, VAULT_TEXT(w, VAULT_RECORDS "data/%s/", store));
-    vault_remove_prefix(w, VAULT_TEXT(w, VAULT_SECRET_IDS "%s/", store));
+    vault_remove_prefix(w, VAULT_TEXT(w, KEYS_SECRET_IDS "%s/", store));
     vault_remove_prefix(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/", store));
 }
 
@@ -629,6 +629,9 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (!mount_is_auth_path(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
     vault_txn_require_unchanged(w, MOUNT_TABLE_VERSION);
+    if (mount_is_auth_path(m->path) && !shared &&
+        !vault_reduce_secret_ids(w, VAULT_TEXT(w, KEYS_SECRET_IDS "%s/", m->store)))
+        return false;
     if (!sharing_roles(w, m, false))
         vault_remove_prefix(w, prefix);
     if (m->engine == VAULT_ENGINE_TRANSIT)

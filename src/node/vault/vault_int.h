@@ -42,7 +42,6 @@ enum {
 enum { ACCESSOR_DIGITS = BEARER_HASH };
 
 #define VAULT_RECORDS "confman/vault/"
-#define VAULT_SECRET_IDS VAULT_RECORDS "secret-id/"
 
 /* The worker thread pools. They are separate so that neither a slow remote server nor RSA key
  * generation delays signatures. */
@@ -372,6 +371,9 @@ bool vault_validate_role(struct vault_work *w, json_t *role); /* validates the V
 
 bool vault_wrap_response(struct vault_work *w); /* replaces w->answer with a wrapping token */
 void vault_expire_secret_ids(struct node *n);
+/* Call this before deleting all secret IDs below `prefix`. While they are too many to replicate in
+ * one write, it deletes some of them, and the handler runs again. */
+bool vault_reduce_secret_ids(struct vault_work *w, const char *prefix);
 /* Passes the request to node/secrets, which executes it. */
 bool vault_dispatch_to_secret_store(struct vault_work *w, struct secret_ask *ask);
 bool vault_write_seal_status(struct vault_work *w, const struct secret_answer *a);
