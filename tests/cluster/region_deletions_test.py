@@ -76,3 +76,22 @@ def test_secret_ids_count_against_no_limit(federation: Federation, region: Regio
     call(region, path.format(name), "DELETE")
     assert count_keys(region, prefix) == 0
     assert vault(region, f"auth/{name}/login", **login).status in (400, 403, 404)
+
+
+def test_no_secret_id_is_destroyed_before_the_confirmation(federation: Federation,
+                                                           region: Region) -> None:
+    name = region.name + "-large"
+    path, prefix = "sys/auth/" + name, f"confman/vault/secret-id/auth:{name}/app/"
+    secret_ids = 9100 if region.name == "eu" else 8900  # more and fewer than one step
+    call(region, path, type="approle")
+    fill(federation, f"confman/vault/data/auth:{name}/role-id/", 1200)
+    fill(federation, prefix, secret_ids)
+    refusal = vault(region, path, "DELETE")
+    assert (refusal.status, count_keys(region, prefix)) == (428, secret_ids)
+    raw = {"key": encode(prefix), "range_end": encode(prefix[:-1] + "0")}
+    home = federation.regions[0]
+    assert "confirm" in str(send(home.door.port, "POST", "/v3/kv/deleterange", raw).json)
+    assert count_keys(region, prefix) == secret_ids
+    confirmation = re.findall(r"confirm_deletions=\d+", refusal.json["errors"][0])[0]
+    call(region, f"{path}?{confirmation}", "DELETE")
+    assert count_keys(region, prefix) == 0

@@ -65,6 +65,7 @@ enum err machine_check_region_access(const struct machine *m, const struct reque
         op = (struct kv_op){ .type = KV_OP_PUT, .put.key = REGION_OWN_RULE };
     else
         return ERR_OK;
+    out->by_server = r->auth_revision == REQUEST_BY_NODE;
     region_check_may_execute_kv_op(m->region, &op, out);
     if (!out->err)
         out->err = check_record_size(m, r, out);

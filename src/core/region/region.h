@@ -92,6 +92,7 @@ enum region_op_kind {
 
 enum {
     REGION_OPS_MAX = 10000,
+    REGION_DELETIONS_FREE = 1000, /* deletions per minute that never need a confirmation */
     REGION_REQUEST_BYTES = 16,
     /* A record is one command in the receiver's log, so it must stay below COMMAND_BYTES_MAX. */
     REGION_RECORD_BYTES_MAX = (30 << 20) - 1024,
@@ -396,7 +397,7 @@ struct region_verdict {
     struct span home;       /* the home region of `key`; empty if every region can write the key */
     struct span other_key;  /* for ERR_REGION_MIXED: a key that cannot be written with `key` */
     struct span other_home; /* the home region of `other_key` */
-    size_t deletions;       /* upper bound on deleted shared keys, without secret IDs */
+    size_t deletions;       /* upper bound on deleted shared keys; see `by_server` */
     /* Upper bound on the number of operations in the write's replication record. Puts to CRDT keys
      * are not counted. */
     size_t ops;
@@ -404,4 +405,6 @@ struct region_verdict {
     size_t bytes;
     bool typed;      /* true if the request writes a CRDT key */
     bool needs_home; /* true if it writes a key that only the prefix's home may write */
+    /* An input: the server has built the write, so `deletions` omits AppRole secret IDs. */
+    bool by_server;
 };

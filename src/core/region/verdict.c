@@ -90,7 +90,8 @@ static void check_key_deletion(struct check *j, struct span key)
     j->out->ops += parts;
     j->out->bytes += parts * (PART_OVERHEAD_BYTES + key.len);
     /* Logins use up secret IDs, so the limit on mass deletion must not count them. */
-    j->out->deletions += check_key(j, key, false) && !span_starts(key, SPAN(KEYS_SECRET_IDS));
+    bool exempt = j->out->by_server && span_starts(key, SPAN(KEYS_SECRET_IDS));
+    j->out->deletions += check_key(j, key, false) && !exempt;
     if (type == REGION_TYPE_BOUNDED)
         refuse(j, ERR_REGION_TYPE, key);
 }

@@ -6,7 +6,6 @@
 #include "node/routing/routing_int.h"
 
 enum {
-    DELETIONS_FREE = 1000,
     DELETIONS_DIVISOR = 10,
     WINDOW_S = 60,
     DELETERS_MAX = 64, /* tracked (user, group) pairs; the longest idle is evicted */
@@ -69,7 +68,7 @@ bool mass_delete_limit_admit_or_reject(struct routing_call_state *routing, struc
     for (int i = 0; i < WINDOW_S; i++)
         recent += d->counts[i];
     recent = recent > counted ? recent - counted : 0;
-    if (recent + count <= DELETIONS_FREE ||
+    if (recent + count <= REGION_DELETIONS_FREE ||
         recent + count <= (group_size(n, verdict->group) + recent) / DELETIONS_DIVISOR) {
         if (verdict->err == ERR_OK && !routing->call->waiter.dry_run) {
             d->counts[d->second % WINDOW_S] += (uint32_t)(count - counted);

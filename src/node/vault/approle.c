@@ -4,6 +4,7 @@
  * version 8, a role is stored as a struct bearer_role that embeds its secret IDs. When such a role
  * is converted to JSON, those secret IDs stay in its "secret_ids" field. */
 #include "base/hash.h"
+#include "base/number.h"
 #include "core/bearer/role_json.h"
 #include "core/region/region.h"
 #include "node/vault/vault_int.h"
@@ -271,19 +272,56 @@ static const char *find_by_accessor(struct vault_work *w, const struct role *r,
     return jsonr_get_string(id_list(w, r), accessor);
 }
 
+/* Counts the shared keys that the transaction writes, apart from its deletion of `prefix`. */
+static struct region_verdict count_other_writes(struct vault_work *w, struct span prefix)
+{
+    struct txn others = { .arena = w->txn->arena };
+    struct region_verdict verdict;
+    for (size_t i = 0; i < w->txn->n_ops; i++)
+        if (w->txn->ops[i].type != KV_OP_DELETE || !span_equal(w->txn->ops[i].del.key, prefix))
+            others.ops[others.n_ops++] = w->txn->ops[i];
+    struct request write = txn_to_request(&others, true);
+    /* An error is reported when the write is proposed. */
+    (void)!machine_check_region_access(&w->node->machine, &write, &verdict);
+    return verdict;
+}
+
+/* Asks for the confirmation that the last write may need, before a step destroys anything. */
+static bool check_deletions_confirmed(struct vault_work *w, size_t count)
+{
+    int64_t confirmed;
+    struct span header;
+    if (!http_header_find(&w->call->http, "confirm_deletions", &header) ||
+        !number_read(header, &confirmed))
+        confirmed = w->request.confirm_deletions;
+    if (count <= REGION_DELETIONS_FREE || (int64_t)count <= confirmed)
+        return true;
+    w->node->metrics.region_deletions_refused++;
+    w->detail = VAULT_TEXT(w, "%s (repeat it with confirm_deletions=%zu)",
+                           err_text(ERR_REGION_DELETIONS), count);
+    return vault_check_err(w, ERR_REGION_DELETIONS);
+}
+
 bool vault_reduce_secret_ids(struct vault_work *w, const char *prefix)
 {
-    enum { STEP = REGION_OPS_MAX / 10 * 9 }; /* leaves room for the other keys of the last write */
-    const struct kv *kv = w->node->machine.kv;
+    enum { STEP = REGION_OPS_MAX / 10 * 9 };
+    if (!w->node->machine.regions)
+        return true;
+    struct region_verdict others = count_other_writes(w, span_text(prefix));
+    /* If the other keys alone are too many, the write is refused with the secret IDs intact. */
+    if (others.ops >= REGION_OPS_MAX ||
+        others.ops + (size_t)vault_count_keys(w, prefix) <= REGION_OPS_MAX)
+        return true;
     struct arena *turn = &w->node->turn;
     struct kv_range range = { .key = span_text(prefix),
                               .range_end = kv_prefix_end(span_text(prefix), turn),
                               .limit = STEP + 1 };
     struct kv_range_result found;
-    if (!w->node->machine.regions || kv_range(kv, &range, turn, &found) != ERR_OK ||
-        found.n <= STEP)
-        return true;
-    txn_delete(w->txn, range.key, kv_key(found.items[STEP]));
+    if (!check_deletions_confirmed(w, others.deletions) ||
+        !vault_check_err(w, kv_range(w->node->machine.kv, &range, turn, &found)))
+        return false;
+    w->txn->n_ops = 0;
+    txn_delete(w->txn, range.key, found.n > STEP ? kv_key(found.items[STEP]) : range.range_end);
     return vault_write_and_rerun(w, NULL);
 }
 
@@ -393,13 +431,11 @@ bool vault_handle_approle_request(struct vault_work *w)
     if (!vault_check_name(w, r.name))
         return false;
     if (w->request.method == VAULT_DEL) {
-        if (!vault_reduce_secret_ids(w, id_key(w, &r, "")))
-            return false;
         vault_remove(w, r.key);
         vault_remove(w,
                      vault_build_record_key(w, "role-id", jsonr_get_string(r.record, "role_id")));
         vault_remove_prefix(w, id_key(w, &r, ""));
-        return true;
+        return vault_reduce_secret_ids(w, id_key(w, &r, ""));
     }
     if (w->request.method == VAULT_POST)
         return (whole || load_named(w, &r)) && update_role(w, r, w->in);

@@ -629,9 +629,6 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (!mount_is_auth_path(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
     vault_txn_require_unchanged(w, MOUNT_TABLE_VERSION);
-    if (mount_is_auth_path(m->path) && !shared &&
-        !vault_reduce_secret_ids(w, VAULT_TEXT(w, KEYS_SECRET_IDS "%s/", m->store)))
-        return false;
     if (!sharing_roles(w, m, false))
         vault_remove_prefix(w, prefix);
     if (m->engine == VAULT_ENGINE_TRANSIT)
@@ -656,7 +653,8 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (!shared)
         remove_store(w, m);
     remove_records(w, m, "");
-    return true;
+    return shared || !mount_is_auth_path(m->path) ||
+           vault_reduce_secret_ids(w, VAULT_TEXT(w, KEYS_SECRET_IDS "%s/", m->store));
 }
 
 bool vault_handle_mount_request(struct vault_work *w)

@@ -371,8 +371,8 @@ bool vault_validate_role(struct vault_work *w, json_t *role); /* validates the V
 
 bool vault_wrap_response(struct vault_work *w); /* replaces w->answer with a wrapping token */
 void vault_expire_secret_ids(struct node *n);
-/* Call this before deleting all secret IDs below `prefix`. While they are too many to replicate in
- * one write, it deletes some of them, and the handler runs again. */
+/* Call this on a complete transaction that deletes all secret IDs below `prefix`. If it is too
+ * large to replicate, it is replaced by a deletion of secret IDs, and the handler runs again. */
 bool vault_reduce_secret_ids(struct vault_work *w, const char *prefix);
 /* Passes the request to node/secrets, which executes it. */
 bool vault_dispatch_to_secret_store(struct vault_work *w, struct secret_ask *ask);
