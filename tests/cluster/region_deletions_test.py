@@ -1,10 +1,13 @@
-"""The limits on deleting shared keys do not block revocations in the Vault API."""
+"""The limits on deleting shared keys do not block revocations."""
 import base64
+import contextlib
+import hashlib
 import re
 from collections.abc import Iterator
 
 import pytest
 
+from lib.issuer import Issuer
 from lib.region_secrets import vault
 from lib.regions import Federation, Region
 from lib.regions import request as send
@@ -34,10 +37,10 @@ def encode(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def fill(federation: Federation, prefix: str, count: int) -> None:
+def fill(federation: Federation, prefix: str, count: int, value: str = "{}") -> None:
     """Writes the keys directly, which is much quicker than one Vault request for each."""
     for first in range(0, count, 100):
-        puts = [{"request_put": {"key": encode(f"{prefix}{i}"), "value": encode("{}")}}
+        puts = [{"request_put": {"key": encode(f"{prefix}{i:064}"), "value": encode(value)}}
                 for i in range(first, first + 100)]
         port = federation.regions[0].door.port
         assert send(port, "POST", "/v3/kv/txn", {"success": puts}).status == 200
@@ -45,7 +48,7 @@ def fill(federation: Federation, prefix: str, count: int) -> None:
 
 
 def count_keys(region: Region, prefix: str) -> int:
-    body = {"key": encode(prefix), "range_end": encode(prefix[:-1] + "0"), "count_only": True}
+    body = {"key": encode(prefix), "range_end": encode(prefix + "~"), "count_only": True}
     return int(send(region.door.port, "POST", "/v3/kv/range", body).json.get("count", 0))
 
 
@@ -88,10 +91,23 @@ def test_no_secret_id_is_destroyed_before_the_confirmation(federation: Federatio
     fill(federation, prefix, secret_ids)
     refusal = vault(region, path, "DELETE")
     assert (refusal.status, count_keys(region, prefix)) == (428, secret_ids)
-    raw = {"key": encode(prefix), "range_end": encode(prefix[:-1] + "0")}
+    raw = {"key": encode(prefix), "range_end": encode(prefix + "~")}
     home = federation.regions[0]
     assert "confirm" in str(send(home.door.port, "POST", "/v3/kv/deleterange", raw).json)
     assert count_keys(region, prefix) == secret_ids
     confirmation = re.findall(r"confirm_deletions=\d+", refusal.json["errors"][0])[0]
     call(region, f"{path}?{confirmation}", "DELETE")
     assert count_keys(region, prefix) == 0
+
+
+def test_a_back_channel_logout_counts_against_no_limit(monkeypatch) -> None:
+    monkeypatch.setenv("no_proxy", "127.0.0.1")
+    with contextlib.closing(Issuer()) as issuer, Federation(
+            ["--oidc-issuer", issuer.url, "--oidc-client-id", "confman"], eu=1, us=1) as federation:
+        us = federation.join()[1]
+        subject = hashlib.sha256(f"{issuer.url} ann".encode()).hexdigest()[:32]
+        prefix = f"confman/revoked/session:{subject}:{'0' * len(subject)}:"
+        fill(federation, prefix, 1200, str(2 ** 43))
+        federation.regions[0].door.kill()  # The home region would end some of the sessions itself.
+        us.do("POST", "logout/oidc", "logout_token=" + issuer.logout_token(sub="ann"))
+        assert count_keys(us, prefix) == 0

@@ -405,6 +405,6 @@ struct region_verdict {
     size_t bytes;
     bool typed;      /* true if the request writes a CRDT key */
     bool needs_home; /* true if it writes a key that only the prefix's home may write */
-    /* An input: the server has built the write, so `deletions` omits AppRole secret IDs. */
+    /* An input: the server has built the write, so `deletions` omits secret IDs and sessions. */
     bool by_server;
 };
