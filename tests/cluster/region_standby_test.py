@@ -216,7 +216,9 @@ class Standby(unittest.TestCase):
         with ThreadPoolExecutor(len(eu.members)) as pool:
             list(pool.map(lambda m: eventually(lambda: refuses_as_standby(m)), eu.members))
         alarm(eu, "duplicate")
-        self.assertNotIn("Check the link to", eu.door.log())
+        # A member that installs a checkpoint does lose its links for a moment.
+        log = next(m.log() for m in eu.members if "loading a checkpoint" not in m.log())
+        self.assertNotIn("Check the link to", log)
 
     def take_the_region_back(self, unreplicated):
         f = self.enterContext(Federation(eu=1, us=1))
