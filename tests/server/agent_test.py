@@ -909,6 +909,7 @@ class ProxyTest(AgentTest):
                 ("PUT", "/v1/agent/service/deregister/web?ns=other", None, {}, 400),
                 ("GET", "/v1/kv/a?token=a%0d%0ab", None, {}, 403),
                 ("GET", "/v1/agent/service/web", None, {"X-Confman-Node": "host-b"}, 200),
+                ("PUT", "/v1/kv/a", bytes(20 << 20), {}, 413),
                 ("PUT", "/v1/kv/a", None, {"Content-Length": str(5 << 20)}, 413)):
             connection.request(method, path, body, headers)
             response = connection.getresponse()

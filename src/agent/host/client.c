@@ -10,6 +10,7 @@ enum {
      * may still be waiting for a response, but it may also have disconnected. The agent cannot tell
      * which, so the time is short. */
     HALF_CLOSED_MS = 5000,
+    LINGER_MS = 5000, /* how long the rest of a refused request is discarded */
     ACCEPT_PAUSE_MS = 100,
 };
 
@@ -59,6 +60,21 @@ static void await_events(struct agent_client *c)
                         close_client, c);
 }
 
+/* Discards the rest of a refused request. Closing at once would reset the connection, and a client
+ * that is still sending would not get the response. */
+static void linger(struct agent_client *c)
+{
+    if (!tcp_end(c->fd)) {
+        close_client(c);
+        return;
+    }
+    c->lingers = true;
+    buf_shrink(&c->in, 0);
+    loop_timer_clear(c->agent->loop, &c->resume);
+    loop_change(c->agent->loop, c->fd, LOOP_READ);
+    agent_set_timer(c->agent, &c->idle, LINGER_MS, close_client, c);
+}
+
 static void advance(void *context)
 {
     struct agent_client *c = context;
@@ -69,7 +85,10 @@ static void advance(void *context)
     }
     c->closing = c->closing || (c->input_ended && !c->pending && !c->out.len);
     if (!ok || (c->closing && !c->out.len)) {
-        close_client(c);
+        if (ok && c->http && c->in.len && !c->input_ended)
+            linger(c);
+        else
+            close_client(c);
         return;
     }
     if (!c->in.len)
@@ -88,10 +107,12 @@ static void on_ready(void *context, int fd, int events)
     struct agent_client *c = context;
     long n =
         events & LOOP_READ ? tcp_read(fd, buf_room(&c->in, READ_BYTES), READ_BYTES) : TCP_AGAIN;
-    if (n == TCP_GONE || (events & LOOP_BROKEN)) {
+    if (n == TCP_GONE || (events & LOOP_BROKEN) || (c->lingers && n == 0)) {
         close_client(c);
         return;
     }
+    if (c->lingers)
+        return;
     c->input_ended = c->input_ended || n == 0;
     c->in.len += n > 0 ? (size_t)n : 0;
     advance(c);

@@ -142,6 +142,7 @@ struct agent_client {
     size_t sent;
     struct http1 *http; /* NULL for DNS */
     bool closing;       /* close the connection once the output is sent */
+    bool lingers;       /* the last response is sent, and further input is discarded */
     bool input_ended;
     /* If a request is in progress, cancel(pending) is called when the client disconnects. */
     void (*cancel)(void *pending);
