@@ -16,7 +16,8 @@ struct contender {
     enum err denied;  /* The caller has lost its credential or its permission. */
     int64_t lease;
     int64_t create_revision; /* create revision of `key` */
-    int64_t revision;        /* for the response; for OBSERVE, that of the last value sent */
+    int64_t revision;        /* of the last write; for OBSERVE, of the last value sent */
+    int64_t preceding;       /* create revision of the key that this call waits for, or 0 */
     struct buf name, key, value;
     /* `other` watches the preceding key; for OBSERVE, the leader's key or the whole prefix. */
     struct watcher *mine, *other;
@@ -196,21 +197,28 @@ static void propose_cleanup(struct node *n, const struct request *r)
         n->metrics.locks_left++; /* the key disappears when its lease expires */
 }
 
-/* Revokes the lease if this call granted it, or else deletes the key if this call created it. */
+/* Revokes the lease if this call granted it, or else deletes its key.
+ *
+ * Calls with the same lease share a key, and another one may hold the lock by the time that this
+ * deletion is applied. So the key stays if a later call has rewritten it (on_key_written). A key
+ * that an earlier call created is deleted only while the preceding key exists. */
 static void release(struct contender *l)
 {
     struct node *n = l->call->node;
-    struct kv_compare mine = created_at(l, l->create_revision);
+    struct kv_compare compares[] = { created_at(l, l->revision), created_at(l, l->preceding) };
     struct kv_op gone = { .type = KV_OP_DELETE, .del = { .key = buf_all(&l->key) } };
-    struct request r = { .type = REQUEST_TXN };
+    struct request r = {
+        .type = REQUEST_TXN,
+        .txn = { .compares = compares, .n_compares = 1, .success = &gone, .n_success = 1 }
+    };
+    compares[0].target = KV_IF_MOD;
     if (l->made_lease) {
-        r.type = REQUEST_LEASE_REVOKE;
-        r.lease.id = l->lease;
-    } else if (l->made_key) {
-        r.txn =
-            (struct kv_txn){ .compares = &mine, .n_compares = 1, .success = &gone, .n_success = 1 };
-    } else {
-        return;
+        r = (struct request){ .type = REQUEST_LEASE_REVOKE, .lease.id = l->lease };
+    } else if (!l->made_key) {
+        if (!l->preceding)
+            return;
+        struct span end;
+        watch_range(l->other, &compares[r.txn.n_compares++].key, &end);
     }
     propose_cleanup(n, &r);
 }
@@ -384,6 +392,7 @@ static void acquire_or_wait(struct contender *l)
     }
     unwatch(l, &l->other);
     l->other = watch_keys(l, kv_key(before), SPAN_NONE, true);
+    l->preceding = kv_create_revision(before);
     if (!l->mine)
         l->mine = watch_keys(l, buf_all(&l->key), SPAN_NONE, true);
     l->step = STEP_WAIT;
@@ -409,7 +418,13 @@ static void on_key_written(struct contender *l, const struct reply *reply)
     }
     const struct kv_version *there = op->range.items[0];
     l->create_revision = kv_create_revision(there);
-    if (l->type == REQUEST_CAMPAIGN && !span_equal(kv_value(there), buf_all(&l->value)))
+    if (l->type == REQUEST_LOCK) {
+        buf_reset(&l->value);
+        buf_span(&l->value, kv_value(there));
+    }
+    /* Rewriting the key makes a delayed release() by an earlier call fail. */
+    bool may_be_released = kv_is_creation(there) || find_contender_key(l, l->create_revision);
+    if (may_be_released || !span_equal(kv_value(there), buf_all(&l->value)))
         put_value(l, STEP_VALUE);
     else
         acquire_or_wait(l);
@@ -444,10 +459,11 @@ static void on_replied(struct call *call, const struct reply *reply)
         on_key_written(l, reply);
         return;
     case STEP_VALUE:
+        l->revision = reply->revision;
         if (reply->txn.succeeded)
             acquire_or_wait(l);
         else
-            fail_contender(l, ERR_ELECTION_NOT_LEADER);
+            put_key(l); /* The key was deleted in the meantime. */
         return;
     case STEP_LAST:
         on_final_reply(l, reply);
@@ -468,7 +484,7 @@ static void on_late_reply(struct call *call, const struct reply *reply)
         l->made_lease = true;
     } else if (reply->err == ERR_OK && reply->type == REQUEST_TXN && l->step == STEP_PUT) {
         l->made_key = reply->txn.succeeded;
-        l->create_revision = reply->revision;
+        l->revision = reply->revision;
     }
     if (l->step != STEP_LAST)
         release(l);
