@@ -57,3 +57,20 @@ def test_only_the_last_call_deletes_the_key(cluster: Cluster, method: str, retry
             api.LeaseRevoke(pb.LeaseRevokeRequest(ID=holder))
         second.result()
         assert versions() == [2]
+
+
+def test_a_lost_deletion_is_repeated(cluster: Cluster) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    with closing(follower.api()) as api:
+        holder, waiter = (api.LeaseGrant(pb.LeaseGrantRequest(TTL=600)).ID for _ in range(2))
+        read = pb.RangeRequest(key=b"lost/%x" % waiter, serializable=True)
+        api.Lock(pb.LockRequest(name=b"lost", lease=holder), timeout=SECONDS)
+        call = api.Lock.future(pb.LockRequest(name=b"lost", lease=waiter), timeout=SECONDS)
+        wait_until(lambda: api.Range(read).kvs, SECONDS, "the call waits")
+        cluster.cut([follower.number], [leader.number])
+        call.cancel()
+        api.Range(read)  # The follower has now seen the cancellation.
+        leader.kill()
+        wait_until(lambda: not api.Range(read).kvs, SECONDS, "the key is deleted")
+        cluster.proxy.tell("heal")
+        leader.start().wait_ready()

@@ -100,6 +100,8 @@ enum {
     MACHINE_LEVEL_CALLERS = 26,   /* provisional writes record their credential and service */
     MACHINE_LEVEL_AUTH_IF = 27,   /* a struct auth_goal may have preconditions */
     MACHINE_LEVEL_TOKEN_TTL = 27, /* a login may carry the TTL of its token */
+    /* A retried Lock or Campaign call rewrites its key. */
+    MACHINE_LEVEL_LOCK_RETRY = 27,
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

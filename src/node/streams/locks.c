@@ -35,6 +35,7 @@ void locks_open(struct node *n)
 void locks_close(struct node *n)
 {
     CHECK(!n->state.streams->locks.first);
+    lock_cleanup_close(n);
     watch_close(n->state.streams->locks.hub);
 }
 
@@ -187,16 +188,6 @@ static struct kv_op put_op(const struct contender *l)
     };
 }
 
-/* Proposes a best-effort cleanup with the node's permissions, without waiting for the result. */
-static void propose_cleanup(struct node *n, const struct request *r)
-{
-    struct request own = *r;
-    own.author = SPAN("locking");
-    own.auth_revision = REQUEST_BY_NODE;
-    if (replica_propose(n, &own, NULL, 0) != ERR_OK)
-        n->metrics.locks_left++; /* the key disappears when its lease expires */
-}
-
 /* Revokes the lease if this call granted it, or else deletes its key.
  *
  * Calls with the same lease share a key, and another one may hold the lock by the time that this
@@ -206,21 +197,16 @@ static void release(struct contender *l)
 {
     struct node *n = l->call->node;
     struct kv_compare compares[] = { created_at(l, l->revision), created_at(l, l->preceding) };
-    struct kv_op gone = { .type = KV_OP_DELETE, .del = { .key = buf_all(&l->key) } };
-    struct request r = {
-        .type = REQUEST_TXN,
-        .txn = { .compares = compares, .n_compares = 1, .success = &gone, .n_success = 1 }
-    };
+    struct span end;
     compares[0].target = KV_IF_MOD;
     if (l->made_lease) {
-        r = (struct request){ .type = REQUEST_LEASE_REVOKE, .lease.id = l->lease };
-    } else if (!l->made_key) {
-        if (!l->preceding)
-            return;
-        struct span end;
-        watch_range(l->other, &compares[r.txn.n_compares++].key, &end);
+        lock_cleanup_revoke_lease(n, l->lease);
+    } else if (l->made_key) {
+        lock_cleanup_delete_key(n, compares, 1);
+    } else if (l->preceding) {
+        watch_range(l->other, &compares[1].key, &end);
+        lock_cleanup_delete_key(n, compares, 2);
     }
-    propose_cleanup(n, &r);
 }
 
 static void gone(struct call *call)

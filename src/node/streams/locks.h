@@ -6,7 +6,7 @@
  * is visible. Each contender watches for the deletion of the preceding key and of its own; if its
  * lease expires, its key is deleted and the wait fails.
  *
- * A call that is canceled or times out removes any key that it created. */
+ * A call that is canceled or times out removes its key, unless another call may need it. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -28,6 +28,8 @@ struct locks {
     /* Queue of contenders to recheck, because a watched key changed or their send queue was
      * full. */
     struct contender *due, *due_last;
+    struct lock_cleanup *cleanups; /* deletions that may not have been applied yet */
+    size_t n_cleanups;
 };
 
 void locks_open(struct node *n);
@@ -48,3 +50,12 @@ void locks_reauthorize(struct node *n);
 void locks_on_state_replaced(struct node *n);
 /* Resumes the waiting calls that are queued for a recheck. */
 void locks_resume_ready_waiters(struct node *n);
+
+/* ---- lock_cleanup.c: writes with the node's permissions, for which nobody waits ---- */
+
+/* Tries only once, because nobody renews a lease that an abandoned call has granted. */
+void lock_cleanup_revoke_lease(struct node *n, int64_t lease);
+/* Deletes the key of the first of one or two compares, and tries again for as long as all hold. */
+void lock_cleanup_delete_key(struct node *n, const struct kv_compare *compares, size_t count);
+void lock_cleanup_tick(struct node *n);
+void lock_cleanup_close(struct node *n);

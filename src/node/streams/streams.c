@@ -187,6 +187,7 @@ static void tick(struct node *n)
     follow_region_table(n);
     watch_stream_end_if_ahead_of_store(n);
     watch_stream_send_schedule_changes(n);
+    lock_cleanup_tick(n);
     subscription_tick(n);
 }
 
