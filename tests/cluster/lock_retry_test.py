@@ -59,6 +59,24 @@ def test_only_the_last_call_deletes_the_key(cluster: Cluster, method: str, retry
         assert versions() == [2]
 
 
+def test_a_retry_is_abandoned_while_it_rewrites_the_key(cluster: Cluster) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    with closing(leader.api()) as api, closing(follower.api()) as slow:
+        holder, waiter = (slow.LeaseGrant(pb.LeaseGrantRequest(TTL=600)).ID for _ in range(2))
+        read = pb.RangeRequest(key=b"rewrite/%x" % waiter)
+        request = pb.LockRequest(name=b"rewrite", lease=waiter)
+        api.Lock(pb.LockRequest(name=b"rewrite", lease=holder), timeout=SECONDS)
+        first = api.Lock.future(request, timeout=SECONDS)
+        wait_until(lambda: api.Range(read).kvs, SECONDS, "the first call waits")
+        cluster.proxy.tell("delay", leader.number, follower.number, 500)
+        second = slow.Lock.future(request, timeout=SECONDS)
+        wait_until(lambda: api.Range(read).kvs[0].version == 2, SECONDS, "the key is rewritten")
+        second.cancel()
+        first.cancel()
+        cluster.proxy.tell("delay", leader.number, follower.number, 0)
+        wait_until(lambda: not api.Range(read).kvs, SECONDS, "the key is deleted")
+
+
 def test_a_lost_deletion_is_repeated(cluster: Cluster) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]
     with closing(follower.api()) as api:

@@ -358,10 +358,23 @@ static enum err denial_of(const struct contender *l)
                                                                             : l->denied;
 }
 
+/* Returns false if no key precedes the caller's. */
+static bool watch_preceding_key(struct contender *l)
+{
+    const struct kv_version *before = find_contender_key(l, l->create_revision);
+    if (!before)
+        return false;
+    unwatch(l, &l->other);
+    l->other = watch_keys(l, kv_key(before), SPAN_NONE, true);
+    l->preceding = kv_create_revision(before);
+    return true;
+}
+
 static void acquire_or_wait(struct contender *l)
 {
     struct node *n = l->call->node;
     const struct kv_version *own = kv_get(n->machine.kv, buf_all(&l->key), 0);
+    bool waits = watch_preceding_key(l); /* release() needs that key too. */
     enum err denied = denial_of(l);
     if (denied != ERR_OK) {
         fail_contender(l, denied);
@@ -371,14 +384,10 @@ static void acquire_or_wait(struct contender *l)
         fail_contender(l, l->type == REQUEST_LOCK ? ERR_SESSION_EXPIRED : ERR_ELECTION_NOT_LEADER);
         return;
     }
-    const struct kv_version *before = find_contender_key(l, l->create_revision);
-    if (!before) {
+    if (!waits) {
         on_acquired(l);
         return;
     }
-    unwatch(l, &l->other);
-    l->other = watch_keys(l, kv_key(before), SPAN_NONE, true);
-    l->preceding = kv_create_revision(before);
     if (!l->mine)
         l->mine = watch_keys(l, buf_all(&l->key), SPAN_NONE, true);
     l->step = STEP_WAIT;
@@ -471,6 +480,9 @@ static void on_late_reply(struct call *call, const struct reply *reply)
     } else if (reply->err == ERR_OK && reply->type == REQUEST_TXN && l->step == STEP_PUT) {
         l->made_key = reply->txn.succeeded;
         l->revision = reply->revision;
+    } else if (reply->err == ERR_OK && l->step == STEP_VALUE && reply->txn.succeeded) {
+        l->revision = reply->revision;
+        watch_preceding_key(l); /* The earlier call can no longer delete the key. */
     }
     if (l->step != STEP_LAST)
         release(l);
