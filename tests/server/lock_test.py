@@ -70,6 +70,20 @@ class LockTest(Locks):
         again = self.api.Lock(pb.LockRequest(name=name, lease=lease), timeout=SECONDS)
         self.assertEqual(first.key, again.key)
 
+    @confman_only
+    def test_canceling_a_second_call_leaves_the_first_waiting(self):
+        name = self.name("lock").encode()
+        holder = self.api.Lock(pb.LockRequest(name=name, lease=self.lease()), timeout=SECONDS)
+        request = pb.LockRequest(name=name, lease=self.lease())
+        first = self.begin("Lock", request)
+        read = pb.RangeRequest(key=self.keys(name)[1])
+        second = self.api.Lock.future(request, timeout=SECONDS)
+        wait_until(lambda: self.api.Range(read).kvs[0].version == 2, SECONDS, "both calls wait")
+        second.cancel()
+        self.lease()  # Any cleanup is applied before this write.
+        self.api.Unlock(pb.UnlockRequest(key=holder.key), timeout=SECONDS)
+        self.assertEqual(first.result(SECONDS).key, read.key)
+
     def test_without_a_lease_it_has_60_seconds(self):
         name = self.name("lock").encode()
         answer = self.api.Lock(pb.LockRequest(name=name), timeout=SECONDS)

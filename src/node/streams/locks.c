@@ -188,6 +188,21 @@ static struct kv_op put_op(const struct contender *l)
     };
 }
 
+/* If another call on this member waits with the same key, leaves the key and its deletion to that
+ * call, and returns true. */
+static bool hand_over_key(const struct contender *l)
+{
+    for (struct contender *o = l->call->node->state.streams->locks.first; o; o = o->next) {
+        if (o == l || o->step != STEP_WAIT || o->create_revision != l->create_revision ||
+            !span_equal(buf_all(&o->key), buf_all(&l->key)))
+            continue;
+        o->made_key = false; /* A call on another member may use the key too. */
+        o->revision = o->revision > l->revision ? o->revision : l->revision;
+        return true;
+    }
+    return false;
+}
+
 /* Revokes the lease if this call granted it, or else deletes its key.
  *
  * Calls with the same lease share a key, and another one may hold the lock by the time that this
@@ -203,7 +218,7 @@ static void release(struct contender *l)
         lock_cleanup_revoke_lease(n, l->lease);
     } else if (l->made_key) {
         lock_cleanup_delete_key(n, compares, 1);
-    } else if (l->preceding) {
+    } else if (l->preceding && !hand_over_key(l)) {
         watch_range(l->other, &compares[1].key, &end);
         lock_cleanup_delete_key(n, compares, 2);
     }
