@@ -51,11 +51,12 @@ void locks_on_state_replaced(struct node *n);
 /* Resumes the waiting calls that are queued for a recheck. */
 void locks_resume_ready_waiters(struct node *n);
 
-/* ---- lock_cleanup.c: writes with the node's permissions, for which nobody waits ---- */
+/* ---- lock_cleanup.c: asynchronous cleanup after canceled calls ---- */
 
-/* Tries only once, because nobody renews a lease that an abandoned call has granted. */
+/* Not retried: the client never received the lease's ID, so the lease expires after its TTL. */
 void lock_cleanup_revoke_lease(struct node *n, int64_t lease);
-/* Deletes the key of the first of one or two compares, and tries again for as long as all hold. */
+/* Deletes compares[0].key if all compares (one or two) hold. From cluster version 27 on, up to
+ * --lock-waiters-max pending deletions are retried while their compares hold. */
 void lock_cleanup_delete_key(struct node *n, const struct kv_compare *compares, size_t count);
 void lock_cleanup_tick(struct node *n);
 void lock_cleanup_close(struct node *n);
