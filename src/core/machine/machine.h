@@ -32,7 +32,7 @@
  * guessing. The number is the version of the peer protocol that came with it: a release has one for
  * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 27
+#define MACHINE_LEVEL 28
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
@@ -102,6 +102,7 @@ enum {
     MACHINE_LEVEL_TOKEN_TTL = 27, /* a login may carry the TTL of its token */
     /* A retried Lock or Campaign call rewrites its key. */
     MACHINE_LEVEL_LOCK_RETRY = 27,
+    MACHINE_LEVEL_HOME_TIES = 28, /* see region_enable_breaking_home_ties */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

@@ -400,6 +400,8 @@ struct region_command_result region_execute_command(struct region_state *s,
                                                           : ERR_REGION_NONE };
     s->command_ms = now_ms;
     enum err err = kinds[c->kind].run(&x);
+    if (!err)
+        region_break_home_ties(s, now_ms);
     s->command_ms = 0;
     crdt_flush_pending_value_if_key_differs(s, SPAN_NONE);
     return (struct region_command_result){ err, x.outcome, s->began };

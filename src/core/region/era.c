@@ -295,3 +295,25 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
         key_version_range_skip_past_used_versions(s, rule, now_ms);
     }
 }
+
+/* Writes of the same generation are ordered by timestamp. A late write of the losing home could
+ * thus replace a write of ours and lower the key's version, and we would use a number twice. The
+ * new generation outranks such writes, and its era is above the numbers that we have used. */
+void region_break_home_ties(struct region_state *s, int64_t now_ms)
+{
+    const struct regions *r = s->table;
+    for (size_t i = 0; s->breaks_home_ties && i < r->turns.n; i++) {
+        struct home_generation rival = r->turns.items[i];
+        const struct prefix_home *h = &r->homes.items[rival.home];
+        if (!rival.turn || rival.turn != h->turn || rival.origin == r->origin ||
+            !span_equal(name_of(&h->region), regions_local_name(r)))
+            continue;
+        const struct region_prefix_rule *rule = rule_with_eras(r, home_prefix(h));
+        if (rule && span_equal(rule->prefix, home_prefix(h)) &&
+            region_get_key_placement(r, rule->prefix).may == REGION_WRITABLE &&
+            !span_equal(region_name_for_writer_id(&r->now.table, rival.origin),
+                        regions_local_name(r)))
+            write_takeover(s, rule->group, takeover_of(r, rule->prefix, h->turn + 1, &s->out),
+                           now_ms);
+    }
+}

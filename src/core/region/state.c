@@ -134,6 +134,11 @@ void region_enable_rejoin_after_forced_failover(struct region_state *s, bool ena
     s->rejoin_rules = enabled;
 }
 
+void region_enable_breaking_home_ties(struct region_state *s, bool enabled)
+{
+    s->breaks_home_ties = enabled;
+}
+
 void region_enable_revocation_features(struct region_state *s, bool enabled)
 {
     s->revocation_rules = enabled;

@@ -135,6 +135,9 @@ void region_enable_saving_deleted_transit_keys(struct region_state *s, bool enab
  * Also, a region that revokes the same access twice writes the same revocation marker twice. The
  * later marker now always wins, so that the second revocation is not lost (entry.c). */
 void region_enable_rejoin_after_forced_failover(struct region_state *s, bool enabled);
+/* If two regions became the home of a prefix concurrently, the one that remains the home takes over
+ * once more, so that its further writes win over those of the other. */
+void region_enable_breaking_home_ties(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
  * span. The caller cannot find this out from the stored users, because the user may have been

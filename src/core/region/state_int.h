@@ -167,6 +167,7 @@ struct region_state {
     bool cancels_restamps; /* see region_make_clock_correction_cancelable */
     bool archive_rules;    /* see region_enable_saving_deleted_transit_keys */
     bool rejoin_rules;     /* see region_enable_rejoin_after_forced_failover */
+    bool breaks_home_ties; /* see region_enable_breaking_home_ties */
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
     struct arena out;
     struct buf scratch;
@@ -523,6 +524,9 @@ void key_version_range_skip_past_used_versions(struct region_state *s,
  * start replicating as the home region. New writes then get higher version numbers than the
  * prefix's existing keys. */
 void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, int64_t now_ms);
+/* Starts a new generation for each prefix whose home is this region, if another region has taken
+ * the prefix over with the current generation number too. */
+void region_break_home_ties(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
 

@@ -76,6 +76,33 @@ static void versions_without_force(void)
     HOLDS(kv_version_counted_across_deletes(get(B, CONFIG)) == 2);
 }
 
+/* B and C take over with the same generation, and C wins. B does not learn that, and keeps sending
+ * writes with later timestamps. */
+static void versions_of_tied_homes(void)
+{
+    struct numbers used = { 0 };
+    federate(3);
+    write_unique(A, CONFIG, &used);
+    settle();
+    isolate(A);
+    world.links[B][C].slow = world.links[C][B].slow = true;
+    HOLDS(!move_home(B, OWN, B));
+    run(10 * TICK_MS);
+    HOLDS(!move_home(C, OWN, C));
+    world.links[B][C].slow = false;
+    for (int round = 0; round < 3; round++) {
+        write_unique(B, CONFIG, &used);
+        run(10 * TICK_MS);
+        write_unique(C, CONFIG, &used);
+        run(10 * TICK_MS);
+    }
+    write_unique(B, CONFIG, &used);
+    world.links[C][B].slow = false;
+    settle();
+    for (int i = A; i <= C; i++)
+        HOLDS(span_equal(kv_value(get(i, CONFIG)), site_name(C)));
+}
+
 static void versions_of_three_homes(const char *prefix, const char *key)
 {
     struct numbers used = { 0 };
@@ -780,6 +807,7 @@ static void restored_backups_cause_no_conflicts(void)
 const struct directed directed_homes[] = {
     CASE(versions_without_force),
     CASE(versions_after_forced_moves),
+    CASE(versions_of_tied_homes),
     CASE(versions_after_change_of_list),
     CASE(versions_after_change_of_policy),
     CASE(versions_after_forced_move_during_change),
