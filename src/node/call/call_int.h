@@ -309,8 +309,6 @@ void call_audit_refusal(struct call *call, enum err e);
  * the cancellation in the audit log. A write that was already proposed is skipped, because the
  * proposal gets its own audit record. */
 void call_audit_cancellation(struct call *call);
-/* Returns the request that the pipeline is running for the call, or NULL. */
-struct call_request *call_running_request(const struct call *call);
 
 /* ---- status_pages.c: /metrics, /health/..., /version ---- */
 

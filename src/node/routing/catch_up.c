@@ -95,15 +95,17 @@ static enum err check_is_home(const struct node *n)
     return region_home_lease_state(n) == REGION_LEASE_HELD ? ERR_OK : ERR_REGION_FENCED;
 }
 
-/* False while this region still expects to get the lease that lets it write as the home region. The
- * lease is briefly missing after a restart, or after the home has moved here. */
-static bool lease_is_decided(struct routing_call_state *x)
+/* False while the home is moving, or this region still expects to get the lease that lets it write
+ * as the home region. The lease is briefly missing after a restart or a move. */
+static bool home_is_settled(struct routing_call_state *x)
 {
-    return check_is_home(x->call->node) != ERR_REGION_FENCED ||
-           region_home_lease_state(x->call->node) != REGION_LEASE_AWAITED;
+    enum err e = check_is_home(x->call->node);
+    if (e == ERR_REGION_FENCED)
+        return region_home_lease_state(x->call->node) != REGION_LEASE_AWAITED;
+    return e != ERR_REGION_MOVING;
 }
 
-static void on_lease_decided(struct routing_call_state *x)
+static void on_home_settled(struct routing_call_state *x)
 {
     enum err e = check_is_home(x->call->node);
     if (e == ERR_OK)
@@ -120,6 +122,29 @@ bool routing_defer_until_caught_up_with_home(struct call *call, void (*resume)(s
         return false;
     struct routing_call_state *x = routing_get_call_state(call);
     x->caught_up = resume;
-    routing_wait_until(x, lease_is_decided, MOVE_WAIT_MS, on_lease_decided);
+    routing_wait_until(x, home_is_settled, MOVE_WAIT_MS, on_home_settled);
+    return true;
+}
+
+/* Reports a conflict to the pipeline, which then runs the request's handler again. */
+static void plan_again(struct call *call)
+{
+    struct reply conflict = { .type = REQUEST_TXN,
+                              .revision = kv_revision(call->node->machine.kv) };
+    call_hold(call);
+    waiter_deliver_reply(&call->waiter, &conflict);
+}
+
+bool routing_retry_write_after_home_move(struct call *call)
+{
+    /* One move can refuse a write in the old home region, in this one and in the new one. */
+    enum { MOVE_RETRIES_MAX = 3 };
+    struct routing_call_state *x = routing_get_call_state(call);
+    const struct call_request *request = call_running_request(call);
+    if (!request || request->stage != CALL_COMMITTING || call->waiter.dry_run ||
+        x->move_retries++ >= MOVE_RETRIES_MAX)
+        return false;
+    if (!routing_defer_until_caught_up_with_home(call, plan_again))
+        plan_again(call);
     return true;
 }

@@ -157,12 +157,17 @@ static void add_rate_limit_headers(struct routing_call_state *x, struct http_req
         add_header(call, request, RATE_OWNER_HEADER, *call->token_owner);
 }
 
+bool routing_can_delegate_vault_write(const struct call *call)
+{
+    return call_vault(call) &&
+           (!call->rest->secret || rest_route_accesses_home_region_data(call->rest));
+}
+
 bool routing_try_delegate_write_to_home_region(struct call *call, const struct request *r)
 {
     struct region_key_placement place =
         region_get_key_placement(call->node->machine.regions, HOME_KEY);
-    bool splits = r->type == REQUEST_TXN && call_vault(call) &&
-                  (!call->rest->secret || rest_route_accesses_home_region_data(call->rest));
+    bool splits = r->type == REQUEST_TXN && routing_can_delegate_vault_write(call);
     bool makes_user =
         request_changes_users_or_roles(r->type) && r->auth_revision == REQUEST_BY_NODE;
     bool logs_out = is_logout_in_drained_region(call->node, r);

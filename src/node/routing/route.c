@@ -505,11 +505,13 @@ static bool on_home_moved(struct call *call, enum err e)
 {
     if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
         return false;
+    if (call_vault(call))
+        return routing_can_delegate_vault_write(call) && routing_retry_write_after_home_move(call);
     struct routing_call_state *x = routing_get_call_state(call);
     /* If the REST call has skipped cross-region routing, find out now which keys it accesses, so
      * that it can be forwarded. It skips routing when an outdated region table shows its key as
      * local to this region. */
-    if (call->rest && !call_vault(call) && !x->go_on) {
+    if (call->rest && !x->go_on) {
         classify_rest(x);
         assign_request_id(x, &call->http);
     }

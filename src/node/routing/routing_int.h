@@ -120,6 +120,8 @@ struct routing_call_state {
     bool declined;        /* the response had DECLINED_HEADER */
     void (*consul_done)(struct call *call, enum err e, const struct http_answer *a);
     void (*caught_up)(struct call *call); /* resumes a call that catches up with the home region */
+    /* How often a Vault write was planned again because the home region had moved. */
+    unsigned move_retries;
     /* A write that has waited for this region to obtain its lease as home region. */
     struct request *held_write;
     struct span rest_of_command; /* the local writes of a transaction split between regions */
@@ -263,9 +265,13 @@ void routing_begin_global_quorum_request(struct routing_call_state *routing);
 /* ---- catch_up.c ---- */
 
 bool routing_defer_until_caught_up_with_home(struct call *call, void (*resume)(struct call *call));
+/* Handles a Vault write that was refused because the home is moving or has moved. Catches up with
+ * the new home region, and plans the write again. Returns false if the write cannot be retried. */
+bool routing_retry_write_after_home_move(struct call *call);
 
 /* ---- delegate.c ---- */
 
+bool routing_can_delegate_vault_write(const struct call *call);
 bool routing_try_delegate_write_to_home_region(struct call *call, const struct request *r);
 void routing_run_write_delegated_by_other_region(struct call *call, enum err refusal);
 /* Returns the write as a log command in the call's arena. */
