@@ -59,3 +59,16 @@ def test_writes_wait_for_a_planned_move_and_are_applied_once(federation: Federat
             done.set()
         for client in clients:
             client.result()
+
+
+def test_a_new_secret_id_works_in_another_region(federation: Federation) -> None:
+    eu, us, ap = federation.regions
+    for other in eu, ap:
+        federation.proxy.tell("delay", other.door.number, us.door.number, 200)
+    login = new_login(eu)
+    call(us, "auth/approle/login", **login)
+    for region in us, eu:
+        refusal = vault(region, "auth/approle/login", **login)
+        assert refusal.status == 400 and "x-confman-session" not in refusal.headers
+    with federation.without(us):
+        assert vault(us, "auth/approle/login", **login).status == 400

@@ -53,6 +53,9 @@ struct regional_hooks {
      * region has every write that the home region has acknowledged, and then calls go_on. Rejects
      * the call if the home region is unavailable. Returns false if this region is the home. */
     bool (*catch_up)(struct call *call, void (*go_on)(struct call *call));
+    /* Like catch_up, for a login whose credential may not have been replicated yet. It waits only
+     * briefly, and calls go_on even if the home region is unavailable. */
+    bool (*catch_up_for_login)(struct call *call, void (*go_on)(struct call *call));
     /* Called before a batch deletes `count` configs or flags. It may refuse the call as a mass
      * deletion. */
     bool (*deletes)(struct call *call, size_t count);

@@ -55,7 +55,8 @@ static void on_home_response(struct routing_call_state *x)
  *
  * The read runs as root, because the holder of a Vault token need not be a user of the home region.
  * That is safe, because the client never sees the result. */
-static void read_from_home(struct routing_call_state *x, struct span home)
+static void read_from_home(struct routing_call_state *x, int64_t timeout_ms,
+                           void (*answered)(struct routing_call_state *x))
 {
     const struct http_request read = { .method = SPAN("GET"),
                                        .path = SPAN("/v1/roles/root"),
@@ -69,10 +70,39 @@ static void read_from_home(struct routing_call_state *x, struct span home)
     /* The call above has set x->key as a side effect. Clear it, or the client's own request could
      * be forwarded to that key's home region. */
     x->key = SPAN_NONE;
-    x->target = arena_copy(&x->call->arena, home);
-    x->answered = on_home_response;
+    x->target = arena_copy(&x->call->arena, home_placement(n).home);
+    x->answered = answered;
     forward_http_request_to_target_region(
-        x, &read, auth_enabled(n->machine.auth) ? SPAN("root") : SPAN_NONE, FORWARD_MS);
+        x, &read, auth_enabled(n->machine.auth) ? SPAN("root") : SPAN_NONE, timeout_ms);
+}
+
+/* The caller has not logged in yet, so its response must not get the home's session token. */
+static void resume_login(struct routing_call_state *x)
+{
+    x->groups = x->groups_before_login;
+    x->session = x->session_before_login;
+    x->caught_up(x->call);
+}
+
+static void on_home_response_for_login(struct routing_call_state *x)
+{
+    x->answerer = SPAN_NONE;
+    routing_wait_until(x, session_token_wait_is_over, x->answer ? SESSION_WAIT_MS : 0,
+                       resume_login);
+}
+
+bool routing_try_catch_up_for_login(struct call *call, void (*resume)(struct call *call))
+{
+    const struct federation *f = call->node->state.federation;
+    if (home_placement(call->node).may != REGION_ELSEWHERE || call->waiter.dry_run ||
+        f->n_forwarded + f->waiting.n >= LOGIN_CALLS_MAX)
+        return false;
+    struct routing_call_state *x = routing_get_call_state(call);
+    x->caught_up = resume;
+    x->groups_before_login = x->groups;
+    x->session_before_login = x->session;
+    read_from_home(x, SESSION_WAIT_MS, on_home_response_for_login);
+    return true;
 }
 
 /* ---- in any region ---- */
@@ -111,7 +141,7 @@ static void on_home_settled(struct routing_call_state *x)
     if (e == ERR_OK)
         x->caught_up(x->call);
     else if (e == ERR_REGION_ELSEWHERE)
-        read_from_home(x, home_placement(x->call->node).home);
+        read_from_home(x, FORWARD_MS, on_home_response);
     else
         reject(x->call, e);
 }

@@ -666,6 +666,7 @@ const struct regional_hooks federation_hooks = {
     .deletes = reject_mass_deletion,
     .delegate = routing_try_delegate_write_to_home_region,
     .catch_up = routing_defer_until_caught_up_with_home,
+    .catch_up_for_login = routing_try_catch_up_for_login,
     .overrides = flag_override_validate_write,
     .consul = forward_consul_call,
     .distrusts = region_auth_data_is_too_stale_to_trust,

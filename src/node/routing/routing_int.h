@@ -20,6 +20,7 @@ enum {
     CALLS_MAX = 10000,
     /* A lower limit for Consul requests, so that blocking queries cannot crowd out writes. */
     CONSUL_CALLS_MAX = CALLS_MAX / 2,
+    LOGIN_CALLS_MAX = CALLS_MAX / 10, /* the same for logins with an unknown credential */
 };
 
 /* Any key of confman's own data, used to look up that data's home region. All such keys have the
@@ -120,6 +121,9 @@ struct routing_call_state {
     bool declined;        /* the response had DECLINED_HEADER */
     void (*consul_done)(struct call *call, enum err e, const struct http_answer *a);
     void (*caught_up)(struct call *call); /* resumes a call that catches up with the home region */
+    /* The values of `groups` and `session` before a login caught up with the home region. */
+    uint32_t groups_before_login;
+    struct session_tokens session_before_login;
     /* How often a Vault write was planned again because the home region had moved. */
     unsigned move_retries;
     /* A write that has waited for this region to obtain its lease as home region. */
@@ -265,6 +269,7 @@ void routing_begin_global_quorum_request(struct routing_call_state *routing);
 /* ---- catch_up.c ---- */
 
 bool routing_defer_until_caught_up_with_home(struct call *call, void (*resume)(struct call *call));
+bool routing_try_catch_up_for_login(struct call *call, void (*resume)(struct call *call));
 /* Handles a Vault write that was refused because the home is moving or has moved. Catches up with
  * the new home region, and plans the write again. Returns false if the write cannot be retried. */
 bool routing_retry_write_after_home_move(struct call *call);

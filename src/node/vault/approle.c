@@ -592,6 +592,15 @@ static bool refuse_login(struct vault_work *w, const char *why)
     return VAULT_BAD(w, "%s", why);
 }
 
+/* Another region may have just issued the secret ID. An unknown role ID gets no such second chance,
+ * because anyone could then cause requests to the home region. */
+static bool refuse_unknown_secret_id(struct vault_work *w, const char *secret)
+{
+    if (!secret[0])
+        return refuse_login(w, "missing secret_id");
+    return vault_catch_up_for_login(w) && refuse_login(w, "invalid role or secret ID");
+}
+
 static bool check_source_address(struct vault_work *w, json_t *blocks, const char *whose)
 {
     return !json_array_size(blocks) ||
@@ -678,7 +687,7 @@ bool vault_handle_approle_login_request(struct vault_work *w)
         return log_in(w, &r, vault_parse_json(w, spent->id));
     json_t *id = needs_secret_id(r.record) ? id_get(w, &r, hash) : NULL;
     if (needs_secret_id(r.record) && !id)
-        return refuse_login(w, secret[0] ? "invalid role or secret ID" : "missing secret_id");
+        return refuse_unknown_secret_id(w, secret);
     if (!check_source_address(w, json_object_get(id, "cidr_list"),
                               "through CIDR restrictions on the secret ID") ||
         !check_source_address(w, json_object_get(r.record, "secret_id_bound_cidrs"),

@@ -192,6 +192,13 @@ static bool catch_up_with_home(struct vault_work *w)
     return !w->waits;
 }
 
+bool vault_catch_up_for_login(struct vault_work *w)
+{
+    if (w->node->machine.regions && !w->caught_up && w->err == ERR_OK)
+        w->waits = w->node->subsystems.hooks->regions->catch_up_for_login(w->call, on_caught_up);
+    return !w->waits;
+}
+
 static bool respond_without_handler(struct vault_work *w, enum err e)
 {
     /* A write without a route may be meant for a mount that the home region has just created. */

@@ -173,6 +173,9 @@ bool vault_respond_keys(struct vault_work *w, json_t *names); /* sets the respon
 bool vault_write_and_rerun(struct vault_work *w, bool *done);
 bool vault_ensure_root_key(
     struct vault_work *w); /* creates the root key if needed; fails if sealed */
+/* Outside the home region, tries once to catch up with it, and runs the handler again. Returns true
+ * if the login must be decided on the current state. */
+bool vault_catch_up_for_login(struct vault_work *w);
 /* Sets the mount, route, names and key from the request's method and path. */
 enum err vault_find_route(struct vault_work *w) MUST_CHECK;
 void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *w));
