@@ -64,6 +64,17 @@ def test_disabling_a_large_mount_can_be_confirmed(federation: Federation, region
     assert count_keys(region, prefix) == 0
 
 
+def test_the_roles_of_an_auth_method_count_once(federation: Federation, region: Region) -> None:
+    name = region.name + "-roles"
+    path, prefix = "sys/auth/" + name, f"confman/vault/data/auth:{name}/role/"
+    call(region, path, type="approle")
+    fill(federation, prefix, 1100)
+    for count, status in ("1099", 428), ("1110", 204):
+        headers = {"X-Vault-Token": "any", "confirm_deletions": count}
+        assert send(region.vault, "DELETE", "/v1/" + path, None, headers).status == status
+    assert count_keys(region, prefix) == 0
+
+
 @pytest.mark.parametrize("path", ["auth/{}/role/app", "sys/auth/{}"])
 def test_secret_ids_count_against_no_limit(federation: Federation, region: Region,
                                            path: str) -> None:

@@ -59,6 +59,8 @@ struct regional_hooks {
     /* Called before a batch deletes `count` configs or flags. It may refuse the call as a mass
      * deletion. */
     bool (*deletes)(struct call *call, size_t count);
+    /* Returns the call's confirm_deletions, from its query or else from its headers. */
+    int64_t (*confirmed_deletions)(const struct call *call);
     /* Validates the dry run of a request that overrides flags in one region only
      * (rest->override_region). Such a request may only switch flags off. */
     enum err (*overrides)(struct call *call, const struct request *r);

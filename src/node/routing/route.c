@@ -321,8 +321,6 @@ static void classify_rest(struct routing_call_state *x)
     const struct rest_call *c = x->call->rest;
     x->reads = !rest_request_modifies_state(c, &x->call->http);
     x->forwardable = !x->reads || wants_home(x->call);
-    if (c->confirm_deletions)
-        x->confirm_deletions = c->confirm_deletions;
     if (rest_route_accesses_home_region_data(c))
         session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
     else if (rest_is_raw_kv_request(c))
@@ -603,11 +601,6 @@ static bool on_propose_shared(struct call *call, struct request *r)
     struct routing_call_state *x = routing_get_call_state(call);
     if (await_lease(x, r, &v, e))
         return true;
-    /* A Vault request is not routed, so its confirmation of deletions has not been read yet. */
-    if (call_vault(call)) {
-        x->confirm_deletions = call->rest->confirm_deletions;
-        on_head(call, &call->http);
-    }
     session_record_accessed_key_range(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_kv_request(call, r) != ERR_OK)
         /* Do not reject an unauthorized write here; the state machine will deny it. The errors
@@ -664,6 +657,7 @@ const struct regional_hooks federation_hooks = {
     .propose = on_propose,
     .moved = on_home_moved,
     .deletes = reject_mass_deletion,
+    .confirmed_deletions = mass_delete_limit_confirmed_count,
     .delegate = routing_try_delegate_write_to_home_region,
     .catch_up = routing_defer_until_caught_up_with_home,
     .catch_up_for_login = routing_try_catch_up_for_login,

@@ -302,6 +302,7 @@ bool conflict_webhook_url_is_allowed(struct span webhook, struct arena *arena);
 
 /* ---- deletions.c ---- */
 
+int64_t mass_delete_limit_confirmed_count(const struct call *call);
 bool mass_delete_limit_admit_or_reject(struct routing_call_state *routing, struct span user,
                                        const struct region_verdict *verdict);
 void mass_delete_limit_close(struct node *n);

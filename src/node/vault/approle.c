@@ -4,7 +4,6 @@
  * version 8, a role is stored as a struct bearer_role that embeds its secret IDs. When such a role
  * is converted to JSON, those secret IDs stay in its "secret_ids" field. */
 #include "base/hash.h"
-#include "base/number.h"
 #include "core/bearer/role_json.h"
 #include "core/region/region.h"
 #include "node/vault/vault_int.h"
@@ -289,11 +288,7 @@ static struct region_verdict count_other_writes(struct vault_work *w, struct spa
 /* Asks for the confirmation that the last write may need, before a step destroys anything. */
 static bool check_deletions_confirmed(struct vault_work *w, size_t count)
 {
-    int64_t confirmed;
-    struct span header;
-    if (!http_header_find(&w->call->http, "confirm_deletions", &header) ||
-        !number_read(header, &confirmed))
-        confirmed = w->request.confirm_deletions;
+    int64_t confirmed = w->node->subsystems.hooks->regions->confirmed_deletions(w->call);
     if (count <= REGION_DELETIONS_FREE || (int64_t)count <= confirmed)
         return true;
     w->node->metrics.region_deletions_refused++;

@@ -629,7 +629,10 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (!mount_is_auth_path(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
     vault_txn_require_unchanged(w, MOUNT_TABLE_VERSION);
-    if (!sharing_roles(w, m, false))
+    /* Keys in two overlapping ranges would count twice against the limits on shared keys. */
+    bool removed_with_store =
+        !shared && span_starts(span_text(prefix), SPAN(VAULT_RECORDS "data/"));
+    if (!removed_with_store && !sharing_roles(w, m, false))
         vault_remove_prefix(w, prefix);
     if (m->engine == VAULT_ENGINE_TRANSIT)
         vault_destroy_archived_keys(w, prefix);
