@@ -21,6 +21,8 @@ def proxied_cluster() -> Iterator[Cluster]:
     for member in cluster.members.values():
         member.consul_port = free_port()
         member.args = [*member.args, "--listen-consul", "127.0.0.1:%d" % member.consul_port]
+        member.vault_address = "127.0.0.1:%d" % free_port()
+        member.args += ["--vault-listen", member.vault_address]
     with cluster:
         yield cluster
 
@@ -83,6 +85,25 @@ def test_a_credential_works_before_the_follower_has_enabled_auth(cluster: Cluste
     cluster.proxy.tell("delay", leader.number, follower.number, 100)
     assert Request(leader.port, "POST", "/v3/auth/enable", {}).result()[0] == 200
     assert put().status == 200
+
+
+@pytest.mark.check
+@pytest.mark.parametrize("api", ["etcd", "vault", "vault-bearer"])
+def test_a_vault_token_works_before_the_follower_has_enabled_auth(cluster: Cluster,
+                                                                  api: str) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    cluster.etcdctl("user", "add", "root:secret")
+    cluster.etcdctl("user", "grant-role", "root", "root")
+    cluster.proxy.tell("delay", leader.number, follower.number, 400)
+    assert Request(leader.port, "POST", "/v3/auth/enable", {}).result()[0] == 200
+    token = curl(f"http://{leader.vault_address}/v1/auth/userpass/login/root",
+                 body=b'{"password": "secret"}').json["auth"]["client_token"]
+    header = ("X-Vault-Token: " if api == "vault" else "Authorization: Bearer ") + token
+    if api == "etcd":
+        answer = curl(follower.url + "/v3/kv/put", "-H", header, body=b'{"key": "YQ=="}')
+    else:
+        answer = curl(f"http://{follower.vault_address}/v1/auth/token/lookup-self", "-H", header)
+    assert answer.status == 200, answer
 
 
 @pytest.mark.check

@@ -414,9 +414,11 @@ static bool await_auth_enable(struct call *call, struct span token)
         call->caller.index = index;
         wait_at_most(call, REQUEST_TIMEOUT_MS);
     }
+    /* Vault's API checks its tokens after a read index, and needs no second one. */
+    bool vault_token = !call_vault(call) && span_starts(token, SPAN(BEARER_PREFIX));
     /* A stalled member would delay every lookup by the whole timeout, and still not catch up. */
     if (!call->caller.waits && may_lag(n) && !replica_is_stalled(n) &&
-        (call->caller.basic || account_token_has_key_prefix(token) ||
+        (call->caller.basic || vault_token || account_token_has_key_prefix(token) ||
          oidc_token_looks_like_jwt(n, token)))
         catch_up(call, LOGIN_CATCH_UP_MS);
     if (call->caller.waits)
