@@ -292,6 +292,16 @@ class Authority(unittest.TestCase):
     def trust(self):
         return self.nobody.must("GET", "/v1/mesh/trust")
 
+    def test_an_error_after_the_admission_says_so_and_can_be_retried(self):
+        alarm = dict(alarm="NOSPACE", memberID="5")
+        self.root.post("/v3/maintenance/alarm", action="ACTIVATE", **alarm)
+        _, problem = self.root.ask("POST", "/v1/mesh/admit", dict(service="partial"))
+        self.root.post("/v3/maintenance/alarm", action="DEACTIVATE", **alarm)
+        role = self.root.must("GET", "/v1/roles/mesh:default%2Fpartial")
+        self.assertIn("the service is admitted", str(problem))
+        self.join("partial")
+        self.assertEqual(self.root.must("GET", "/v1/roles/mesh:default%2Fpartial"), role)
+
     def test_proofs(self):
         late = self.admit("payments", ttl_s=1, uses=1000)
         token, (key, csr) = self.admit("web"), new_request()

@@ -36,6 +36,26 @@ static void put_token(struct node *n, struct txn *t, struct span key,
     txn_put(t, key, &b);
 }
 
+static void encode_error_after_admission(enum err e, const char *detail, struct arena *arena,
+                                         struct http_answer *out)
+{
+    const char *text = arena_format(arena,
+                                    "the service is admitted, but its join token could not be "
+                                    "issued; it is safe to repeat the request: %s",
+                                    detail ? detail : err_native_text(e));
+    http_build_error(e, text, arena, out);
+}
+
+/* The join token needs a second write, so any later error must report that the first one stays in
+ * effect. Replacing the error encoder also covers errors that end the call directly. */
+static void on_user_written(struct call *call, enum err e)
+{
+    static const struct work_ops admitted = { .problem = encode_error_after_admission };
+    if (e == ERR_OK)
+        call->handler.ops = &admitted;
+    mesh_resume_request_or_refuse_on_error(call, e);
+}
+
 /* Creates the role and user for a service that is admitted to the mesh. If the service was admitted
  * before, its role is left alone, because an administrator may have edited it. The role is
  * rewritten only if the request names additional permissions. If this is not the home region, the
@@ -55,8 +75,7 @@ static enum err make_user(struct mesh_call *c)
     goal->n_roles = 1;
     enum reconcile_mode mode =
         replica_is_in_config_home_region(c->node) ? RECONCILE_FIRST_WRITE : RECONCILE_BY_NODE;
-    c->waits =
-        !auth_start_reconciling(c->call, goal, mode, mesh_resume_request_or_refuse_on_error, &e);
+    c->waits = !auth_start_reconciling(c->call, goal, mode, on_user_written, &e);
     return e;
 }
 
