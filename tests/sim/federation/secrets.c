@@ -206,9 +206,27 @@ static void step_transit(struct client *c)
     client_send(c, q, on_transit_response);
 }
 
+/* The manual has the operator restore a transit key that a region created while it was expelled. */
+static void restore_missing_keys(int region)
+{
+    const struct span prefix = SPAN("confman/transit/");
+    const struct jdoc *list = read_conflicts(region);
+    for (const struct jdoc *c = list->items; c < list->items + list->n; c++) {
+        if (!span_starts(jdoc_get_text(c, "key"), prefix) ||
+            !span_is(jdoc_get_text(c, "why"), "expelled"))
+            continue;
+        const char *line = FORMAT("GET /v1/transit/keys/%s", text_at(c, "key") + prefix.len);
+        if (ask((struct query){ region, .line = line, .vault = true }).status == 404 &&
+            restore_conflict(region, c, false))
+            (void)await_replication(ALL_REGIONS);
+    }
+}
+
 static size_t check_transit(void)
 {
     size_t verified = 0;
+    for (int region = 0; region < REGIONS; region++)
+        restore_missing_keys(region);
     for (const struct encryption *e = encryptions; e; e = e->next) {
         for (int region = 0; region < REGIONS && e->ciphertext; region++) {
             struct response r = ask((struct query){
