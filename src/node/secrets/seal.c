@@ -1,5 +1,7 @@
 /* The key hierarchy. The seal key encrypts the root keys ("confman/seal"), and a root key encrypts
  * the keys of each namespace. Only the seal key stays in memory as plaintext. */
+#include "core/region/region.h"
+#include "core/region/table.h"
 #include "node/secrets/check.h"
 #include "node/secrets/secret_int.h"
 
@@ -99,6 +101,15 @@ bool key_has_id(const uint8_t key[CIPHER_KEY], const uint8_t *by)
     return memcmp(id, by, CIPHER_ID) == 0;
 }
 
+/* A region that catches up copies entries in no particular order, so it can have a ciphertext
+ * before the key that decrypts it. */
+static enum err missing_key_error(const struct node *n)
+{
+    uint32_t group = region_get_key_placement(n->machine.regions, SPAN(SECRET_SEAL)).group;
+    return group && region_is_catching_up(n->machine.region, group) ? ERR_REGION_JOINING
+                                                                    : ERR_CORRUPT;
+}
+
 enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY])
 {
     struct secret_keys keys;
@@ -114,7 +125,7 @@ enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHE
         return ERR_OK;
     if (key_archive_needs_seal_key_that_lost_conflict(n, NULL))
         return ERR_SEALED;
-    return keys.n ? ERR_CORRUPT : ERR_NOT_FOUND;
+    return keys.n ? missing_key_error(n) : ERR_NOT_FOUND;
 }
 
 struct key_ring ring_of_namespace(struct node *n, struct span name)
@@ -172,7 +183,7 @@ enum err ring_decrypt(struct node *n, const struct key_ring *r, int64_t number, 
         return ERR_OK;
     if (key_archive_needs_seal_key_that_lost_conflict(n, NULL))
         return ERR_SEALED;
-    return e == ERR_OK || e == ERR_NOT_FOUND ? ERR_CORRUPT : e;
+    return e == ERR_OK || e == ERR_NOT_FOUND ? missing_key_error(n) : e;
 }
 
 enum err ring_unwrap_key(struct node *n, const struct key_ring *r, int64_t number, struct span aad,
