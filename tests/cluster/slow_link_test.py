@@ -107,6 +107,18 @@ def test_a_vault_token_works_before_the_follower_has_enabled_auth(cluster: Clust
 
 
 @pytest.mark.check
+def test_a_region_change_at_a_follower_sees_the_previous_change(cluster: Cluster) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    write(cluster, 1)
+    assert get(follower.port, "/v1/config/a?max_staleness_ms=1")[0] == 200
+    cluster.proxy.tell("delay", leader.number, follower.number, 250)
+    assert Request(leader.port, "PUT", "/v1/regions/eu", {}).result()[0] == 200
+    answer = curl(follower.url + "/v1/regions:share?dry_run=true", "--json",
+                  '{"prefix": "shared/", "policy": "replicated"}')
+    assert answer.status == 200, answer
+
+
+@pytest.mark.check
 def test_a_follower_behind_a_slow_link_is_stalled(cluster: Cluster) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]
     slow_down(cluster, follower, 6000)

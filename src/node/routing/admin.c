@@ -282,7 +282,11 @@ void regions_handle_rest(struct call *call)
     request->ops = &ops;
     request->resources = verb >= REGIONS_WHAT_IF_LOST ? &admin : &user;
     request->n_resources = 1;
-    request->consistency = CALL_LOCAL;
+    /* The region table decides what a change means and which region runs it, so a follower must
+     * first apply the caller's earlier changes. */
+    bool is_report =
+        verb == REGIONS_STATUS || verb == REGIONS_EXPLAIN || verb == REGIONS_WHAT_IF_LOST;
+    request->consistency = is_report ? CALL_LOCAL : CALL_AVAILABLE;
     request->unmetered =
         (verb < REGIONS_CONFLICTS || verb > REGIONS_DISCARD) && verb != REGIONS_EXPLAIN;
     call_submit(call, request);
