@@ -200,6 +200,28 @@ class AuditTest(DiscoveryTest):
         self.assertEqual([(line["user"], line.get("path")) for line in self.refusals()],
                          [("root", "/v1/config/a"), ("root", "/v1/kv/a"), ("root", None)] * 2)
 
+    def test_an_early_refusal_has_the_format_and_name_of_its_api(self) -> None:
+        url, local = self.node.url, "http://127.0.0.1:%d"
+        apis = [("vault", local % self.vault_port + "/v1/secret/data/a", rb'^{"errors":\['),
+                ("consul", local % self.node.consul_port + "/v1/kv/a", rb"^\w"),
+                ("vault", url + "/v1/vault/sys/mounts/a", rb'^{"errors":\['),
+                ("mcp", url + "/mcp", rb'^{"jsonrpc":"2.0","error":{"code":-32600,'),
+                ("rest", url + "/ofrep/v1/evaluate/flags", rb'"errorCode":"GENERAL"'),
+                ("eureka", url + "/eureka/apps/PAY", rb'"detail":'),
+                ("gateway", url + "/v3/kv/put", rb'"detail":')]
+        expected = []
+        for status, size, *args in [(413, 2200000), (413, 3000000),
+                                    (413, 3000000, "--http2-prior-knowledge"),
+                                    (403, 1, "-H", "Origin: http://other.example")]:
+            for name, address, pattern in apis:
+                if (name, size) == ("gateway", 2200000):    # Its limit allows for base64.
+                    continue
+                answer = curl(address, "-X", "POST", *args, body=b"x" * size)
+                self.assertEqual(answer.status, status, (address, size, args))
+                self.assertRegex(answer.body, pattern if status == 413 else b'"code":"origin"')
+                expected.append(name)
+        self.assertCountEqual([line["door"] for line in self.refusals()], expected)
+
     def test_a_cross_origin_write_has_a_line(self):
         curl(self.node.url + "/v1/config/a", "-X", "DELETE", "-H", "Origin: http://other.example")
         self.assertEqual([line["path"] for line in self.refusals()], ["/v1/config/a"])

@@ -111,6 +111,17 @@ void http_build_eureka_error(enum err e, const char *detail, struct arena *arena
     http_finish_error_response(&w, &b, e, detail, arena, out);
 }
 
+void http_build_ofrep_error(enum err e, const char *detail, struct arena *arena,
+                            struct http_answer *out)
+{
+    struct buf b;
+    struct jsonw w;
+    http_begin_error_response(&w, &b, e, detail, arena);
+    jsonw_put_string(&w, "errorCode", "GENERAL");
+    jsonw_put_string(&w, "errorDetails", detail ? detail : err_native_text(e));
+    http_finish_error_response(&w, &b, e, detail, arena, out);
+}
+
 void http_build_error_with_resource_version(enum err e, const char *detail, int64_t version,
                                             struct arena *arena, struct http_answer *out)
 {

@@ -91,3 +91,10 @@ bool http_body_is_json(const struct http_request *r);
 /* True if the body has a form's Content-Type or none, so that any web page could send it without a
  * CORS preflight (HTML 4.10.21, Fetch 2.2.2). */
 bool http_body_is_form(const struct http_request *r);
+
+/* Encodes an error in the format of one API, as http_build_error does for REST. */
+typedef void http_error_encoder(enum err e, const char *detail, struct arena *arena,
+                                struct http_answer *out);
+
+/* OFREP defines no body for most statuses, so this adds its error fields to a problem document. */
+http_error_encoder http_build_ofrep_error;

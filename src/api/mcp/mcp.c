@@ -16,6 +16,7 @@ enum {
     INVALID_REQUEST = -32600,
     METHOD_NOT_FOUND = -32601,
     INVALID_PARAMS = -32602,
+    INTERNAL_ERROR = -32603,
     HEADER_MISMATCH = -32020,
     UNSUPPORTED_VERSION = -32022,
 };
@@ -61,6 +62,14 @@ static void respond_error(const struct message *m, int status, int code, const c
     jdoc_write_text(span_text(why), &b);
     buf_format(&b, "%s%s}}", data ? ",\"data\":" : "", data ? data : "");
     http_answer_set_body(m->out, status, "application/json", &b, m->arena);
+}
+
+void mcp_build_error(enum err e, const char *detail, struct arena *arena, struct http_answer *out)
+{
+    struct mcp_call call = { .id = SPAN_NONE };
+    const struct message m = { .arena = arena, .call = &call, .out = out };
+    respond_error(&m, err_http(e), err_http(e) < 500 ? INVALID_REQUEST : INTERNAL_ERROR,
+                  detail ? detail : err_native_text(e), NULL);
 }
 
 /* Writes a JSON-RPC success response. `result` is the JSON text of the result object, without its

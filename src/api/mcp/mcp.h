@@ -30,6 +30,9 @@ struct mcp_call {
 
 bool mcp_handles_path(struct span path);
 
+/* Encodes the refusal of a message that has not been parsed, as a JSON-RPC error without an ID. */
+http_error_encoder mcp_build_error;
+
 /* Parses a message. Returns true for a tool call, with the REST request to run in *rest_request,
  * allocated in the arena. Otherwise returns false, with the response in *out. */
 bool mcp_parse_message(const struct http_request *http, struct arena *arena, struct mcp_call *call,

@@ -301,9 +301,10 @@ size_t call_build_headers(struct call *call, const struct http_header *own, size
 static void encode_problem(struct call *call, enum err e, const char *detail,
                            struct http_answer *out)
 {
-    const struct work_ops *handler = call->handler.ops;
-    (handler && handler->problem ? handler->problem : http_build_error)(e, detail,
-                                                                        &call->node->turn, out);
+    http_error_encoder *encode = call->handler.ops ? call->handler.ops->problem : NULL;
+    if (!encode && call->conn && call->conn->own)
+        encode = call->conn->own->problem;
+    (encode ? encode : http_build_error)(e, detail, &call->node->turn, out);
 }
 
 /* True if a successful HTTP call can have changed state, here or in another region. */

@@ -124,6 +124,45 @@ void snapshot_handle_rest(struct call *call)
     call_begin_text_stream(call, file_headers, 2);
 }
 
+static const struct http_api *find_api(const struct node *n, struct span path)
+{
+    const struct http_api *api = n->subsystems.hooks->apis;
+    while (api->has_path && !api->has_path(path))
+        api++;
+    return api;
+}
+
+static const struct work_ops *find_refusal_ops(const struct node *n, struct span path)
+{
+    static const struct work_ops gateway = { "gateway", .problem = http_build_error };
+    static const struct work_ops ofrep = { "rest", .problem = http_build_ofrep_error };
+    (void)http_strip_dry_run_prefix(&path);
+    if (gateway_takes(path))
+        return &gateway;
+    return span_starts(path, SPAN("/ofrep/v1/")) ? &ofrep : &find_api(n, path)->refusal;
+}
+
+http_error_encoder *call_find_error_encoder(const void *node, struct span path)
+{
+    return find_refusal_ops(node, path)->problem;
+}
+
+void call_prepare_early_refusal(struct call *call, const struct http_request *r)
+{
+    call->http = *r;
+    if (!call->conn->own && call->handler.ops == &call_http_ops)
+        call->handler.ops = find_refusal_ops(call->node, r->path);
+}
+
+/* These refusals are problem documents in every API, because clients match their code. */
+static void refuse_host_or_origin(struct call *call, enum err e, const char *detail)
+{
+    struct http_answer a;
+    call->node->metrics.requests_refused++;
+    http_build_error(e, detail, &call->node->turn, &a);
+    call_answer_http(call, &a);
+}
+
 /* Checks the host and origin. Returns false if the call has been answered. Like etcd, answers
  * OPTIONS the same way on every path. */
 static bool check_http_access(struct call *call, const struct http_request *r)
@@ -142,26 +181,26 @@ static bool check_http_access(struct call *call, const struct http_request *r)
             (struct http_header){ cors[i].name, arena_copy(&call->arena, cors[i].value) };
     if (e == ERR_OK && !span_is(r->method, "OPTIONS"))
         return true;
-    call->http = *r; /* for the audit log */
+    call_prepare_early_refusal(call, r);
     if (e != ERR_OK)
-        call_refuse_http(call, e, NULL);
+        refuse_host_or_origin(call, e, NULL);
     else
         call_answer_http(call, &options);
     return false;
 }
 
-void call_audit_oversized(struct call *call, const struct http_request *r)
+void call_audit_oversized(struct call *call)
 {
     if (!call->node->params.audit_log[0])
         return;
-    call->http = *r;
     login_identify_refused_caller(call);
     audit_log_oversized(call, ERR_BODY_TOO_LARGE);
 }
 
 void call_reject_oversized(struct call *call, const struct http_request *r)
 {
-    call_audit_oversized(call, r);
+    call_prepare_early_refusal(call, r);
+    call_audit_oversized(call);
     call_refuse_http(call, ERR_BODY_TOO_LARGE, call->node->state.serve->body_limit);
 }
 
@@ -199,9 +238,7 @@ static void open_api(struct call *call, const struct http_request *r)
         call_reject_oversized(call, r);
         return;
     }
-    const struct http_api *api = n->subsystems.hooks->apis;
-    while (api->has_path && !api->has_path(r->path))
-        api++;
+    const struct http_api *api = find_api(n, r->path);
     /* Of the other APIs, only the changes of AppRoles have a dry run. */
     if (stripped && api->request != call_accept_rest &&
         !span_starts(path, SPAN("/v1/auth/approle/role/")))
@@ -230,8 +267,9 @@ void call_route_http_request(struct call *call, const struct http_request *r)
     slow_log_begin_http(call, r);
     call_take_request_id(call, r);
     if (!http_is_host(r->authority) && !call->from->local) {
-        call_refuse_http(call, ERR_BAD_REQUEST,
-                         "the Host header is not a valid host name or address");
+        call_prepare_early_refusal(call, r);
+        refuse_host_or_origin(call, ERR_BAD_REQUEST,
+                              "the Host header is not a valid host name or address");
         return;
     }
     if (own) {

@@ -352,7 +352,11 @@ void call_end_text_stream(struct call *call); /* ends a text stream from the ser
 void call_route_http_request(struct call *call, const struct http_request *r);
 void call_reject_oversized(struct call *call, const struct http_request *r);
 /* Audits an HTTP request that is refused for its size before it is authenticated. */
-void call_audit_oversized(struct call *call, const struct http_request *r);
+void call_audit_oversized(struct call *call);
+/* Gives a call that will not reach its API that API's error format and name in the audit log. */
+void call_prepare_early_refusal(struct call *call, const struct http_request *r);
+/* Returns the encoder for a path of the client listeners. Any thread may call this. */
+http_error_encoder *call_find_error_encoder(const void *node, struct span path);
 /* Starts a method call over any transport: counts it, reads its metadata and sets up its kind of
  * stream. The caller must report a returned error to the client. */
 enum err call_begin_grpc_method(struct call *call, const struct http_request *head) MUST_CHECK;

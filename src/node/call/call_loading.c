@@ -1,6 +1,5 @@
 /* Keeps calls away from the state while a received checkpoint replaces it. Open calls end when the
  * old state is dropped, and new ones are refused until the new state is complete. */
-#include "api/vault/vault.h"
 #include "node/call/call_int.h"
 
 bool call_method_needs_loaded_state(const struct grpc_method *method)
@@ -10,23 +9,11 @@ bool call_method_needs_loaded_state(const struct grpc_method *method)
 
 bool call_refuse_if_loading_checkpoint(struct call *call, const struct http_request *r)
 {
-    struct node *n = call->node;
-    const struct subsystem *own = call->conn->own;
-    struct http_answer a;
-    if (!transfer_is_loading_snapshot(n))
+    if (!transfer_is_loading_snapshot(call->node))
         return false;
-    if (own && own->problem)
-        own->problem(ERR_UNHEALTHY, NULL, &n->turn, &a);
-    else if (vault_takes(r->path))
-        vault_problem(ERR_UNHEALTHY, NULL, &n->turn, &a);
-    else
-        http_build_error(ERR_UNHEALTHY,
-                         "this member is loading a checkpoint; use another one or retry", &n->turn,
-                         &a);
-    n->metrics.requests_refused++;
-    call->http = *r;
-    call_audit_refusal(call, ERR_UNHEALTHY);
-    call_answer_http(call, &a);
+    call_prepare_early_refusal(call, r);
+    call_refuse_http(call, ERR_UNHEALTHY,
+                     "this member is loading a checkpoint; use another one or retry");
     return true;
 }
 

@@ -30,7 +30,8 @@ static struct conn *conn_open(const struct listener *l, int fd)
     const struct net_socket socket = { .fd = fd,
                                        .tls = l->tls || l->both ? tls_open(s->tls, NULL) : NULL,
                                        .maybe_plain = l->both,
-                                       .local = l->local };
+                                       .local = l->local,
+                                       .encode_error = l->own ? l->own->problem : NULL };
     net_adopt_socket(s->net, &c->net, &socket);
     return c;
 }
@@ -145,7 +146,8 @@ static void on_oversized(struct net_conn *net, const struct http_request *head,
 {
     struct call *call = call_new(conn_of(net));
     call->request_id = request_id;
-    call_audit_oversized(call, head);
+    call_prepare_early_refusal(call, head);
+    call_audit_oversized(call);
     call_on_disconnect(call);
 }
 

@@ -7,6 +7,7 @@
 #include <stdint.h>
 #include "base/err.h"
 #include "base/span.h"
+#include "node/call/work.h"
 
 struct buf;
 struct call;
@@ -61,6 +62,8 @@ struct bearer_token;
 struct http_api {
     bool (*has_path)(struct span path);
     void (*request)(struct call *call, const struct http_request *r);
+    /* Its `protocol` and `problem` apply to a call that is refused before `request` runs. */
+    struct work_ops refusal;
 };
 
 struct hooks {

@@ -128,6 +128,8 @@ static void open_net(struct node *n)
                    .used_max = s->queue_bytes_max },
         .message_bytes_max = (size_t)n->params.request_bytes_max + SLACK_BYTES,
         .body_limit = s->body_limit,
+        .find_error_encoder = call_find_error_encoder,
+        .context = n,
     };
     h2_limits_default(&o.h2);
     o.h2.streams_max = (uint32_t)n->params.streams_max;

@@ -6,6 +6,7 @@
  * order, and responses are sent in the order of the calls. */
 #pragma once
 #include "api/etcd/etcd.h"
+#include "api/http/http.h"
 #include "base/deferred.h"
 #include "base/map.h"
 #include "io/loop/loop.h"
@@ -130,6 +131,9 @@ struct net_options {
     struct http1_large large; /* limits for large request bodies; its `used` field is ignored */
     size_t message_bytes_max;
     const char *body_limit; /* error text that states the body size limit */
+    /* Returns the error encoder of the API at a path. Network threads call it with `context`. */
+    http_error_encoder *(*find_error_encoder)(const void *context, struct span path);
+    const void *context;
 };
 
 /* ---- net.c ---- */
@@ -142,6 +146,8 @@ struct net_socket {
     struct tls *tls;  /* NULL without TLS */
     bool maybe_plain; /* detect from the first byte whether the peer uses TLS */
     bool local;       /* a unix socket */
+    /* Set if the listener serves a single API with its own error format. */
+    http_error_encoder *encode_error;
 };
 void net_adopt_socket(struct net *net, struct net_conn *c, const struct net_socket *socket);
 

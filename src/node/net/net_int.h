@@ -70,6 +70,7 @@ struct transport {
     struct net_loop *on;
     struct net_conn *conn;
     struct transport *next, *prev, *dirty_next;
+    http_error_encoder *encode_error; /* see struct net_socket */
     int fd;
     int events; /* the poll events that are registered */
     enum protocol protocol;

@@ -19,6 +19,16 @@ void transport_restart_keepalive_timeout(struct transport *t)
 
 /* ---- HTTP/1.1 ---- */
 
+static http_error_encoder *error_encoder(const struct transport *t, enum err e)
+{
+    const struct net_options *o = t->on->options;
+    if (t->encode_error)
+        return t->encode_error;
+    if (e != ERR_BODY_TOO_LARGE) /* The path may be unknown. */
+        return http_build_error;
+    return o->find_error_encoder(o->context, http1_refused_head(t->http1)->path);
+}
+
 void transport_refuse_http1(struct transport *t, enum err e)
 {
     struct net_loop *l = t->on;
@@ -26,7 +36,7 @@ void transport_refuse_http1(struct transport *t, enum err e)
     struct http_answer a;
     struct arena arena;
     arena_open(&arena, l->alloc);
-    http_build_error(e, e == ERR_BODY_TOO_LARGE ? l->options->body_limit : NULL, &arena, &a);
+    error_encoder(t, e)(e, e == ERR_BODY_TOO_LARGE ? l->options->body_limit : NULL, &arena, &a);
     a.headers[a.header_count++] = net_date_header(&date, loop_wall_ms(l->loop));
     uint8_t id[REQUEST_ID_DIGITS];
     struct span request_id = request_id_format(loop_random(), loop_random(), id);

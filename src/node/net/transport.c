@@ -21,6 +21,7 @@ void transport_open(struct net_loop *l, struct net_conn *c, const struct net_soc
     *t = (struct transport){ .on = l,
                              .conn = c,
                              .next = l->transports,
+                             .encode_error = socket->encode_error,
                              .fd = socket->fd,
                              .events = LOOP_READ,
                              .local = socket->local,

@@ -19,9 +19,14 @@
 #include "node/vault/vault.h"
 
 const struct http_api server_http_apis[] = {
-    { vault_takes, vault_handle_native_request }, /* mounts, policies and AppRoles */
-    { eureka_handles_path, eureka_handle_request }, { mcp_handles_path, call_handle_mcp_request },
-    { rest_handles_path, call_accept_rest },        { NULL, NULL },
+    /* Vault's mounts, policies and AppRoles */
+    { vault_takes, vault_handle_native_request, { "vault", .problem = vault_problem } },
+    { eureka_handles_path,
+      eureka_handle_request,
+      { "eureka", .problem = http_build_eureka_error } },
+    { mcp_handles_path, call_handle_mcp_request, { "mcp", .problem = mcp_build_error } },
+    { rest_handles_path, call_accept_rest, { "rest", .problem = http_build_error } },
+    { NULL, NULL, { "rest", .problem = http_build_error } },
 };
 
 /* The handlers named in api/rest/route.def. call_send_rest_to_store authorizes and executes the

@@ -506,8 +506,12 @@ static void ofrep_missing(struct answering *a, struct http_answer *out)
 bool flag_refusal(const struct flag_call *f, enum err e, const char *detail, struct arena *arena,
                   struct http_answer *out)
 {
-    if (f->ask < OFREP_ONE || err_http(e) != 400)
+    if (f->ask < OFREP_ONE)
         return false;
+    if (err_http(e) != 400) {
+        http_build_ofrep_error(e, detail, arena, out);
+        return true;
+    }
     struct jsonw *w = open_body(arena);
     jsonw_put_text_if_set(w, "key", f->name);
     jsonw_put_text(w, "errorCode",
