@@ -192,6 +192,22 @@ class AuditTest(DiscoveryTest):
         self.assertEqual(["%(door)s %(path)s" % line for line in self.refusals()
                           if line["request"] == "secret_read"], ["rest app/db", "grpc app/db"] * 4)
 
+    def test_a_write_that_changes_nothing_has_a_line(self) -> None:
+        writes = [("POST", "/v1/txn", {"changes": [{"key": "a", "value": 1}]}),
+                  ("POST", "/v1/import?format=json", {"b": 1}),
+                  ("POST", "/v1/import?format=json", {"k%d" % i: 1 for i in range(3000)}),
+                  ("PUT", "/v1/roles/r", {"permissions": []}),
+                  ("PUT", "/v1/users/u", {"roles": ["r"]})]
+        for method, path, body in writes:
+            for prefix in "", "", "/dry-run":
+                self.must(method, prefix + path, body)
+        self.must("POST", "/v1/txn?dry_run=true", writes[0][2])
+        self.must("GET", "/v1/drafts")
+        self.assertEqual(self.refusals(), [])
+        with open(self.log) as f:
+            paths = [line["path"] for line in map(json.loads, f) if line["request"] == "write"]
+        self.assertEqual(paths, [path.split("?")[0] for _, path, _ in writes])
+
     def test_an_oversized_request_has_its_user_and_path(self) -> None:
         self.enable_auth()
         for size in (2200000, 5000000):     # refused after and before the body is read

@@ -607,7 +607,8 @@ void audit_log_rejected_write(struct call *call, const struct call_resource *res
 void audit_log_write_without_change(struct call *call, const struct call_resource *resources,
                                     size_t count)
 {
-    log_unproposed(call, "write", resources, count, ERR_OK);
+    if (!call->waiter.dry_run)
+        log_unproposed(call, "write", resources, count, ERR_OK);
 }
 
 void audit_log_oversized(struct call *call, enum err e)

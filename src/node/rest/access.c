@@ -288,7 +288,11 @@ static bool start_change(struct call *call, enum err *e)
         a->goal.user_must_exist = a->must_exist;
     if (a->verb == ACCESS_ROLE_SET && a->must_exist && !a->goal.n_taken)
         access_require_existing_role(&a->goal);
-    return auth_start_reconciling(call, &a->goal, RECONCILE_LAST_WRITE, on_goal_reached, e);
+    if (!auth_start_reconciling(call, &a->goal, RECONCILE_LAST_WRITE, on_goal_reached, e))
+        return false;
+    if (*e == ERR_OK)
+        audit_log_write_without_change(call, NULL, 0);
+    return true;
 }
 
 void access_on_rest_reply(struct call *call, const struct reply *reply)

@@ -1,5 +1,6 @@
 /* Atomic changes of several keys: /v1/txn, rollback, import and drafts. */
 #include "base/check.h"
+#include "api/rest/admin/region.h"
 #include "api/rest/change/transaction.h"
 #include "api/rest/service/service.h"
 #include "node/rest/rest_int.h"
@@ -112,6 +113,9 @@ static void plan(struct call_request *request)
     }
     if (!writes) {
         n->metrics.requests_refused += a.status >= 400;
+        if (a.status < 400 && rest_request_modifies_state(rest, &call->http) && !rest->dry_run &&
+            !rest->change->dry_run)
+            call_audit_no_op_write(request);
         call_answer_http(call, &a);
         return;
     }
