@@ -420,3 +420,13 @@ class CommitTest(DiscoveryTest):
         session = self.must("PUT", "session/create", {"TTL": "1h"}, token)["ID"]
         self.must("PUT", "kv/theirs?acquire=" + session, b"1")
         self.must("PUT", "session/renew/" + session, token=token)
+
+
+class FixedLimitTest(DiscoveryTest):
+    def test_the_error_does_not_advise_a_parameter(self) -> None:
+        for path, body, text in [("/v1/import?format=json", {"a": "x" * (30 << 20)}, "30 MiB"),
+                                 ("/v1/txn", {"changes": [0] * 300000}, "values")]:
+            status, problem = self.call("POST", path, body)
+            self.assertEqual(status, 413)
+            self.assertIn(text, problem["detail"])
+            self.assertNotIn("request-bytes-max", problem["detail"])

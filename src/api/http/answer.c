@@ -46,6 +46,9 @@ void http_write_error_detail_field(struct jsonw *w, enum err e, const char *deta
     buf_open(&text, w->out->alloc);
     if (detail && detail != err_text(e))
         err_translate(detail, &text);
+    else if (e == ERR_REQUEST_TOO_LARGE) /* In REST, --request-bytes-max is never the cause. */
+        buf_text(&text, "the request is too large; send less: one config or transaction must be "
+                        "under 30 MiB, and the headers of a forwarded request under 64 KiB");
     else
         buf_text(&text, err_native_text(e));
     jsonw_put_text(w, "detail", buf_all(&text));
