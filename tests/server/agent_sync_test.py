@@ -246,6 +246,19 @@ class DriftTest(DiscoveryTest):
         wait_until(lambda: not agent.metric("unsent"), SECONDS, "the repeated change")
         self.assertEqual(self.check_ids(), set())
 
+    @pytest.mark.check
+    def test_provisional_maintenance_is_dropped_if_its_token_cannot_see_the_service(self):
+        self.enable_auth()
+        proxy, agent = self.agent_before_a_partition("")
+        agent.must("PUT", "agent/service/register", {"Name": "a"}, self.root)
+        token = self.add_reader("ann")
+        proxy.cut = True
+        agent.must("PUT", "agent/service/maintenance/a?enable=true", token=token)
+        proxy.cut = False
+        wait_until(lambda: "dropping the provisional" in agent.log(), SECONDS, "the refusal")
+        wait_until(lambda: not agent.metric("unsent"), SECONDS, "an empty queue")
+        self.assertEqual(self.check_ids(), set())
+
     def test_provisional_maintenance_survives_a_restart(self):
         proxy, agent = self.agent_before_a_partition("ab")
         for name, number in ("a", signal.SIGTERM), ("b", signal.SIGKILL):

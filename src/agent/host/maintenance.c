@@ -93,13 +93,28 @@ void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span se
     mark->unsent = mark->unlisted = false;
 }
 
+/* A 404 means that the member lacks the service, or that the token is not allowed to read it. A
+ * sync repairs the former, so a 404 for enabling maintenance is final only if the agent has synced
+ * with a quorum since an earlier refusal, and the service is registered. */
+static bool is_not_found_final(const struct agent_registration *mark)
+{
+    const struct agent *a = mark->agent;
+    const struct agent_registration *service =
+        agent_registration_get(a, CONSUL_IS_SERVICE, mark->is.service_id);
+    return mark->complained && !a->sync.unconfirmed && !a->sync.lacks_quorum &&
+           !(service && service->unsent);
+}
+
 bool maintenance_mode_on_change_repeated(struct agent_registration *mark,
                                          const struct http1_response *r)
 {
     struct agent *a = mark->agent;
-    if (!r || !(r->status == 200 || r->status == 403 || (r->status == 404 && mark->gone)))
+    if (!r)
         return false;
-    if (r->status == 403) {
+    bool done = r->status == 200 || (r->status == 404 && mark->gone);
+    if (!done && r->status != 403 && !(r->status == 404 && is_not_found_final(mark)))
+        return false;
+    if (!done) {
         a->metrics.refusals++;
         AGENT_LOG("dropping the provisional change of \"%.*s\": the cluster refuses its token",
                   SPAN_ARG(mark->is.id));
