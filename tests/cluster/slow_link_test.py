@@ -113,7 +113,7 @@ def test_a_region_change_at_a_follower_sees_the_previous_change(cluster: Cluster
     assert get(follower.port, "/v1/config/a?max_staleness_ms=1")[0] == 200
     cluster.proxy.tell("delay", leader.number, follower.number, 250)
     assert Request(leader.port, "PUT", "/v1/regions/eu", {}).result()[0] == 200
-    answer = curl(follower.url + "/v1/regions:share?dry_run=true", "--json",
+    answer = curl(follower.url + "/v1/regions:share", "--json",
                   '{"prefix": "shared/", "policy": "replicated"}')
     assert answer.status == 200, answer
 
