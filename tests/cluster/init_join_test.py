@@ -504,6 +504,7 @@ class OwnKeys(unittest.TestCase):
             self.assertIn("/absent", b.join(token, "--set", name + "=/absent", status=2).stderr)
         site.machine("later").join(
             a.token(), "--set", "seal-key-file=/run/credentials/confman.service/seal.key",
+            "--set", "reference-vault-address=https://127.0.0.1:1",
             "--set", "reference-vault-token-file=/absent")
         b.join(token, "--set", "seal-key-file=" + seal)
         self.assertEqual(glob.glob(site.folder + "/*/member/seal.key"), [])
