@@ -185,6 +185,8 @@ void login_identify_refused_caller(struct call *call);
  * if it is no longer valid. The call was authenticated from its headers, and a client can send the
  * message much later. */
 void login_recheck_before_first_message(struct call *call);
+/* True if the token has a revocation record that is in effect, as after a logout (revoke.h). */
+bool token_is_revoked(struct node *n, struct span token);
 /* True if the call's credential must still be checked against up-to-date state, because another
  * member may have revoked it. */
 bool login_needs_credential_recheck(const struct call *call);

@@ -27,7 +27,6 @@ struct revision_age {
     int64_t aged_revision;      /* this revision is at least one period old */
 };
 
-bool token_is_revoked(struct node *n, struct span token);
 void revoke_compute_token_hash(struct span token, uint8_t hash[TOKEN_HASH]);
 /* Returns the revocation time of the token with this hash, in Unix milliseconds, or 0 if none is
  * scheduled. */

@@ -440,6 +440,11 @@ json_t *vault_jwt_parse_unverified(struct vault_work *w, struct jwt_parts *out)
     return json_is_object(claims) ? claims : NULL;
 }
 
+bool vault_jwt_is_revoked(struct vault_work *w)
+{
+    return token_is_revoked(w->node, span_text(jsonr_get_string(w->in, "jwt")));
+}
+
 bool vault_handle_jwt_login_request(struct vault_work *w)
 {
     struct jwt_progress *p = w->state =
@@ -461,6 +466,8 @@ bool vault_handle_jwt_login_request(struct vault_work *w)
         why = "error verifying token signature";
     else if (!oidc_is_login_token_type(parts->type) || vault_has_field(claims, "events"))
         why = "a token of this type proves nobody";
+    else if (vault_jwt_is_revoked(w))
+        why = "the token was revoked by a logout; get a new one from the issuer";
     else if (!(why = check_bound_claims(w, config, l.role, claims)))
         why = map_claims(w, claims, &l);
     w->node->metrics.logins_failed += why != NULL;

@@ -25,6 +25,8 @@ struct span vault_trim_url_slash(const char *url); /* url without a trailing sla
 bool vault_jwt_find_login_role(struct vault_work *w, const char *name, struct vault_login *l);
 /* Splits the request's "jwt" field and returns its claims, which are not yet verified. */
 json_t *vault_jwt_parse_unverified(struct vault_work *w, struct jwt_parts *out);
+/* True if a logout has revoked the JWT that vault_jwt_parse_unverified has parsed. */
+bool vault_jwt_is_revoked(struct vault_work *w);
 bool vault_jwt_validate_pem_keys(struct vault_work *w, json_t *pems);
 
 /* State of a signature check on a worker thread. It starts zeroed and persists across reruns of the

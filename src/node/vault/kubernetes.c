@@ -193,6 +193,8 @@ bool vault_handle_kubernetes_login_request(struct vault_work *w)
         !(claims = vault_jwt_parse_unverified(w, &r->signature.parts)) ||
         !check_account(w, config, claims, &l))
         return false;
+    if (vault_jwt_is_revoked(w))
+        return reject_login(w, "permission denied");
     if (r->fetch.request.url)
         return on_review_result(w, &r->fetch, claims, &l);
     if (json_array_size(pems) && !vault_jwt_verify_signature(w, &r->signature, pems, ""))
