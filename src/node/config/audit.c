@@ -239,6 +239,12 @@ static void write_requested_keys(struct jsonw *w, const struct kv_txn *t)
     jsonw_array_end(w);
 }
 
+static void write_secret_reason(struct jsonw *w, const struct call *call)
+{
+    if (call->rest && call->rest->secret && call->rest->secret->reason.len)
+        write_named(w, "reason", call->rest->secret->reason);
+}
+
 static struct audit_note *begin_record(struct call *call, const struct request *r)
 {
     struct audit_note *note = name_of(r) ? note_begin(call, r) : NULL;
@@ -247,6 +253,7 @@ static struct audit_note *begin_record(struct call *call, const struct request *
     struct jsonw w = { &note->text, true };
     call->audited = true;
     jsonw_put_string(&w, "request", name_of(r));
+    write_secret_reason(&w, call);
     write_subject(&w, r);
     if (r->type == REQUEST_TXN) {
         w = (struct jsonw){ &note->asked, true };
@@ -580,6 +587,7 @@ static void log_unproposed(struct call *call, const char *request,
     struct jsonw w = { &note->text, true };
     call->audited = true;
     jsonw_put_string(&w, "request", request);
+    write_secret_reason(&w, call);
     /* Some of Vault's paths end with a token. */
     struct span path = call->http.path;
     bool vault = strcmp(protocol_of(call), "vault") == 0 || span_starts(path, SPAN("/v1/auth/")) ||

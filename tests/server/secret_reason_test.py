@@ -1,0 +1,33 @@
+"""The audit log has the reason for a change to a secret, in every protocol."""
+import json
+from pathlib import Path
+
+import grpc
+import pytest
+
+from lib.grpc_client import Service
+from lib.node import confman_only
+from lib.vault import vault_node
+from lib.web import curl
+
+
+@confman_only
+def test_reasons_of_writes(tmp_path: Path) -> None:
+    log = tmp_path / "audit.log"
+    with (vault_node(args=["--audit-log", str(log)]) as node,
+          grpc.insecure_channel(node.endpoint) as channel):
+        secrets = Service(channel, "Secrets")
+        secrets.Set(path="a", data="{}")
+        secrets.Set(path="a", data="{}", reason="set")
+        with pytest.raises(grpc.RpcError):
+            secrets.Set(path="a", data="{}", if_version=7, reason="refused")
+        for reason, url in (("rest", node.url + "/v1/secrets/a"),
+                            ("vault", node.vault + "/v1/secret/data/a")):
+            curl(url, "-X", "PUT", "-H", "content-type: application/json",
+                 "-H", "X-Confman-Reason: " + reason, body=b'{"data": {"a": "b"}}')
+        secrets.Delete(path="a", reason="delete")
+        secrets.Delete(path="a", all=True, reason="remove")
+        node.stop()
+    records = map(json.loads, log.read_text().splitlines())
+    assert {r["reason"]: r["result"] == "ok" for r in records if "reason" in r} == dict(
+        set=True, refused=False, rest=True, vault=True, delete=True, remove=True)
