@@ -77,6 +77,17 @@ class GrpcTest(unittest.TestCase):
                      value=b"6", type="number")
         self.assertEqual(self.configs.Get(key="s/a").value, b"5")
 
+    def test_errors_have_their_details(self):
+        bad, write = grpc.StatusCode.INVALID_ARGUMENT, self.configs.Set
+        self.rest("PUT", "/v1/schemas/e/", dict(additionalProperties=dict(maximum=5)))
+        write(key="e/a", value=b"{}", type="json")
+        self.refused(grpc.StatusCode.FAILED_PRECONDITION, "; version: 1", write, key="e/a",
+                     value=b"{}", type="json", if_version=7)
+        self.refused(bad, '"pointer":"/n"', write, key="e/a", value=b'{"n":6}', type="json")
+        many = json.dumps({"\u20ac" * (200 + i): 6 for i in range(20)}).encode()
+        self.refused(bad, "...", write, key="e/a", value=many, type="json")
+        self.refused(bad, "type: must be", write, key="e/a", value=b"a", type="yaml")
+
     def test_watch(self):
         events = self.configs.Watch(prefix="w/")
         self.assertEqual(next(events).type, "ready")

@@ -6,6 +6,9 @@
 #include "wire/protobuf/confman_pb.h"
 #include "wire/protojson/protojson.h"
 
+/* An error message of this size fits into GRPC_STATUS_TEXT_MAX even if every byte is escaped. */
+enum { STATUS_BYTES_MAX = 1300 };
+
 /* ---- building a REST request ---- */
 
 struct request_builder {
@@ -82,6 +85,8 @@ static enum err put_value(struct request_builder *m, struct jsonw *w, struct spa
         base64_encode(value, false, &b);
         jsonw_text(w, buf_all(&b));
         buf_close(&b);
+    } else if (!span_is(type, "number") && !span_is(type, "boolean") && !span_is(type, "json")) {
+        return refuse(m, "type: must be string, number, boolean, json or bytes");
     } else if (is_json(m, value, false)) {
         jsonw_raw(w, value);
     } else {
@@ -383,6 +388,30 @@ static int code_of(int status, const struct jdoc *code)
     return status == 404 ? 5 : status < 500 ? 3 : 13;
 }
 
+/* A gRPC status has only a message, so the fields that REST's messages refer to are appended. */
+static const char *message_with_fields(struct span message, const struct jdoc *problem,
+                                       struct arena *arena)
+{
+    static const char *const names[] = { "version", "errors" };
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    buf_span(&b, message);
+    for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++) {
+        const struct jdoc *field = jdoc_get(problem, names[i]);
+        if (!field)
+            continue;
+        buf_format(&b, "; %s: ", names[i]);
+        jdoc_write(field, &b);
+    }
+    if (b.len > STATUS_BYTES_MAX) {
+        b.len = STATUS_BYTES_MAX;
+        while (b.len && (b.data[b.len] & 0xc0) == 0x80) /* Do not split a UTF-8 character. */
+            b.len--;
+        buf_text(&b, "...");
+    }
+    return arena_take_text(arena, &b);
+}
+
 int native_grpc_status_from_rest(int status, struct span problem, struct arena *arena,
                                  const char **text)
 {
@@ -395,6 +424,6 @@ int native_grpc_status_from_rest(int status, struct span problem, struct arena *
     const struct jdoc *detail = jdoc_get_typed(doc, "detail", JDOC_STRING);
     const struct jdoc *title = jdoc_get_typed(doc, "title", JDOC_STRING);
     if (detail || title)
-        *text = arena_text(arena, detail ? detail->text : title->text);
+        *text = message_with_fields(detail ? detail->text : title->text, doc, arena);
     return code_of(status, code);
 }
