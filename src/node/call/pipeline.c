@@ -334,16 +334,34 @@ static enum err send_proposal(struct call *call, const struct request *r, bool p
                    : replica_propose(call->node, r, &call->waiter, 0);
 }
 
+/* True for the two writes with which a sink's runner takes over: its lease grant, and the put of
+ * its lock key with that lease. A full store must accept them, or a flag that is switched off would
+ * not reach the target. Only the member's child processes are known to be runners. Their status
+ * reports do not qualify, because one a second would use up the reserve. */
+static bool takes_over_sink(const struct call *call, const struct request *r)
+{
+    if (!call->from || !call->from->child)
+        return false;
+    return r->type == REQUEST_LEASE_GRANT ||
+           (r->type == REQUEST_TXN && r->txn.n_success == 1 &&
+            r->txn.success[0].type == KV_OP_PUT && r->txn.success[0].put.lease);
+}
+
 /* Proposes a write. Also returns ERR_OK if the call was forwarded to another region or has already
  * been refused for the storage quota. */
 static enum err propose(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
-    struct request shared, fenced;
+    struct request reserved, shared, fenced;
     const struct request_fence *fence = NULL;
     enum err refusal = r->plain ? call_check_raw_write(call, r, &fence) : ERR_OK;
     if (refusal != ERR_OK)
         return refusal;
+    if (takes_over_sink(call, r)) {
+        reserved = *r;
+        reserved.reserve = (struct request_reserve){ RESERVE_UPKEEP, true };
+        r = &reserved;
+    }
     if (n->machine.regions) {
         shared = *r;
         r = &shared;
