@@ -12,6 +12,7 @@ import pytest
 from lib.cluster import Cluster, Member
 from lib.discovery import Request
 from lib.etcd_api import pb
+from lib.hung_disk import hung_disk
 from lib.issuer import Issuer
 from lib.node import confman_only, wait_until
 from lib.oidc import ask
@@ -38,13 +39,13 @@ def open_stream(member: Member, method: str, token: str) -> object:
             return error.code()
 
 
-@confman_only
-@pytest.mark.check
-class RolesTest(unittest.TestCase):
+class RolesCase(unittest.TestCase):
+    members = 2
+
     def setUp(self) -> None:
         self.enterContext(mock.patch.dict(os.environ, no_proxy="127.0.0.1"))
         self.issuer = self.enterContext(contextlib.closing(Issuer()))
-        self.cluster = self.enterContext(Cluster(2, args=[
+        self.cluster = self.enterContext(Cluster(self.members, args=[
             "--bcrypt-cost", "4", "--oidc-issuer", self.issuer.url, "--oidc-client-id", "confman",
             "--oidc-map", "groups=admin:root,groups=dev:dev"]))
         self.pool = self.enterContext(concurrent.futures.ThreadPoolExecutor(8))
@@ -53,6 +54,27 @@ class RolesTest(unittest.TestCase):
         ask(self.leader, "PUT", "roles/dev", {"permissions": []}, args=("-u", "root:" + PASSWORD))
         wait_until(lambda: ask(self.follower, "GET", "me").status == 401, 30, "auth is enabled")
 
+
+@confman_only
+@pytest.mark.check
+class StalledMemberTest(RolesCase):
+    members = 3
+
+    def test_a_grant_is_postponed(self) -> None:
+        member = self.follower
+        known, more = (self.issuer.token(groups=g) for g in (["admin"], ["admin", "dev"]))
+        roles(member, known)
+        with hung_disk(member):
+            ask(self.leader, "PUT", "config/a", {"value": 1}, known, 201)
+            wait_until(lambda: member.metrics()["confman_stalled"], 60, "the member is stalled")
+            ask(member, "GET", "services", token=more, status=200)
+        wait_until(member.ready, 60, "the member has caught up")
+        self.assertEqual(roles(member, more), ["dev", "root"])
+
+
+@confman_only
+@pytest.mark.check
+class RolesTest(RolesCase):
     def test_an_older_token_at_another_member_changes_nothing(self) -> None:
         old = self.issuer.token(groups=["admin"], iat=int(time.time()) - 30)
         self.assertEqual(roles(self.follower, self.issuer.token(groups=["dev"])), ["dev"])

@@ -64,7 +64,7 @@ static struct span build_user_name(const struct oidc *o, const struct oidc_claim
 
 /* Says which calls may use a cached token. Only SCOPE_ALL implies that the user's roles have been
  * updated from the token. */
-enum cache_scope { SCOPE_ALL, SCOPE_OPEN_STREAMS, SCOPE_NO_QUORUM };
+enum cache_scope { SCOPE_ALL, SCOPE_OPEN_STREAMS, SCOPE_GRANTS_POSTPONED };
 
 static void cache_key(struct node *n, struct span token, enum cache_scope scope,
                       uint8_t hash[TOKEN_HASH])
@@ -118,6 +118,13 @@ static bool only_grants(const struct node *n, const struct auth_goal *goal)
     return !goal->n_roles_taken && auth_who(n->machine.auth, goal->user);
 }
 
+/* True if this member cannot apply an update of roles now. Service discovery must work even then,
+ * and it is safe to postpone a grant. */
+static bool postpones_grants(const struct node *n)
+{
+    return cluster_is_leaderless(n) || replica_is_stalled(n);
+}
+
 static void on_user_reconciled(struct call *call, enum err e);
 
 /* Authenticates the call if the user's roles agree with its token, or else suspends it for an
@@ -130,9 +137,8 @@ static enum err update_roles(struct call *call, enum err last)
     bool no_quorum = cluster_is_leaderless(n) && !call->caller.by_login;
     int64_t ends_ms =
         oidc_plan_roles(call, &p->claims, last == ERR_OK && !no_quorum, &call->arena, &p->goal);
-    /* Service discovery must work without a quorum, and it is safe to postpone a grant. */
-    if (no_quorum && only_grants(n, &p->goal))
-        return accept_and_cache(call, p->goal.user, SCOPE_NO_QUORUM, ends_ms);
+    if (postpones_grants(n) && !call->caller.by_login && only_grants(n, &p->goal))
+        return accept_and_cache(call, p->goal.user, SCOPE_GRANTS_POSTPONED, ends_ms);
     enum err e = last;
     if (e == ERR_OK && p->updates++ < ROLE_UPDATES_MAX &&
         !auth_start_reconciling(call, &p->goal, RECONCILE_BY_NODE, on_user_reconciled, &e)) {
@@ -293,7 +299,7 @@ enum err oidc_authenticate(struct call *call, struct span token, bool may_wait)
     bool again;
     if (accept_cached(call, token, SCOPE_ALL) ||
         (call->caller.was_authenticated && accept_cached(call, token, SCOPE_OPEN_STREAMS)) ||
-        (cluster_is_leaderless(n) && accept_cached(call, token, SCOPE_NO_QUORUM)))
+        (postpones_grants(n) && accept_cached(call, token, SCOPE_GRANTS_POSTPONED)))
         return ERR_OK;
     oidc_select_issuer(call, token);
     enum oidc_fault fault =
