@@ -51,6 +51,9 @@ struct upkeep {
     uint64_t log_bytes_at;
     uint64_t spares_made;
     bool spare_failed; /* the disk had no space for a spare segment */
+    /* The last allocation of a spare ended with ERR_DISK_FULL. This stays set during a retry,
+     * because a disk quota or a file size limit does not show in the disk's free space. */
+    bool spare_refused;
     int64_t retry_ms;  /* earliest time for the next checkpoint */
     bool lacked_space; /* the last checkpoint did not fit on the disk */
     bool reclaim_due;  /* see "freeing disk space" */
@@ -342,6 +345,9 @@ static void writer_done(struct job *job)
     u->writer_busy = false;
     if (w->what == MAKE_SPARE) {
         u->spare_failed = w->err != ERR_OK;
+        u->spare_refused = w->err == ERR_DISK_FULL;
+        /* A fast writer could fill the current segment before the next periodic check. */
+        n->state.replica->space.disk_low |= u->spare_refused;
         if (w->err == ERR_OK)
             n->state.replica->spare_bytes = w->spare_bytes;
         if (w->err == ERR_OK || w->replaces_spare)
@@ -526,7 +532,8 @@ static void on_space_timer(void *context)
     u->reclaim_due = free_bytes <= needed_bytes || u->lacked_space;
     u->credentials_due =
         free_bytes > needed_bytes + n->mem.store->used && checkpoint_lacks_credentials(n);
-    store_space_update_usage(n, u->spare_failed);
+    bool has_spare = r->spare && r->spare_bytes >= wanted_spare_bytes(r);
+    store_space_update_usage(n, u->spare_failed || (u->spare_refused && !has_spare));
     n->state.replica->disk_job.may_retry = true;
     proposer_process_pending(n); /* a batch may be waiting for disk space */
     loop_timer_set(n->loop, &n->state.replica->space_timer, loop_now_ms(n->loop) + SPACE_CHECK_MS);
