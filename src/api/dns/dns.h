@@ -70,8 +70,8 @@ struct dns_zone_view {
     struct span datacenter;
     const struct catalog *catalog;         /* NULL if no state is loaded; gives SERVFAIL */
     const struct catalog_regions *regions; /* NULL if regions are not in use */
-    /* True while other regions' catalogs are still loading. Until then `regions` is NULL, and
-     * queries cannot fail over. */
+    /* True while other regions' catalogs are still loading. Until then `regions` is NULL or
+     * incomplete. */
     bool regions_loading;
     const struct kv *kv;   /* holds the prepared queries; may be NULL */
     const struct geo *geo; /* NULL if GeoDNS is off */

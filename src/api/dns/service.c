@@ -507,7 +507,10 @@ enum dns_code dns_zone_lookup_service_with_geodns(struct dns_lookup *l, size_t n
     split(l, n_labels, &wish.service, &wish.tag, room);
     struct geo_answer found = locate(l);
     struct catalog_region_choice c = catalog_choose_region(&wish, found.regions, found.n);
-    if (!c.service || (l->view->may && !l->view->may(l->view->context, c.service)))
+    bool visible = c.service && (!l->view->may || l->view->may(l->view->context, c.service));
+    if (l->view->regions_loading && !(visible && c.fit < CATALOG_FIT_FAILING))
+        return DNS_SERVFAIL;
+    if (!visible)
         return missing_service(l, n_labels);
     bool calm = !wish.regions->unsettled && c.fit == CATALOG_FIT;
     l->answer->ttl_s = calm ? ZONE_GEO_TTL_S : ZONE_GEO_SHORT_TTL_S;

@@ -109,6 +109,8 @@ const struct catalog *consul_get_catalog_for_query(const struct consul_query *q)
 {
     if (!is_remote(q))
         return registry_catalog(q->owner->node);
+    if (registry_is_loading_remote_catalogs(q->owner->node))
+        return NULL;
     return region_of(q) ? region_of(q)->catalog : NULL;
 }
 
@@ -316,7 +318,8 @@ static void wait_for_catalog(struct consul_query *q)
 static void look_at_catalog(struct consul_query *q)
 {
     const struct catalog *c = consul_get_catalog_for_query(q);
-    if (q->call.kind == CONSUL_PREPARED && registry_is_loading_remote_catalogs(q->owner->node))
+    if (q->call.kind == CONSUL_PREPARED && !registry_remote_catalogs(q->owner->node) &&
+        registry_is_loading_remote_catalogs(q->owner->node))
         /* Treat the catalog as not ready until the other regions' catalogs are loaded, because a
          * prepared query may fail over to them. */
         c = NULL;

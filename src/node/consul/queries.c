@@ -83,6 +83,10 @@ void consul_execute_prepared_query(struct consul_query *q, const struct catalog 
         prepared_query_choose_region(&found, local, readable ? usable_regions(q) : NULL, &scratch);
     arena_close(&scratch);
     n->metrics.consul_queries++;
+    if (r.failovers && registry_is_loading_remote_catalogs(n)) {
+        consul_respond_error(q->owner, ERR_UNHEALTHY);
+        return;
+    }
     if (r.skipped && !r.service) {
         respond_with_text(q, 500,
                           SPAN("No path to datacenter: the copy of a failover region is too old "

@@ -3,6 +3,7 @@
 #include "core/catalog/regions.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "core/region/region.h"
 #include "core/region/table.h"
 #include "node/registry/registry_int.h"
 #include "node/replication/replication.h"
@@ -47,6 +48,7 @@ struct remote {
     struct tree due;     /* services to publish in this second */
     size_t writes;       /* catalog records published in this second */
     bool leads;
+    bool joining; /* The result of awaits_first_copy at the last tick. */
     struct standing standing;
     int64_t settled_ms;
     struct arena scratch;
@@ -68,9 +70,18 @@ static const struct region_table *own_table(const struct node *n)
                                                                                           : NULL;
 }
 
+/* True if this region has not received the shared keys yet. Any one region can supply them,
+ * including the catalogs of regions that are unreachable. */
+static bool awaits_first_copy(const struct node *n)
+{
+    return region_key_awaits_initial_sync(n->machine.region, SPAN(CATALOG_PIECES));
+}
+
 bool registry_is_loading_remote_catalogs(const struct node *n)
 {
-    return !registry_remote_catalogs(n) && own_table(n);
+    if (!registry_remote_catalogs(n))
+        return own_table(n) != NULL;
+    return n->state.registry->remote->joining && awaits_first_copy(n);
 }
 
 bool registry_lookup_must_await_remote_catalogs(const struct node *n, struct span ns,
@@ -343,6 +354,7 @@ static void tick(struct node *n)
     if (!d->remote)
         open_mirrors(n, t, regions_local_name(n->machine.regions));
     struct remote *r = d->remote;
+    r->joining = awaits_first_copy(n);
     rank(r);
     if (r->leads != replica_is_caught_up_leader(n)) {
         r->leads = !r->leads;

@@ -17,6 +17,8 @@ const struct catalog *registry_catalog(const struct node *n);
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */
 const struct catalog_regions *registry_remote_catalogs(const struct node *n);
+/* True if a service that the other regions' catalogs lack may still exist, because this member is
+ * loading them, or because this region is joining and has not received them completely. */
 bool registry_is_loading_remote_catalogs(const struct node *n);
 /* Returns how stale the local copy of a region's catalog may be. The copy has everything that the
  * region published more than this many milliseconds ago. */

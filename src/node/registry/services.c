@@ -49,10 +49,20 @@ static enum err charge_explanation(struct call *call, const struct catalog *c)
 
 static bool awaits_other_regions(const struct node *n, const struct service_request *s)
 {
+    if (s->region.len && span_equal(s->region, registry_datacenter(n)) &&
+        registry_remote_catalogs(n))
+        return false;
     if (s->region.len)
         return registry_is_loading_remote_catalogs(n);
     return s->verb == SERVICE_INSTANCES && !s->any &&
            registry_lookup_must_await_remote_catalogs(n, s->ns, s->name, s->tags, s->n_tags);
+}
+
+/* Returns false if the lookup still lacks a catalog after one step of loading. */
+static bool load_needed_regions(struct node *n, const struct service_request *s)
+{
+    return !awaits_other_regions(n, s) || registry_load_remote_catalogs_step(n) ||
+           !awaits_other_regions(n, s);
 }
 
 static void on_encoded(struct call *call, void *context, const struct encoded *result)
@@ -80,8 +90,7 @@ static void respond_from_catalog(struct call_request *request)
                                  .is_too_stale = call->bounded ? is_too_stale : NULL,
                                  .bytes_max = call_rest_body_bytes_max(call) };
     struct http_answer *a = ARENA_NEW(&call->arena, struct http_answer);
-    if (!view.catalog || (awaits_other_regions(call->node, call->rest->service) &&
-                          !registry_load_remote_catalogs_step(call->node))) {
+    if (!view.catalog || !load_needed_regions(call->node, call->rest->service)) {
         call_refuse_http(call, ERR_UNHEALTHY, "the list of services is being read");
         return;
     }

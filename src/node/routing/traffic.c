@@ -39,7 +39,8 @@ void routing_handle_geodns_explain(struct call *call)
                          map ? "address must be an IP address" : "this member has no geo-map");
         return;
     }
-    if (e != ERR_OK || !wish.here || !wish.regions) {
+    if (e != ERR_OK || !wish.here || !wish.regions ||
+        registry_is_loading_remote_catalogs(call->node)) {
         call_end(call, e != ERR_OK ? e : ERR_UNHEALTHY);
         return;
     }
