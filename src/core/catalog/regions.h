@@ -27,8 +27,8 @@ enum {
     /* A service's instances are published to other regions in chunks, one per store key. This is
      * the most chunks per service. */
     CATALOG_PIECES_MAX = 1 << 16,
-    /* If a region has been silent for longer than this, responses about its services report the age
-     * of the data. */
+    /* If the copy of a region's catalog is older than this, responses about its services report the
+     * age of the data. */
     CATALOG_AWAY_MS = 3000,
 };
 
@@ -69,7 +69,7 @@ void catalog_mirror_apply_remote_region_change(struct catalog_mirror *m,
 struct catalog_region {
     struct span name;
     const struct catalog *catalog;
-    int64_t age_ms; /* time since the last message from the region */
+    int64_t age_ms; /* how old this copy of the region's catalog may be */
     bool avoided;   /* the region should receive no traffic */
     bool degraded;
 };

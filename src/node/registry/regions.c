@@ -50,7 +50,7 @@ struct remote {
     bool leads;
     bool joining; /* The result of awaits_first_copy at the last tick. */
     struct standing standing;
-    int64_t settled_ms;
+    int64_t opened_ms, settled_ms;
     struct arena scratch;
     struct loop_timer timer;
 };
@@ -93,10 +93,16 @@ bool registry_lookup_must_await_remote_catalogs(const struct node *n, struct spa
                                          tags, n_tags);
 }
 
+static int64_t longer(int64_t a_ms, int64_t b_ms)
+{
+    return a_ms > b_ms ? a_ms : b_ms;
+}
+
 int64_t registry_remote_staleness_ms(struct node *n, struct span region)
 {
     struct span key = ARENA_JOIN(&n->turn, SPAN(CATALOG_PIECES), region, SPAN("/"));
-    return region_staleness_ms(n, region, region_get_key_placement(n->machine.regions, key).group);
+    uint32_t group = region_get_key_placement(n->machine.regions, key).group;
+    return longer(region_staleness_ms(n, region, group), region_read_only_ms(n, region));
 }
 
 struct span registry_datacenter(const struct node *n)
@@ -259,7 +265,14 @@ static bool update_avoided(struct remote *r, enum region_health health, struct s
     return s->avoided;
 }
 
-/* Sorts the view: reachable regions first, and among them the nearest first. */
+/* If the age is unknown, returns the time since the mirrors were opened, which is a lower limit. */
+static int64_t age_of_copy_ms(const struct remote *r, struct span region)
+{
+    int64_t ms = registry_remote_staleness_ms(r->node, region);
+    return ms == REGION_NEVER_MS ? loop_now_ms(r->node->loop) - r->opened_ms : ms;
+}
+
+/* Sorts the view: reachable regions that can publish first, and among them the nearest first. */
 static void rank(struct remote *r)
 {
     struct catalog_region items[REGIONS_MAX];
@@ -271,9 +284,12 @@ static void rank(struct remote *r)
     for (size_t i = 0; i < r->view.n; i++) {
         struct span name = span_text(r->mirrors[i].name);
         enum region_health health = region_health_status(r->node, name).health;
-        int64_t age = region_ms_since_heartbeat(r->node, name);
+        int64_t silence = region_ms_since_heartbeat(r->node, name);
+        int64_t age = longer(silence, age_of_copy_ms(r, name));
+        /* Replication lag does not affect the order, because its cause may be in this region. */
+        int64_t away = longer(silence, region_read_only_ms(r->node, name));
         int64_t distance =
-            age > CATALOG_AWAY_MS ? age : region_round_trip_us(r->node, name) / DISTANCE_STEP_US;
+            away > CATALOG_AWAY_MS ? away : region_round_trip_us(r->node, name) / DISTANCE_STEP_US;
         size_t at = i;
         for (; at > 0 && distances[at - 1] > distance; at--) {
             items[at] = items[at - 1];
@@ -316,6 +332,7 @@ static void open_mirrors(struct node *n, const struct region_table *t, struct sp
     CHECK(!n->state.registry->remote && self.len <= REGION_NAME_MAX);
     struct remote *r = n->state.registry->remote = mem_zero(&n->alloc, sizeof(*r));
     r->node = n;
+    r->opened_ms = loop_now_ms(n->loop);
     r->view.self = span_of(memcpy(r->self, self.data, self.len), self.len);
     r->view.items = r->items;
     r->stale.type = r->due.type = &stale_type;

@@ -21,7 +21,7 @@ const struct catalog_regions *registry_remote_catalogs(const struct node *n);
  * loading them, or because this region is joining and has not received them completely. */
 bool registry_is_loading_remote_catalogs(const struct node *n);
 /* Returns how stale the local copy of a region's catalog may be. The copy has everything that the
- * region published more than this many milliseconds ago. */
+ * region published more than this many milliseconds ago, and the region could publish then. */
 int64_t registry_remote_staleness_ms(struct node *n, struct span region);
 /* Returns the name that every protocol reports as the local datacenter: the region's name, or
  * --datacenter if this is not a region. */

@@ -138,6 +138,24 @@ static bool joins_a_prefix(const struct smoothed_health *v, uint8_t state,
            state == REGION_REPORTED_JOINING && s.health == REGION_IS_RECOVERING;
 }
 
+static void track_read_only(struct remote_region *x, int64_t now_ms)
+{
+    enum { REPUBLISH_MS = 2000 };
+    if (x->state == REGION_REPORTED_DRAINED || x->fault == REGION_FAULT_WRONG_CLOCK)
+        x->read_only_until_ms = now_ms + REPUBLISH_MS;
+    else if (x->ever_heard && now_ms >= x->read_only_until_ms)
+        x->writable_ms = x->heard_ms;
+}
+
+int64_t region_read_only_ms(const struct node *n, struct span name)
+{
+    const struct replication *r = n->state.region;
+    const struct remote_region *x = remote_region_find(r, name);
+    if (!x || region_now_ms(r) >= x->read_only_until_ms)
+        return 0;
+    return x->writable_ms ? region_now_ms(r) - x->writable_ms : REGION_NEVER_MS;
+}
+
 void region_health_tick(struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
@@ -157,6 +175,8 @@ void region_health_tick(struct replication *r)
         update_and_log(r, &r->verdict, region_own_name(r), s);
     for (size_t i = 0; i < t->n_regions; i++) {
         struct remote_region *x = remote_region_find(r, t->regions[i].name);
+        if (x)
+            track_read_only(x, region_now_ms(r));
         if (x && !joins_a_prefix(&x->verdict, x->state, s = observe_health(r, x, i)))
             update_and_log(r, &x->verdict, x->name, s);
     }

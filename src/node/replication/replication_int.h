@@ -124,6 +124,9 @@ struct remote_region {
     int64_t reached_ms;
     int64_t listed_ms;  /* When the region table last listed the remote region. */
     int64_t relayed_ms; /* when a third region last relayed the remote region's gossip, or 0 */
+    /* When the region last counted as able to write shared keys, or 0; and the time before which it
+     * does not count as such (region_read_only_ms). */
+    int64_t writable_ms, read_only_until_ms;
     int64_t compared_ms;
     /* `lost` counts this remote region's records that reached no other region. `left_behind` counts
      * those that were not replicated before the region was removed.
