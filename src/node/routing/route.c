@@ -102,11 +102,48 @@ static void run_here(struct routing_call_state *x)
         x->go_on(x->call);
 }
 
+static bool is_long_request(const struct call *call)
+{
+    return call->rest && call->rest->change &&
+           (call->rest->change->import || call->rest->change->gathers);
+}
+
+static void on_home_response(struct routing_call_state *x);
+
+static bool is_stopping(struct routing_call_state *x)
+{
+    return x->call->node->state.stopping;
+}
+
+static void forward_again(struct routing_call_state *x)
+{
+    if (is_stopping(x))
+        forward_send_response_to_client(x);
+    else
+        forward_call_to_region(x, x->target, FORWARD_MS, on_home_response);
+}
+
+/* Regions publish their instances only once a second, so the home region may refuse a mesh route to
+ * an instance that the client has just registered here. Such a write is sent once more, unless it
+ * consists of several transactions. Returns true if it will be. */
+static bool retry_after_catalog_is_published(struct routing_call_state *x)
+{
+    enum { PUBLISHED_MS = 1500 };
+    if (!x->answer || x->answer->problem != ERR_ROUTE_NOWHERE || x->awaited_catalog || x->hops ||
+        is_long_request(x->call) || (x->call->rest && x->call->rest->route == ROUTE_BATCH))
+        return false;
+    x->awaited_catalog = true;
+    routing_wait_until(x, is_stopping, PUBLISHED_MS, forward_again);
+    return true;
+}
+
 /* Delays the response until the write has been replicated to this region, so that the client can
  * read it back. */
 static void on_home_response(struct routing_call_state *x)
 {
     if ((!x->answer || x->answer->status == 503) && flag_override_try_disable_in_local_region(x))
+        return;
+    if (retry_after_catalog_is_published(x))
         return;
     routing_wait_until(x, session_token_wait_is_over, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
                        forward_send_response_to_client);
@@ -167,8 +204,6 @@ static void route(struct routing_call_state *x)
 {
     struct call *call = x->call;
     struct region_key_placement place = place_of(x);
-    bool is_long = call->rest && call->rest->change &&
-                   (call->rest->change->import || call->rest->change->gathers);
     /* Do not forward a retry whose first attempt has already been applied here, because the write
      * could run twice. The home region may have discarded the first attempt if this region was
      * removed from the federation meanwhile. */
@@ -180,7 +215,7 @@ static void route(struct routing_call_state *x)
     else if (lease_for(x) != REGION_LEASE_HELD)
         on_fenced(x);
     else if (!x->go_on || forwards)
-        forward_home(x, place.home, is_long ? FORWARD_LONG_MS : FORWARD_MS);
+        forward_home(x, place.home, is_long_request(call) ? FORWARD_LONG_MS : FORWARD_MS);
     else
         routing_wait_until(x, session_token_wait_is_over, SESSION_WAIT_MS, run_here);
 }

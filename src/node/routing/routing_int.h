@@ -118,6 +118,7 @@ struct routing_call_state {
     struct http_answer *answer;
     int64_t retry_ms;     /* the delay before a retry that the response suggests, or 0 */
     bool charged_at_home; /* a delegated write has counted against the home's rate limits */
+    bool awaited_catalog; /* the write is being retried after ERR_ROUTE_NOWHERE */
     bool declined;        /* the response had DECLINED_HEADER */
     void (*consul_done)(struct call *call, enum err e, const struct http_answer *a);
     void (*caught_up)(struct call *call); /* resumes a call that catches up with the home region */
