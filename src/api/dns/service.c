@@ -378,7 +378,8 @@ static bool has_instance(const struct catalog_service *s, struct span tag,
 }
 
 /* Returns the service from the nearest region that has a matching instance. If no region has one,
- * returns the service from the queried region, or NULL. */
+ * prefers one with an unhealthy instance, so that the name does not get NXDOMAIN. Otherwise returns
+ * the service from the queried region, or NULL. */
 static const struct catalog_service *find_service(const struct dns_lookup *l, struct span name,
                                                   struct span tag, enum catalog_status worst)
 {
@@ -386,13 +387,16 @@ static const struct catalog_service *find_service(const struct dns_lookup *l, st
     const struct catalog_service *here = catalog_find_service(l->catalog, SPAN(CATALOG_NS), name);
     if (!regions || has_instance(here, tag, worst))
         return here;
+    const struct catalog_service *fallback = here;
     for (size_t i = 0; i < regions->n; i++) {
         const struct catalog_service *s =
             catalog_find_service(regions->items[i].catalog, SPAN(CATALOG_NS), name);
         if (has_instance(s, tag, worst))
             return s;
+        if (has_instance(s, tag, CATALOG_MAINTENANCE))
+            fallback = s;
     }
-    return here;
+    return fallback;
 }
 
 /* Returns the response code for a service name that was not found, normally NXDOMAIN. A name such
@@ -516,8 +520,7 @@ enum dns_code dns_zone_lookup_service_with_geodns(struct dns_lookup *l, size_t n
     l->answer->ttl_s = calm ? ZONE_GEO_TTL_S : ZONE_GEO_SHORT_TTL_S;
     /* If the chosen region has only failing instances, return them anyway. That is better than an
      * empty answer, because the health checks themselves may be broken. */
-    enum catalog_status worst =
-        c.fit == CATALOG_FIT_FAILING ? CATALOG_MAINTENANCE : CATALOG_WARNING;
+    enum catalog_status worst = c.fit == CATALOG_FIT_FAILING ? CATALOG_CRITICAL : CATALOG_WARNING;
     if (l->view->settings.only_passing && has_instance(c.service, wish.tag, CATALOG_PASSING))
         worst = CATALOG_PASSING;
     put_records(l, c.service, wish.tag, worst);

@@ -202,15 +202,25 @@ static void collect_instances(struct xds *x, struct xds_service *v, const struct
     map_close(&before);
 }
 
-/* Loads the local instances or, if none is healthy, those of the nearest region that has a healthy
- * instance. */
+/* Returns the service from the nearest region that has a healthy instance or, if there is none,
+ * from the nearest that has an instance outside maintenance. The local region comes first. */
+static const struct catalog_service *find_service(const struct xds_view *world,
+                                                  struct mesh_name name)
+{
+    const struct catalog_regions *all = world->regions;
+    const struct catalog_region *other =
+        catalog_find_failover_region(world->catalog, all, name.ns, name.service, NULL, 0);
+    const struct catalog_service *s =
+        catalog_find_service(other ? other->catalog : world->catalog, name.ns, name.service);
+    for (size_t i = 0; all && i < all->n && !catalog_has_instance_outside_maintenance(s); i++)
+        s = catalog_find_service(all->items[i].catalog, name.ns, name.service);
+    return s;
+}
+
 static void read_instances(struct xds *x, struct xds_service *v, const struct xds_view *world)
 {
     static const struct tree_type by_locality = { .compare = compare_locality };
-    const struct catalog_region *other = catalog_find_failover_region(
-        world->catalog, world->regions, v->name.ns, v->name.service, NULL, 0);
-    const struct catalog_service *found =
-        catalog_find_service(other ? other->catalog : world->catalog, v->name.ns, v->name.service);
+    const struct catalog_service *found = find_service(world, v->name);
     struct tree sorted = { .type = &by_locality };
     struct tree_path path;
     struct arena old = v->memory;

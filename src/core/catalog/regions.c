@@ -3,6 +3,7 @@
 #include "core/catalog/regions.h"
 #include "base/check.h"
 #include "base/crc.h"
+#include "base/format.h"
 #include "base/number.h"
 #include "base/take.h"
 #include "core/catalog/catalog_int.h"
@@ -203,6 +204,23 @@ static bool next_entry(struct decoder *f, const struct catalog_chunk_id *p, stru
     return !f->bad;
 }
 
+static void set_maintenance(struct kv *kv, const struct entry *e, bool on, struct arena *arena)
+{
+    struct span key = ARENA_JOIN(arena, SPAN(CATALOG_MAINTENANCES),
+                                 span_from(e->key, sizeof(CATALOG_SERVICES) - 1));
+    struct kv_delete_result deleted;
+    struct kv_put_result result;
+    struct buf value;
+    if (!on) {
+        CHECK(kv_delete(kv, &(struct kv_delete){ .key = key }, arena, &deleted) == ERR_OK);
+        return;
+    }
+    buf_open(&value, arena->alloc);
+    catalog_encode_maintenance(SPAN_NONE, &value);
+    CHECK(kv_put(kv, &(struct kv_put){ .key = key, .value = buf_all(&value) }, &result) == ERR_OK);
+    buf_close(&value);
+}
+
 /* Stores another region's instance in the local copy of that region's catalog. Its checks are
  * replaced by a single check with the status that the region reported.
  *
@@ -224,6 +242,7 @@ static void put_entry(struct kv *kv, const struct entry *e, int64_t piece, struc
     struct kv_put put = { .key = e->key, .value = buf_all(&value), .lease = piece };
     CHECK(kv_put(kv, &put, &result) == ERR_OK);
     buf_close(&value);
+    set_maintenance(kv, e, e->status == CATALOG_MAINTENANCE, arena);
 }
 
 /* Stores a remote region's node unless it is unchanged, because writing it raises the
@@ -293,8 +312,10 @@ void catalog_mirror_apply_remote_region_change(struct catalog_mirror *m,
     for (struct decoder f = entries_of(old_value, arena);
          next_entry(&f, chunk_id, &e) && !e.is_node;) {
         const struct kv_version *v = kv_get(m->kv, e.key, old + 1);
-        if (v && v->mod_revision <= old && kv_lease(v) == piece)
+        if (v && v->mod_revision <= old && kv_lease(v) == piece) {
             CHECK(kv_delete(m->kv, &(struct kv_delete){ .key = e.key }, arena, &deleted) == ERR_OK);
+            set_maintenance(m->kv, &e, false, arena);
+        }
     }
     update_nodes(m, chunk_id, old_value, new_value, old + 1, arena);
     list.key.len = sizeof(CATALOG_LISTS) - 1 + chunk_id->ns.len;
@@ -329,6 +350,14 @@ bool catalog_has_healthy_instance(const struct catalog_service *s, const struct 
     return false;
 }
 
+bool catalog_has_instance_outside_maintenance(const struct catalog_service *s)
+{
+    for (uint32_t i = 0; s && i < s->instances.n; i++)
+        if (catalog_instance_status(s->instances.items[i]) != CATALOG_MAINTENANCE)
+            return true;
+    return false;
+}
+
 const struct catalog_region *catalog_find_failover_region(const struct catalog *local,
                                                           const struct catalog_regions *r,
                                                           struct span ns, struct span name,
@@ -353,8 +382,10 @@ static struct catalog_region_choice fit_of(const struct catalog_region_query *w,
         catalog_find_service(other ? other->catalog : w->here, SPAN(CATALOG_NS), w->service);
     if (!w->service.len || catalog_has_healthy_instance(c.service, &w->tag, w->tag.len > 0))
         c.fit = (other ? other->avoided : w->regions->avoided) ? CATALOG_FIT_AVOIDED : CATALOG_FIT;
+    else if (catalog_has_instance_outside_maintenance(c.service))
+        c.fit = CATALOG_FIT_FAILING;
     else
-        c.fit = c.service ? CATALOG_FIT_FAILING : CATALOG_FIT_EMPTY;
+        c.fit = c.service ? CATALOG_FIT_MAINTENANCE : CATALOG_FIT_EMPTY;
     if (c.fit == CATALOG_FIT && (other ? other->degraded : w->regions->degraded))
         c.fit = CATALOG_FIT_DEGRADED;
     return c;

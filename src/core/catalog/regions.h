@@ -89,6 +89,8 @@ const struct catalog_region *catalog_find_region(const struct catalog_regions *r
 /* True if an instance with all these tags is passing or warning. s may be NULL. */
 bool catalog_has_healthy_instance(const struct catalog_service *s, const struct span *tags,
                                   size_t n_tags);
+/* s may be NULL. */
+bool catalog_has_instance_outside_maintenance(const struct catalog_service *s);
 /* Returns the first remote region that has a healthy instance with all these tags. Returns NULL if
  * the local region has such an instance, if no region does, or if r is NULL. */
 const struct catalog_region *catalog_find_failover_region(const struct catalog *local,
@@ -102,6 +104,7 @@ enum catalog_fit {
     CATALOG_FIT_DEGRADED,
     CATALOG_FIT_AVOIDED, /* has healthy instances, but should receive no traffic */
     CATALOG_FIT_FAILING,
+    CATALOG_FIT_MAINTENANCE, /* all instances are in maintenance */
     CATALOG_FIT_EMPTY,
     CATALOG_FIT_UNKNOWN,
 };

@@ -23,6 +23,7 @@ void routing_handle_geodns_explain(struct call *call)
         [CATALOG_FIT_DEGRADED] = "serving, but degraded",
         [CATALOG_FIT_AVOIDED] = "away, drained or catching up, or has just come back",
         [CATALOG_FIT_FAILING] = "no instance is healthy",
+        [CATALOG_FIT_MAINTENANCE] = "all instances are in maintenance",
         [CATALOG_FIT_EMPTY] = "it has no instance",
         [CATALOG_FIT_UNKNOWN] = "there is no region of this name",
     };
