@@ -15,6 +15,7 @@ enum {
     /* Round-trip times are rounded to a multiple of this, so that jitter rarely reorders
      * regions. */
     DISTANCE_STEP_US = 10000,
+    AVOIDED_DISTANCE = 1000000, /* more than any round-trip time in those steps */
 };
 
 struct standing {
@@ -272,7 +273,8 @@ static int64_t age_of_copy_ms(const struct remote *r, struct span region)
     return ms == REGION_NEVER_MS ? loop_now_ms(r->node->loop) - r->opened_ms : ms;
 }
 
-/* Sorts the view: reachable regions that can publish first, and among them the nearest first. */
+/* Sorts the view: first the regions that should get traffic, then the others, each nearest first.
+ * Regions that are silent or cannot publish come last. */
 static void rank(struct remote *r)
 {
     struct catalog_region items[REGIONS_MAX];
@@ -290,13 +292,14 @@ static void rank(struct remote *r)
         int64_t away = longer(silence, region_read_only_ms(r->node, name));
         int64_t distance =
             away > CATALOG_AWAY_MS ? away : region_round_trip_us(r->node, name) / DISTANCE_STEP_US;
+        bool avoided = update_avoided(r, health, &r->mirrors[i].standing);
+        distance += avoided || away > CATALOG_AWAY_MS ? AVOIDED_DISTANCE : 0;
         size_t at = i;
         for (; at > 0 && distances[at - 1] > distance; at--) {
             items[at] = items[at - 1];
             distances[at] = distances[at - 1];
         }
-        items[at] = (struct catalog_region){ name, r->mirrors[i].of.catalog, age,
-                                             update_avoided(r, health, &r->mirrors[i].standing),
+        items[at] = (struct catalog_region){ name, r->mirrors[i].of.catalog, age, avoided,
                                              health == REGION_IS_DEGRADED };
         distances[at] = distance;
     }

@@ -141,7 +141,8 @@ static bool joins_a_prefix(const struct smoothed_health *v, uint8_t state,
 static void track_read_only(struct remote_region *x, int64_t now_ms)
 {
     enum { REPUBLISH_MS = 2000 };
-    if (x->state == REGION_REPORTED_DRAINED || x->fault == REGION_FAULT_WRONG_CLOCK)
+    bool is_new = x->state == REGION_REPORTED_JOINING && !x->verdict.served;
+    if (is_new || x->state == REGION_REPORTED_DRAINED || x->fault == REGION_FAULT_WRONG_CLOCK)
         x->read_only_until_ms = now_ms + REPUBLISH_MS;
     else if (x->ever_heard && now_ms >= x->read_only_until_ms)
         x->writable_ms = x->heard_ms;

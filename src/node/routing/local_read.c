@@ -208,6 +208,7 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct c
         return false;
     bool lacks_copy =
         subscribes_by_query(call) && (awaits_copy(call, HOME_KEY) || is_removed(call));
+    lacks_copy |= route == ROUTE_MESH && awaits_copy(call, HOME_KEY);
     bool checked = demands_consistency(call) && (route == ROUTE_SNAPSHOT || reads_own_keys(call));
     if (!(lacks_copy || checked) || !routing_caller_is_authenticated(call))
         return false;
