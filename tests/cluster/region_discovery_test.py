@@ -1,0 +1,136 @@
+"""Service discovery across regions, when the copy of a catalog is missing, late or frozen."""
+import contextlib
+import tempfile
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+import dns.message
+import dns.query
+import dns.rcode
+import grpc
+import pytest
+
+from lib.mesh_kit import ENDPOINTS, Stream, values
+from lib.regions import PATIENCE, Federation, eventually, request
+
+pytestmark = pytest.mark.check
+FOUND, NODATA = ("NOERROR", ["127.0.0.1"]), ("NOERROR", list[str]())
+
+
+def register(region, service, port=80, **more):
+    return region.do("POST", "register", dict(service=service, host="127.0.0.1", port=port,
+                                              ttl_s=0, **more)).json["instance_id"]
+
+
+def dig(region, name):
+    a = dns.query.udp(dns.message.make_query(name + ".consul", "A"), "127.0.0.1", PATIENCE,
+                      region.dns)
+    return dns.rcode.to_text(a.rcode()), [r.address for records in a.answer for r in records]
+
+
+def ports(region, lookup):
+    a = region.ask("GET", "services/" + lookup)
+    return sorted(i["port"] for i in a.json) if a.status == 200 else a.json["code"]
+
+
+def endpoints(region, service):
+    with grpc.insecure_channel(region.door.endpoint) as channel, \
+            contextlib.closing(Stream(channel)) as stream:
+        [assignment] = stream.fetch(ENDPOINTS, "default/" + service).values()
+        return values(assignment, 2, 2, 1, 1, 1, 3)
+
+
+@contextlib.contextmanager
+def with_geodns(**sizes):
+    with tempfile.NamedTemporaryFile("w") as geo_map:
+        print("default", *sizes, file=geo_map, flush=True)
+        with Federation(["--geo-map", geo_map.name], **sizes) as federation:
+            yield federation
+
+
+class Joined(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.all = cls.enterClassContext(with_geodns(eu=1, us=1, ap=1))
+        cls.eu, cls.us, cls.ap = cls.all.join()
+        eventually(lambda: all(ports(r, "web?region=ap") == [] for r in cls.all.regions))
+
+    def test_a_route_can_follow_its_registration_at_once(self):
+        def route(tag):
+            return self.us.ask("PUT", "config/mesh/traffic/default/split?environment=mesh", dict(
+                value=dict(subsets=dict(new=dict(tag=tag)), routes=[dict(to=dict(new=100))])))
+        self.assertEqual(route("v1").json["code"], "route_nowhere")
+        register(self.us, "split", tags=["v1"])
+        self.assertEqual(route("v1").status, 201)
+
+    def test_failing_instances_and_maintenance(self):
+        request(self.eu.consul, "PUT", "/v1/agent/service/register",
+                dict(Name="down", Address="127.0.0.1", Port=81, Check=dict(TTL="1h")))
+        paused = register(self.eu, "paused")
+        self.eu.cli("service", "maintenance", paused, "on")
+        eventually(lambda: all(ports(self.us, s + "?region=eu&health=any") in ([80], [81])
+                               and not ports(self.us, s) for s in ("down", "paused")))
+        for r in self.eu, self.us:
+            self.assertEqual([dig(r, "down.service"), dig(r, "paused.service")], [NODATA] * 2)
+            self.assertEqual([dig(r, "down.geo"), dig(r, "paused.geo")], [FOUND, NODATA])
+            self.assertEqual([endpoints(r, "down"), endpoints(r, "paused")], [[81], []])
+        self.eu.cli("service", "maintenance", paused, "off")
+        eventually(lambda: endpoints(self.us, "paused") == [80])
+
+    def test_the_catalog_of_a_drained_region_is_stale(self):
+        register(self.us, "web", 1)
+        register(self.ap, "web", 2)
+        eventually(lambda: ports(self.eu, "web?region=*") == [1, 2])
+        [port] = ports(self.eu, "web")
+        nearest, other_port = (self.us, 2) if port == 1 else (self.ap, 1)
+        lookup = "web?region=" + nearest.name
+        bounded = lookup + "&max_staleness_ms=3000"
+        nearest.cli("region", "drain", nearest.name)
+        register(nearest, "web", 3)
+        eventually(lambda: ports(self.eu, "web") == endpoints(self.eu, "web") == [other_port])
+        eventually(lambda: "age_ms" in self.eu.get("services/" + lookup)[0])
+        self.assertEqual(ports(self.eu, bounded), "region_stale")
+        nearest.cli("region", "rejoin")
+        eventually(lambda: ports(self.eu, bounded) == [port, 3])
+
+
+class Incomplete(unittest.TestCase):
+    def test_a_joining_region_does_not_deny_remote_services(self):
+        pool = self.enterContext(ThreadPoolExecutor())
+        federation = self.enterContext(with_geodns(eu=1, us=1))
+        eu, us = federation.ready()
+        register(eu, "far")
+        register(us, "near")
+        request(us.consul, "POST", "/v1/query", dict(Name="q", Service=dict(Service="near")))
+        eu.cli("region", "add", "eu", "--peer", eu.peers[0])
+        eventually(lambda: eu.count("confman/catalog/"))
+        # The delay leaves time to cut the link between the region table and the data.
+        federation.proxy.tell("delay", eu.door.number, us.door.number, 200)
+        pool.submit(eu.cli, "region", "add", "us", "--peer", us.peers[0])
+        eventually(lambda: ports(us, "far?region=eu") != "region_unknown")
+        with federation.without(us):
+            held = pool.submit(request, us.consul, "GET", "/v1/health/service/far?dc=eu")
+            for lookup in "far", "far?region=eu", "far?region=*":
+                self.assertIn(ports(us, lookup), ("unhealthy", [80]), lookup)
+            for name in "far.service", "far.service.eu", "far.geo":
+                self.assertIn(dig(us, name), (("SERVFAIL", []), FOUND), name)
+            with contextlib.suppress(grpc.RpcError):
+                self.assertEqual(endpoints(us, "far"), [80])
+            self.assertEqual([ports(us, "near"), ports(us, "near?region=us")], [[80], [80]])
+            for name in "near.service", "near.service.us", "near.geo", "q.query":
+                self.assertEqual(dig(us, name), FOUND, name)
+            for path in "health/service/near", "query/q/execute":
+                self.assertIn(b'"Port":80', request(us.consul, "GET", "/v1/" + path).body)
+            mesh = us.ask("GET", "mesh")
+            self.assertTrue(mesh.status == 503 or ports(us, "far") == [80], mesh)
+        self.assertIn(ports(eu, "near?region=us&max_staleness_ms=3000"), ("region_stale", [80]))
+        self.assertTrue(held.result().status >= 500 or held.result().json)
+        self.assertEqual([ports(us, "far"), endpoints(us, "far")], [[80], [80]])
+
+    def test_a_member_without_a_quorum_reports_the_age(self):
+        eu, us = self.enterContext(Federation(eu=1, us=2)).join()
+        register(eu, "web")
+        eventually(lambda: ports(us, "web") == [80])
+        us.members[1].kill()
+        register(eu, "web", 81)
+        eventually(lambda: "age_ms" in us.get("services/web")[0])
