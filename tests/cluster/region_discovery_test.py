@@ -72,7 +72,7 @@ class Joined(unittest.TestCase):
                                and not ports(self.us, s) for s in ("down", "paused")))
         for r in self.eu, self.us:
             self.assertEqual([dig(r, "down.service"), dig(r, "paused.service")], [NODATA] * 2)
-            self.assertEqual([dig(r, "down.geo"), dig(r, "paused.geo")], [FOUND, NODATA])
+            self.assertEqual([dig(r, "down.geo"), dig(r, "paused.geo")], [FOUND] * 2)
             self.assertEqual([endpoints(r, "down"), endpoints(r, "paused")], [[81], []])
         self.eu.cli("service", "maintenance", paused, "off")
         eventually(lambda: endpoints(self.us, "paused") == [80])

@@ -521,6 +521,8 @@ enum dns_code dns_zone_lookup_service_with_geodns(struct dns_lookup *l, size_t n
     /* If the chosen region has only failing instances, return them anyway. That is better than an
      * empty answer, because the health checks themselves may be broken. */
     enum catalog_status worst = c.fit == CATALOG_FIT_FAILING ? CATALOG_CRITICAL : CATALOG_WARNING;
+    if (c.fit >= CATALOG_FIT_FAILING && !has_instance(c.service, wish.tag, CATALOG_CRITICAL))
+        worst = CATALOG_MAINTENANCE;
     if (l->view->settings.only_passing && has_instance(c.service, wish.tag, CATALOG_PASSING))
         worst = CATALOG_PASSING;
     put_records(l, c.service, wish.tag, worst);
