@@ -127,6 +127,22 @@ class Incomplete(unittest.TestCase):
         self.assertTrue(held.result().status >= 500 or held.result().json)
         self.assertEqual([ports(us, "far"), endpoints(us, "far")], [[80], [80]])
 
+    def test_the_index_of_a_reloaded_copy_is_not_in_the_future(self):
+        def index(lookup):
+            a = request(us.consul, "GET", "/v1/health/service/" + lookup)
+            return int(a.headers["x-consul-index"])
+        eu, us = self.enterContext(Federation(eu=1, us=1)).join()
+        for n in range(30):
+            register(eu, f"web{n}")
+        eventually(lambda: us.count("confman/catalog/eu/") == 30)
+        register(eu, "api")  # The newest key is loaded first.
+        eventually(lambda: ports(us, "api") == [80])
+        us.door.kill()
+        us.door.start().wait_ready(PATIENCE)
+        remote = index("web9?dc=eu")
+        register(us, "later")
+        self.assertLess(remote, index("later"))
+
     def test_a_member_without_a_quorum_reports_the_age(self):
         eu, us = self.enterContext(Federation(eu=1, us=2)).join()
         register(eu, "web")

@@ -301,8 +301,8 @@ void catalog_mirror_apply_remote_region_change(struct catalog_mirror *m,
     const struct kv_change *changes;
     struct entry e;
     size_t n;
-    /* Advance the local copy of the remote catalog to the main store's revision, so that all
-     * members report the same X-Consul-Index. */
+    /* Advance the local copy of the remote catalog to the main store's revision, so that an
+     * X-Consul-Index is never below the revision of the change. The copy may already be ahead. */
     CHECK(behind <= 0 || kv_skip(m->kv, behind) == ERR_OK);
     int64_t old = kv_revision(m->kv);
     kv_begin(m->kv, 0, SPAN(""));

@@ -204,5 +204,6 @@ void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c
         }
     }
     bool zipped = response_cache_finish_and_gzip_entry(all, s, wants_gzip(q));
-    respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped, !miss, state[0]);
+    respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped, !miss,
+            consul_limit_remote_index(q, c, state[0]));
 }

@@ -190,9 +190,21 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
                                span_text(words[is_remote(q) ? CONSUL_STALE : mode]));
 }
 
+uint64_t consul_limit_remote_index(const struct consul_query *q, const struct catalog *c,
+                                   uint64_t index)
+{
+    const struct node *n = q->owner->node;
+    if (c == registry_catalog(n))
+        return index;
+    uint64_t limit =
+        catalog_blocking_query_index(c, q->call.name_space, SPAN_NONE, kv_revision(n->machine.kv));
+    return index < limit ? index : limit;
+}
+
 static uint64_t index_for_client(const struct consul_query *q, const struct catalog *c)
 {
-    return consul_keep_index_monotonic(consul_compute_response_index(&q->call, c), q->call.index);
+    uint64_t index = consul_limit_remote_index(q, c, consul_compute_response_index(&q->call, c));
+    return consul_keep_index_monotonic(index, q->call.index);
 }
 
 /* ---- blocking queries ---- */

@@ -141,6 +141,11 @@ void consul_wake_queries_on_kv_changes(struct node *n, const struct machine_done
 /* Wakes the queries affected by the last change of `c`, which may be a copy of another region's
  * catalog. */
 void consul_wake_affected_queries(struct node *n, const struct catalog *c);
+/* Limits the X-Consul-Index of another region's catalog to the store's revision. The copy's own
+ * revision can be ahead, because it rises with every key that is loaded. Another member could later
+ * report the same index for a different state, and a blocking query would miss the change. */
+uint64_t consul_limit_remote_index(const struct consul_query *q, const struct catalog *c,
+                                   uint64_t index);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
 /* Wakes the blocking queries of users whose permissions have changed. Results are filtered by
