@@ -22,6 +22,7 @@ struct anti_entropy_server {
     struct arena arena;
     struct version_vector theirs;
     bool repair;
+    bool outdated; /* the snapshot can no longer be served; see send_hidden_entry */
     int64_t opened_ms, asked_ms;
     unsigned bits;
     /* For each hash bucket of entries, the XOR of the peer region's digest and ours. It is 0 if the
@@ -54,6 +55,7 @@ static void unpin(struct anti_entropy_server *x)
     x->digests = NULL;
     x->past = NULL;
     x->lacks_at = 0;
+    x->outdated = false;
 }
 
 void anti_entropy_server_close(struct anti_entropy_server *server)
@@ -303,13 +305,31 @@ static bool peer_lacks_entry(struct anti_entropy_server *x, const struct region_
     return x->digests[comparison_bucket_index(hash, x->bits)] && !map_remove(&x->hashes, hash);
 }
 
+/* Sends a substitute for `e`, whose write was discarded. If an unfinished comparison stored `e`,
+ * the substitute is the entry that `e` overwrote (hidden.c). The peer adopts our version vector,
+ * which covers that entry, so it would never receive it as a record. Otherwise the key is sent
+ * without a value, which tells the peer to keep its own entry.
+ *
+ * Hidden entries are read from the current state, and may be dropped once `e` has been replaced.
+ * The peer must then start over with a new snapshot. */
+static void send_hidden_entry(struct anti_entropy_server *x, const struct region_entry *e)
+{
+    const struct region_state *s = x->pin->state;
+    struct region_entry sent = { .key = e->key, .space = e->space }, hidden;
+    if (e->fate == FATE_REVIEW && !writer_ids_are_of_same_region(e->origin, s->table->origin)) {
+        if (region_find_replicated_entry_by_key(s, e->space, e->key).fate != FATE_REVIEW)
+            x->outdated = true;
+        else if (region_find_backup_of_overwritten_entry(s, e, &hidden))
+            sent = hidden;
+    }
+    region_entry_encode(&sent, &x->body);
+}
+
 static bool visit_entry(void *context, const struct region_entry *e)
 {
     struct anti_entropy_server *x = context;
-    /* Our entry comes from a write that was discarded after a fork, so we have no valid value for
-     * this key. Send the key without a value, which tells the peer to keep its own entry. */
     if (e->fate && !entry_is_conflict(e)) {
-        region_entry_encode(&(struct region_entry){ .key = e->key, .space = e->space }, &x->body);
+        send_hidden_entry(x, e);
         return x->body.len < x->sync->set.answer_bytes;
     }
     if (!peer_lacks_entry(x, e))
@@ -338,6 +358,8 @@ bool anti_entropy_server_continue_request(struct anti_entropy_server *server, in
         if (more && server->body.len < server->sync->set.answer_bytes)
             return true;
         buf_u8(&server->body, more);
+        if (server->outdated)
+            refuse(server);
     }
     if (server->kind) {
         sync_write_message_header(answer, server->kind, server->id, server->serial);

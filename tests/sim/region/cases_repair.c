@@ -499,6 +499,40 @@ static void source_lost_after_an_older_record(void)
     HOLDS(shown(B, "r/k") == older);
 }
 
+/* B and C both have entries to discard, so they catch up from each other. The only copy of an
+ * acknowledged write is the one that C saved when it was overwritten. B starts `lag_ms` after C. */
+static void lose_source_of_both(int64_t lag_ms)
+{
+    federate(3);
+    isolate(B);
+    const struct client *write = quorum_request(C, "r/q", (struct client){ 0 });
+    UNTIL(write->outcome == REGION_QUORUM_DONE);
+    isolate(A);
+    int newer = put(A, "r/q");
+    for (int i = B; i <= C; i++)
+        compare_until_shown(i, "r/q", newer);
+    site_kill(A);
+    mend(B, C);
+    world.links[C][B].slow = true;
+    HOLDS(!remove_region(B, A, true));
+    UNTIL(site_state(B)->groups[1].voids && site_state(C)->groups[1].voids);
+    world.links[C][B].delay_ms = 500;
+    run(lag_ms);
+    site_elect(B);
+    UNTIL(!site_state(B)->groups[1].voids);
+    HOLDS(shown(B, "r/q") == write->write);
+}
+
+static void source_sends_a_hidden_entry(void)
+{
+    lose_source_of_both(0);
+}
+
+static void source_restores_a_hidden_entry_meanwhile(void)
+{
+    lose_source_of_both(1500);
+}
+
 /* ---- restamping ---- */
 
 /* All clocks were a day ahead, so all regions have applied a stamp that a restamp cannot undo. */
@@ -790,6 +824,8 @@ const struct directed directed_repair[] = {
     CASE(writer_rules_out_a_fork),
     CASE(source_lost_without_history),
     CASE(source_lost_after_an_older_record),
+    CASE(source_sends_a_hidden_entry),
+    CASE(source_restores_a_hidden_entry_meanwhile),
     CASE(restamp_after_all_clocks_were_ahead),
     CASE(restamp_keeps_later_writes),
     CASE(restamp_keeps_writes_in_transit),
