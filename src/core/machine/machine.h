@@ -103,6 +103,8 @@ enum {
     /* A retried Lock or Campaign call rewrites its key. */
     MACHINE_LEVEL_LOCK_RETRY = 27,
     MACHINE_LEVEL_HOME_TIES = 28, /* see region_enable_breaking_home_ties */
+    /* See region_enable_skipping_past_deletions. */
+    MACHINE_LEVEL_PAST_DELETIONS = 28,
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

@@ -247,6 +247,16 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
         keyring_back_up_keys_destroyed_in_split_brain(s, here, theirs);
 }
 
+/* True if `theirs` is a deletion from a key's history, and the key is already deleted here. Our
+ * tombstone must stay, so that it becomes a conflict if it loses to the value that follows. */
+static bool is_redundant_past_deletion(const struct region_state *s,
+                                       const struct region_entry *here,
+                                       const struct region_entry *theirs)
+{
+    return s->skips_past_deletions && theirs->past && theirs->there == THERE_DELETED &&
+           here->there == THERE_DELETED && !here->fate;
+}
+
 static void merge(struct region_state *s, uint32_t group, const struct region_entry *theirs,
                   bool never_had)
 {
@@ -254,7 +264,8 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
     bool known_here = entry_is_in_vector(theirs, &g->applied);
     bool known_there = entry_is_in_vector(&here, &g->theirs);
-    if (denylist_local_entry_is_stricter(s, &here, theirs))
+    if (denylist_local_entry_is_stricter(s, &here, theirs) ||
+        is_redundant_past_deletion(s, &here, theirs))
         return;
     if (!theirs->there) {
         if (here.fate ? anti_entropy_must_replace_local_entry(s, group, &here)

@@ -138,6 +138,9 @@ void region_enable_rejoin_after_forced_failover(struct region_state *s, bool ena
 /* If two regions became the home of a prefix concurrently, the one that remains the home takes over
  * once more, so that its further writes win over those of the other. */
 void region_enable_breaking_home_ties(struct region_state *s, bool enabled);
+/* Anti-entropy does not replace a tombstone with a deletion from the source's history of the key.
+ * Otherwise our deletion could lose to the source's value without leaving a conflict. */
+void region_enable_skipping_past_deletions(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
  * span. The caller cannot find this out from the stored users, because the user may have been

@@ -169,6 +169,8 @@ struct region_state {
     bool rejoin_rules;     /* see region_enable_rejoin_after_forced_failover */
     bool breaks_home_ties; /* see region_enable_breaking_home_ties */
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
+    /* See region_enable_skipping_past_deletions. */
+    bool skips_past_deletions;
     struct arena out;
     struct buf scratch;
     VEC(struct region_applied_record) written;

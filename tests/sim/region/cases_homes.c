@@ -804,7 +804,27 @@ static void restored_backups_cause_no_conflicts(void)
     }
 }
 
+/* A gets B's value by a comparison, preceded by the deletion in the config's history. */
+static void deletion_loses_to_a_recreated_config(void)
+{
+    federate(2);
+    put(A, CONFIG);
+    put(A, "-" CONFIG);
+    settle();
+    isolate(A);
+    put(A, CONFIG);
+    int deletion = put(A, "-" CONFIG);
+    HOLDS(!move_home(B, OWN, B));
+    int value = put(B, CONFIG);
+    site_empty_outbox(B);
+    mend(A, B);
+    world.links[A][B].slow = true;
+    UNTIL(shown(A, CONFIG) == value);
+    HOLDS(has_conflict(A, deletion, "moved"));
+}
+
 const struct directed directed_homes[] = {
+    CASE(deletion_loses_to_a_recreated_config),
     CASE(versions_without_force),
     CASE(versions_after_forced_moves),
     CASE(versions_of_tied_homes),
