@@ -131,9 +131,13 @@ static void complicate_healing(void)
     heal_links();
 }
 
+/* The first wait tells an old home about the move, and the second delivers its last writes. Before
+ * that, the new home may still record a conflict whose winner the operator has not seen. */
 static void maybe_restore_all(int writer)
 {
-    if (world_chance(50) && await_replication(ALL_REGIONS))
+    if (!world_chance(50) || !await_replication(ALL_REGIONS))
+        return;
+    if (await_replication(ALL_REGIONS))
         restore_all(writer);
 }
 
