@@ -143,6 +143,26 @@ class Incomplete(unittest.TestCase):
         register(us, "later")
         self.assertLess(remote, index("later"))
 
+    def test_the_service_list_shows_a_deletion_before_a_restart(self):
+        def services(more=""):
+            a = request(us.consul, "GET", "/v1/catalog/services?dc=eu" + more)
+            return sorted(a.json), int(a.headers["x-consul-index"])
+        eu, us = self.enterContext(Federation(eu=1, us=1)).join()
+        request(eu.consul, "PUT", "/v1/agent/service/register", dict(Name="gone"))
+        eventually(lambda: services()[0] == ["gone"])
+        register(eu, "kept")
+        eventually(lambda: services()[0] == ["gone", "kept"])
+        _, seen = services()
+        request(eu.consul, "PUT", "/v1/agent/service/deregister/gone")
+        eventually(lambda: services()[0] == ["kept"])
+        us.door.kill()
+        us.door.start().wait_ready(PATIENCE)
+        names, index = services(f"&index={seen}&wait=1s")
+        self.assertEqual(names, ["kept"])
+        self.assertGreater(index, seen)
+        register(us, "unrelated")
+        self.assertEqual(services(), (names, index))
+
     def test_a_member_without_a_quorum_reports_the_age(self):
         eu, us = self.enterContext(Federation(eu=1, us=2)).join()
         register(eu, "web")

@@ -75,8 +75,10 @@ struct catalog_region {
 };
 struct catalog_regions {
     struct span self;
-    struct catalog_region *items; /* the other regions: nearest first, unreachable ones last */
+    struct catalog_region *items; /* the other regions: nearest first, avoided ones last */
     size_t n;
+    /* The store's revision when the copies were loaded. They show no earlier deletions. */
+    int64_t loaded_revision;
     bool avoided; /* the local region should receive no traffic */
     bool degraded;
     /* True if traffic to some region was recently turned off or on. GeoDNS answers then get a short

@@ -198,6 +198,9 @@ uint64_t consul_limit_remote_index(const struct consul_query *q, const struct ca
         return index;
     uint64_t limit =
         catalog_blocking_query_index(c, q->call.name_space, SPAN_NONE, kv_revision(n->machine.kv));
+    int64_t loaded = names_service(q->call.op) ? 0 : registry_remote_catalogs(n)->loaded_revision;
+    uint64_t least = catalog_blocking_query_index(c, q->call.name_space, SPAN_NONE, loaded);
+    index = index > least ? index : least;
     return index < limit ? index : limit;
 }
 

@@ -143,7 +143,10 @@ void consul_wake_queries_on_kv_changes(struct node *n, const struct machine_done
 void consul_wake_affected_queries(struct node *n, const struct catalog *c);
 /* Limits the X-Consul-Index of another region's catalog to the store's revision. The copy's own
  * revision can be ahead, because it rises with every key that is loaded. Another member could later
- * report the same index for a different state, and a blocking query would miss the change. */
+ * report the same index for a different state, and a blocking query would miss the change.
+ *
+ * For the same reason, the index of the service list is at least the revision at which the copy was
+ * loaded: a service may have been deleted until then. */
 uint64_t consul_limit_remote_index(const struct consul_query *q, const struct catalog *c,
                                    uint64_t index);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */

@@ -228,8 +228,10 @@ static void load_some(struct remote *r)
     struct kv_page page = next_page(r, &r->loading, SPAN(CATALOG_PIECES), 1);
     if (page.n)
         apply_piece(r, NULL, page.items[0]);
-    if (page.over)
+    if (page.over) {
+        r->view.loaded_revision = kv_revision(r->node->machine.kv);
         service_feeds_mark_all_changed(r->node);
+    }
 }
 
 static void run_step(void *context)
