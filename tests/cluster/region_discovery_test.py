@@ -40,6 +40,13 @@ def endpoints(region, service):
         return values(assignment, 2, 2, 1, 1, 1, 3)
 
 
+def is_waiting_for_region(region):
+    try:
+        return b"added as a region" in request(region.door.port, "GET", "/health/ready").body
+    except OSError:
+        return False
+
+
 @contextlib.contextmanager
 def with_geodns(**sizes):
     with tempfile.NamedTemporaryFile("w") as geo_map:
@@ -170,3 +177,26 @@ class Incomplete(unittest.TestCase):
         us.members[1].kill()
         register(eu, "web", 81)
         eventually(lambda: "age_ms" in us.get("services/web")[0])
+
+    def test_a_key_that_has_not_arrived_is_not_called_invalid(self):
+        def lookup(token):
+            a = us.ask("GET", "services/web?health=any", authorization="Bearer " + token)
+            return a.status if a.status == 200 else a.json["code"]
+        eu, us = self.enterContext(Federation(eu=1, us=1)).ready()
+        eu.cli("role", "grant", "app", "--services", "default", "--verbs", "read")
+        eu.cli("service-account", "set", "app", "--roles", "app")
+        key = eu.cli("service-account", "key", "add", "app").split()[0]
+        for r in eu, us:
+            r.cli("user", "add", "root:secret")
+            r.cli("user", "grant-role", "root", "root")
+            r.cli("auth", "enable")
+        self.assertEqual(lookup(key), "auth_token")
+        us.door.kill()
+        us.door.args += ["--await-region"]
+        us.door.start()
+        eventually(lambda: is_waiting_for_region(us))
+        self.assertEqual(lookup(key), "region_joining")
+        for r in eu, us:
+            eu.cli("region", "add", r.name, "--peer", r.peers[0], "--user", "root:secret")
+        eventually(lambda: lookup(key) == 200)
+        eventually(lambda: lookup(key[:-8] + "a" * 8) == "auth_token")

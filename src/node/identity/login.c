@@ -8,6 +8,7 @@
 #include "base/text.h"
 #include "core/bearer/bearer.h"
 #include "core/keys/keys.h"
+#include "core/region/region.h"
 #include "core/region/table.h"
 #include "node/identity/revoke.h"
 #include "node/identity/ticket.h"
@@ -348,13 +349,26 @@ static enum err authenticate_vault_token(struct call *call, struct span said)
     return reject_unknown_token(call, index);
 }
 
+/* True if this cluster is becoming a region, and has not received the service accounts yet. */
+static bool awaits_accounts(const struct node *n)
+{
+    if (!cluster_can_serve_reads(n))
+        return false;
+    if (!regions_current_table(n->machine.regions))
+        return cluster_awaits_region(n);
+    return region_require_complete_config_replica(n->machine.region) == ERR_REGION_JOINING;
+}
+
 /* An unknown service account key may have just been created on another member. */
 static enum err authenticate_account_key(struct call *call, struct span said, bool may_wait)
 {
     struct node *n = call->node;
     if (may_wait && may_lag(n) && !account_key_is_valid(n, said))
         catch_up(call, LOGIN_CATCH_UP_MS);
-    return call->caller.waits ? ERR_AUTH_TOKEN : account_authenticate(call, said);
+    if (call->caller.waits)
+        return ERR_AUTH_TOKEN;
+    enum err e = account_authenticate(call, said);
+    return e == ERR_AUTH_TOKEN && may_wait && awaits_accounts(n) ? ERR_REGION_JOINING : e;
 }
 
 /* may_wait must be true for a Basic credential, because its password check makes the call wait. */
