@@ -226,9 +226,9 @@ class AuditTest(DiscoveryTest):
                 ("eureka", url + "/eureka/apps/PAY", rb'"detail":'),
                 ("gateway", url + "/v3/kv/put", rb'"detail":')]
         expected = []
-        for status, size, *args in [(413, 2200000), (413, 3000000),
-                                    (413, 3000000, "--http2-prior-knowledge"),
-                                    (403, 1, "-H", "Origin: http://other.example")]:
+        for status, size, args in [(413, 2200000, list[str]()), (413, 3000000, list[str]()),
+                                   (413, 3000000, ["--http2-prior-knowledge"]),
+                                   (403, 1, ["-H", "Origin: http://other.example"])]:
             for name, address, pattern in apis:
                 if (name, size) == ("gateway", 2200000):    # Its limit allows for base64.
                     continue

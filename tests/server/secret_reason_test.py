@@ -1,6 +1,7 @@
 """The audit log has the reason for a change to a secret, in every protocol."""
 import json
 from pathlib import Path
+from typing import Any
 
 import grpc
 import pytest
@@ -16,7 +17,7 @@ def test_reasons_of_writes(tmp_path: Path) -> None:
     log = tmp_path / "audit.log"
     with (vault_node(args=["--audit-log", str(log)]) as node,
           grpc.insecure_channel(node.endpoint) as channel):
-        secrets = Service(channel, "Secrets")
+        secrets: Any = Service(channel, "Secrets")
         secrets.Set(path="a", data="{}")
         secrets.Set(path="a", data="{}", reason="set")
         with pytest.raises(grpc.RpcError):
