@@ -10,6 +10,7 @@ import dns.rcode
 import grpc
 import pytest
 
+from lib.discovery import Request
 from lib.mesh_kit import ENDPOINTS, Stream, values
 from lib.regions import PATIENCE, Federation, eventually, request
 
@@ -169,6 +170,17 @@ class Incomplete(unittest.TestCase):
         self.assertGreater(index, seen)
         register(us, "unrelated")
         self.assertEqual(services(), (names, index))
+
+    def test_a_waiting_query_is_checked_again_after_the_copies_are_reloaded(self):
+        eu, us, _ = self.enterContext(Federation(eu=1, us=1, ap=1)).join()
+        path = "/v1/catalog/services?dc=eu"
+        eventually(lambda: ports(us, "web?region=ap") == [])
+        seen = int(request(us.consul, "GET", path).headers["x-consul-index"])
+        waiting = Request(us.consul, "GET", f"{path}&index={seen}&wait=10m")
+        us.do("PUT", "keys/unrelated", "1")
+        eu.cli("region", "remove", "ap")
+        self.assertEqual(waiting.result()[0], 200)
+        self.assertGreater(int(dict(waiting.headers or {})["x-consul-index"]), seen)
 
     def test_a_member_without_a_quorum_reports_the_age(self):
         eu, us = self.enterContext(Federation(eu=1, us=2)).join()

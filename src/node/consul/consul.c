@@ -821,6 +821,7 @@ static void tick(struct node *n)
 {
     consul_session_checks_tick(n);
     consul_wake_queries_on_acl_change(n);
+    consul_wake_queries_on_remote_reload(n);
     consul_cache_clear(n);
 }
 

@@ -98,6 +98,7 @@ struct consul_blocking_queries {
     /* The auth revision at which the permissions of all blocked queries were last checked. It is
      * reset to 0 to force another check. */
     uint64_t auth_revision;
+    int64_t remote_loaded_revision; /* the last catalog_regions.loaded_revision that was seen */
     int64_t next_auth_check_ms;
     /* Groups of blocked queries (topics), keyed by a hash of what they wait for. */
     struct map topics;
@@ -154,6 +155,9 @@ const struct catalog *consul_get_catalog_for_query(const struct consul_query *q)
 /* Wakes the blocking queries of users whose permissions have changed. Results are filtered by
  * permission, so they may differ now even though the data has not changed. */
 void consul_wake_queries_on_acl_change(struct node *n);
+/* Checks all waiting queries again once the other regions' catalogs have been reloaded, as after a
+ * region was added. A change during the reload has not woken them. */
+void consul_wake_queries_on_remote_reload(struct node *n);
 /* Makes all blocked queries respond, a few in each loop iteration. */
 void consul_wake_all_queries(struct node *n);
 bool consul_resume_blocking_queries_step(struct node *n);

@@ -265,6 +265,19 @@ void consul_wake_all_queries(struct node *n)
     }
 }
 
+void consul_wake_queries_on_remote_reload(struct node *n)
+{
+    struct consul_blocking_queries *w = waits_of(n);
+    const struct catalog_regions *remote = registry_remote_catalogs(n);
+    if (!remote || registry_is_loading_remote_catalogs(n) ||
+        remote->loaded_revision == w->remote_loaded_revision)
+        return;
+    w->remote_loaded_revision = remote->loaded_revision;
+    for (size_t i = 0; i < w->topics.cap; i++)
+        if (w->topics.slots[i].value)
+            set_due(w, w->topics.slots[i].value);
+}
+
 /* Wakes a blocking query if its user's permissions have changed and have then stayed the same for
  * two checks in a row. Below cluster version MACHINE_LEVEL_AUTH_UPDATE, a role is updated by first
  * revoking its permissions and then granting the new ones. A query that was woken between those
