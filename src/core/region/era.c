@@ -296,6 +296,38 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
     }
 }
 
+/* True if `rival` is the prefix's latest forced move, and has lost only because this region started
+ * a new generation while it was the home already, as it does to break an earlier tie. */
+static bool has_overtaken_forced_move(const struct regions *r, struct home_generation rival)
+{
+    uint8_t bytes[REGION_PREFIX_MAX];
+    const struct prefix_home *h = &r->homes.items[rival.home];
+    const struct prefix_home *forced =
+        region_find_home_of_prefix(r, marker_name(home_prefix(h), bytes));
+    uint64_t earlier = regions_get_home_region_generation_at_record(
+        r, home_prefix(h), h->mark.origin, h->mark.number - 1);
+    return forced && forced->mark.origin == rival.origin && forced->mark.number == rival.number &&
+           earlier && earlier + 1 == h->turn;
+}
+
+/* Returns the operation that starts the next generation: a handover if the operator chose the rival
+ * last, and otherwise a takeover by this region. */
+static struct region_op build_tie_break(struct region_state *s, struct home_generation rival)
+{
+    const struct regions *r = s->table;
+    struct region_home_move move = { .kind = REGION_MOVE_HAND,
+                                     .prefix = home_prefix(&r->homes.items[rival.home]),
+                                     .to = region_name_for_writer_id(&r->now.table, rival.origin) };
+    uint32_t group;
+    bool is_takeover;
+    buf_reset(&s->scratch);
+    if (has_overtaken_forced_move(r, rival) &&
+        regions_prepare_home_move(r, &move, &is_takeover, &group, &s->scratch) == ERR_OK)
+        return (struct region_op){ .kind = REGION_OP_HAND,
+                                   .body = arena_copy(&s->out, buf_all(&s->scratch)) };
+    return takeover_of(r, move.prefix, rival.turn + 1, &s->out);
+}
+
 /* Writes of the same generation are ordered by timestamp. A late write of the losing home could
  * thus replace a write of ours and lower the key's version, and we would use a number twice. The
  * new generation outranks such writes, and its era is above the numbers that we have used. */
@@ -313,7 +345,6 @@ void region_break_home_ties(struct region_state *s, int64_t now_ms)
             region_get_key_placement(r, rule->prefix).may == REGION_WRITABLE &&
             !span_equal(region_name_for_writer_id(&r->now.table, rival.origin),
                         regions_local_name(r)))
-            write_takeover(s, rule->group, takeover_of(r, rule->prefix, h->turn + 1, &s->out),
-                           now_ms);
+            write_takeover(s, rule->group, build_tie_break(s, rival), now_ms);
     }
 }

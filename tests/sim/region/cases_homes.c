@@ -103,6 +103,30 @@ static void versions_of_tied_homes(void)
         HOLDS(span_equal(kv_value(get(i, CONFIG)), site_name(C)));
 }
 
+/* C wins a tie with B, but learns of it only after the operator has forced the home elsewhere. */
+static void forced_move_after_tied_homes(void)
+{
+    struct numbers used = { 0 };
+    federate(3);
+    write_unique(A, CONFIG, &used);
+    settle();
+    isolate(C);
+    HOLDS(!move_home(B, OWN, B));
+    run(10 * TICK_MS);
+    HOLDS(!move_home(C, OWN, C));
+    write_unique(C, CONFIG, &used);
+    run(10 * TICK_MS);
+    HOLDS(!move_home(A, OWN, A));
+    run(10 * TICK_MS);
+    write_unique(C, CONFIG, &used);
+    write_unique(A, CONFIG, &used);
+    settle();
+    write_unique(A, CONFIG, &used);
+    settle();
+    for (int i = A; i <= C; i++)
+        HOLDS(span_equal(kv_value(get(i, CONFIG)), site_name(A)));
+}
+
 static void versions_of_three_homes(const char *prefix, const char *key)
 {
     struct numbers used = { 0 };
@@ -828,6 +852,7 @@ const struct directed directed_homes[] = {
     CASE(versions_without_force),
     CASE(versions_after_forced_moves),
     CASE(versions_of_tied_homes),
+    CASE(forced_move_after_tied_homes),
     CASE(versions_after_change_of_list),
     CASE(versions_after_change_of_policy),
     CASE(versions_after_forced_move_during_change),
