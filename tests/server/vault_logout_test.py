@@ -35,6 +35,8 @@ class VaultLogoutTest(unittest.TestCase):
         self.log_out(jwt)
         for text in jwt, jwt + "\n", jwt + " a.b":
             self.assertIn(b"revoked", self.post("auth/jwt/login", 400, role="r", jwt=text).body)
+        for text in jwt + "==", jwt + ".", jwt + "\t", " " + jwt, jwt.replace(".", "=.", 1):
+            self.post("auth/jwt/login", 400, role="r", jwt=text)
         self.post("auth/jwt/login", 200, role="r", jwt=self.issuer.token(jti="another"))
 
     def test_kubernetes_login_is_refused_before_the_token_review(self):
