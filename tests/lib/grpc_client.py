@@ -21,4 +21,4 @@ class Service:
 
     @staticmethod
     def named(call, message):
-        return lambda **fields: call(message(**fields), timeout=20)
+        return lambda headers=(), **fields: call(message(**fields), timeout=20, metadata=headers)

@@ -88,6 +88,16 @@ class GrpcTest(unittest.TestCase):
         self.refused(bad, "...", write, key="e/a", value=many, type="json")
         self.refused(bad, "type: must be", write, key="e/a", value=b"a", type="yaml")
 
+    def test_a_write_with_conditional_metadata_is_refused(self):
+        self.configs.Set(key="m/a", value=b"old")
+        for headers in [("if-match", '"7"')], [("if-none-match", "*")]:
+            for call, fields in ((self.configs.Set, dict(key="m/a", value=b"new")),
+                                 (self.configs.Delete, dict(key="m/a")),
+                                 (self.secrets.Set, dict(path="m", data="{}"))):
+                self.refused(grpc.StatusCode.INVALID_ARGUMENT, "if_version", call,
+                             headers=headers, **fields)
+            self.assertEqual(self.configs.Get(key="m/a", headers=headers).value, b"old")
+
     def test_watch(self):
         events = self.configs.Watch(prefix="w/")
         self.assertEqual(next(events).type, "ready")

@@ -3,13 +3,25 @@
 #include "api/confman/confman.h"
 #include "node/call/call_int.h"
 
-/* Saves the request headers that are needed when the gRPC message arrives: the dry-run marker, and
- * X-Confman-Client, which determines the client's wave in a rollout. */
+static bool is_write_with_conditional_header(const struct call *call,
+                                             const struct http_request *head)
+{
+    struct span value;
+    const char *name = call->method->name;
+    return (strcmp(name, "Set") == 0 || strcmp(name, "Delete") == 0) &&
+           (http_header_find(head, "if-match", &value) ||
+            http_header_find(head, "if-none-match", &value));
+}
+
+/* Saves the request headers that are needed when the gRPC message arrives: a marker for metadata
+ * that must be refused, and X-Confman-Client, which determines the client's wave in a rollout. */
 void call_native_grpc_on_headers(struct call *call, const struct http_request *head)
 {
     struct span client;
     if (http_wants_dry_run(head, &call->arena))
         call->http.query = SPAN("dry_run=true");
+    else if (is_write_with_conditional_header(call, head))
+        call->http.query = SPAN("conditional");
     if (!http_header_find(head, "x-confman-client", &client))
         return;
     struct http_header *kept = ARENA_ARRAY(&call->arena, struct http_header, 2);
@@ -24,7 +36,11 @@ void call_native_grpc_on_message(struct call *call, struct span message)
     const char *detail;
     struct http_request head = call->http;
     if (head.query.len) {
-        call_finish(call, err_grpc(ERR_BAD_REQUEST), "this API has no dry_run; REST has one");
+        call_finish(call, err_grpc(ERR_BAD_REQUEST),
+                    span_is(head.query, "conditional")
+                        ? "this API has no if-match or if-none-match; use the field if_version, "
+                          "if the request has one"
+                        : "this API has no dry_run; REST has one");
         return;
     }
     enum err e =
