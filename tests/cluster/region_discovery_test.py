@@ -180,7 +180,8 @@ class Incomplete(unittest.TestCase):
         us.do("PUT", "keys/unrelated", "1")
         eu.cli("region", "remove", "ap")
         self.assertEqual(waiting.result()[0], 200)
-        self.assertGreater(int(dict(waiting.headers or {})["x-consul-index"]), seen)
+        assert waiting.headers
+        self.assertGreater(int(waiting.headers["x-consul-index"]), seen)
 
     def test_a_member_without_a_quorum_reports_the_age(self):
         eu, us = self.enterContext(Federation(eu=1, us=2)).join()

@@ -1,5 +1,6 @@
 /* The key hierarchy. The seal key encrypts the root keys ("confman/seal"), and a root key encrypts
  * the keys of each namespace. Only the seal key stays in memory as plaintext. */
+#include "core/region/era.h"
 #include "core/region/region.h"
 #include "core/region/table.h"
 #include "node/secrets/check.h"
@@ -101,13 +102,16 @@ bool key_has_id(const uint8_t key[CIPHER_KEY], const uint8_t *by)
     return memcmp(id, by, CIPHER_ID) == 0;
 }
 
-/* A region that catches up copies entries in no particular order, so it can have a ciphertext
- * before the key that decrypts it. */
+/* A region can have a ciphertext before the key that decrypts it. While it catches up, it copies
+ * entries one by one. After a forced move, a key that lost a conflict may exist only in the archive
+ * of another region, until that region can replicate it. */
 static enum err missing_key_error(const struct node *n)
 {
-    uint32_t group = region_get_key_placement(n->machine.regions, SPAN(SECRET_SEAL)).group;
-    return group && region_is_catching_up(n->machine.region, group) ? ERR_REGION_JOINING
-                                                                    : ERR_CORRUPT;
+    const struct machine *m = &n->machine;
+    uint32_t group = region_get_key_placement(m->regions, SPAN(SECRET_SEAL)).group;
+    bool may_arrive = group && (region_is_catching_up(m->region, group) ||
+                                regions_get_key_version_range_index(m->regions, SPAN(SECRET_SEAL)));
+    return may_arrive ? ERR_REGION_JOINING : ERR_CORRUPT;
 }
 
 enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY])
