@@ -407,6 +407,22 @@ static bool has_unverified_position(const struct region_sync *y, uint32_t group,
     return false;
 }
 
+static void raise_to(struct version_vector *v, struct alloc *alloc, const struct version_vector *to)
+{
+    for (size_t i = 0; i < to->n; i++)
+        if (version_vector_get(v, to->items[i].origin) < to->items[i].number)
+            version_vector_set(v, alloc, to->items[i].origin, to->items[i].number);
+}
+
+static void lower_to(struct version_vector *v, struct alloc *alloc, const struct version_vector *to)
+{
+    for (size_t i = v->n; i-- > 0;) {
+        uint64_t limit = version_vector_get(to, v->items[i].origin);
+        if (limit < v->items[i].number)
+            version_vector_set(v, alloc, v->items[i].origin, limit);
+    }
+}
+
 /* Updates g->counted, the peer region's replication progress that decides which tombstones we can
  * drop. The progress from a heartbeat waits in g->waiting until we too have applied every write
  * that the peer had. Otherwise one of those writes could arrive after we dropped a tombstone, and
@@ -424,6 +440,8 @@ static void count_pending_heads(struct region_sync *y, struct peer_group *g, uin
         !has_unverified_position(y, group, &h.applied)) {
         version_vector_copy(&g->counted, y->alloc, &h.applied);
         g->counted_epoch = h.epoch;
+        if (group == AUTH_GROUP)
+            raise_to(&y->enforced, y->alloc, &h.stable);
     }
     if (!good || arrived || !version_vector_dominates(&g->heads.applied, &h.applied))
         buf_reset(&g->waiting);
@@ -444,12 +462,14 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
         if (g->told && g->waiting.len)
             count_pending_heads(y, g, group);
         all = all && g->counted_epoch == t->epoch;
-        for (size_t j = v->n; j-- > 0;) {
-            uint64_t has = version_vector_get(&g->counted, v->items[j].origin);
-            if (has < v->items[j].number)
-                version_vector_set(v, y->alloc, v->items[j].origin, has);
-        }
+        lower_to(v, y->alloc, &g->counted);
     }
+    /* After a forced move, a stored entry can have a grant that was revoked concurrently. Only the
+     * home region removes it. Keep the revocation's marker until then, because this region may
+     * become the home first. */
+    if (group == AUTH_GROUP && !revocation_is_enforced_here(*y->state) &&
+        regions_get_key_version_range_index((*y->state)->table, REGION_OWN_RULE))
+        lower_to(v, y->alloc, &y->enforced);
     return all;
 }
 

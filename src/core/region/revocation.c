@@ -722,7 +722,7 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
 /* True if this is the home region of confman's own keys, such as users and roles. That region
  * rewrites entries that still grant revoked access. It does so even if an operator has stopped its
  * writes, because no other region can. */
-static bool is_home(const struct region_state *s)
+bool revocation_is_enforced_here(const struct region_state *s)
 {
     uint8_t may = region_get_key_placement(s->table, REGION_OWN_RULE).may;
     return regions_all_confirmed_min_cluster_version(s->table) &&
@@ -793,7 +793,7 @@ static void enforce_new_markers(struct region_state *s, uint64_t origin,
 void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_t writer_id,
                                                  const struct region_record *r)
 {
-    bool home = is_home(s);
+    bool home = revocation_is_enforced_here(s);
     for (const struct region_op *op = r->ops; op < r->ops + r->n_ops; op++) {
         bool is_auth = op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE;
         if (!is_auth && op->kind != REGION_OP_PUT)
@@ -867,7 +867,7 @@ void revocation_remove_all_revoked_grants(struct region_state *s,
     non_kv_items_visit(s, REGION_KEY, keys_prefix(KEYS_REVOCATION), collect_item, &markers);
     reissue_markers(s, &markers);
     denylist_rereplicate_revoked_credentials(s);
-    for (size_t i = 0; is_home(s) && i < markers.list.n; i++)
+    for (size_t i = 0; revocation_is_enforced_here(s) && i < markers.list.n; i++)
         enforce_marker(s, markers.list.items[i], before);
     VEC_CLOSE(&markers.list, s->alloc);
 }

@@ -592,6 +592,7 @@ void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_
  * from before that run; otherwise it is NULL. */
 void revocation_remove_all_revoked_grants(struct region_state *s,
                                           const struct version_vector *before);
+bool revocation_is_enforced_here(const struct region_state *s);
 
 /* ---- denylist.c: revoked tokens and certificates ---- */
 

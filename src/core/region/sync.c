@@ -44,6 +44,7 @@ void region_sync_close(struct region_sync *sync)
         return;
     region_sync_set_leader(sync, false);
     sync_peers_close(sync);
+    version_vector_close(&sync->enforced, sync->alloc);
     version_vector_close(&sync->frozen, sync->alloc);
     buf_close(&sync->bytes);
     buf_close(&sync->exchange.question);

@@ -139,6 +139,10 @@ struct region_sync {
     struct region_state *const *state;
     struct region_io io;
     struct region_settings set;
+    /* For AUTH_GROUP, the maximum of the stable vectors in the heartbeats that have been counted
+     * (peer_group.counted). A home region has enforced the revocations in these records, and this
+     * region has applied the resulting writes. */
+    struct version_vector enforced;
     /* Identifies the backup that this region was restored from. It is zero if there was no restore,
      * or once it has been stored in REGION_BACKUP_KEY. */
     struct backup_note {

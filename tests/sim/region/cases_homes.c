@@ -528,6 +528,38 @@ static void old_home_revokes(void)
     check_outcome(A);
 }
 
+/* The third home C has A's revocations, but not the concurrent grants of the second home B. A has
+ * both, knows that all regions have the revocations, and then becomes the home again. */
+static void revocations_outlast_a_home_without_the_grants(void)
+{
+    set_up();
+    isolate(A);
+    HOLDS(!move_home(B, OWN, B));
+    run(1000);
+    isolate(B);
+    revoke_all(A);
+    run(TICK_MS);
+    grant_all(B);
+    HOLDS(!move_home(C, OWN, C));
+    mend(B, C);
+    world.links[B][C].slow = true;
+    UNTIL(site_of(region_get_key_placement(site_table(B), SPAN(OWN)).home) == C);
+    isolate(B);
+    world.links[B][C].slow = false;
+    mend(A, C);
+    run(3000);
+    isolate(C);
+    mend(A, B);
+    run(10000);
+    put(B, "r/later");
+    run(3000);
+    HOLDS(!move_home(A, OWN, A));
+    check_users(A, true);
+    settle();
+    for (int i = A; i <= C; i++)
+        check_users(i, true);
+}
+
 static void new_home_revokes(void)
 {
     diverge(B);
@@ -863,6 +895,7 @@ const struct directed directed_homes[] = {
     CASE(versions_after_deletion_and_split),
     CASE(old_home_revokes),
     CASE(new_home_revokes),
+    CASE(revocations_outlast_a_home_without_the_grants),
     CASE(reverted_home_grants),
     CASE(old_home_revokes_compared),
     CASE(new_home_revokes_compared),

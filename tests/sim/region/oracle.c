@@ -360,13 +360,30 @@ static void trace_site(int i)
     }
 }
 
+/* A node replaces a removed home by itself (node/replication/upkeep.c). After a forced move,
+ * tombstones are kept until then. */
+static void replace_removed_home(void)
+{
+    for (int i = 0; i < world.n_sites; i++) {
+        if (!site_in(i, 1))
+            continue;
+        struct span home = region_get_key_placement(site_table(i), SPAN("confman/")).home;
+        if (region_find_index_by_name(regions_current_table(site_table(i)), home) < 0 &&
+            move_home(i, "confman/", i) == ERR_OK)
+            return;
+    }
+}
+
 void settle(void)
 {
     trace("healed");
     heal();
     run(1000);
-    for (int rounds = 0; rounds < 200 && !at_rest(); rounds++)
+    for (int rounds = 0; rounds < 200 && !at_rest(); rounds++) {
+        if (rounds == 100)
+            replace_removed_home();
         run(500);
+    }
     for (int i = 0; i < world.n_sites; i++) {
         trace_site(i);
     }
