@@ -282,7 +282,7 @@ static void rebuilt_with_the_same_id(void)
     settle();
     site_close(C);
     world.sites[C] = (struct site){ 0 };
-    site_open(C);
+    site_open(C, MACHINE_LEVEL);
     world.sites[C].cluster = cluster;
     HOLDS(!remove_region(A, C, true));
     settle();

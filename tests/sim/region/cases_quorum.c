@@ -263,6 +263,13 @@ static void quorum_buried_and_compacted(void)
     lost_while_compared(3, COMPACTS);
 }
 
+/* Without hidden entries (hidden.c), only the store's history has the overwritten value. */
+static void quorum_buried_in_the_history(void)
+{
+    world_set_cluster_version(MACHINE_LEVEL_RECOVERY - 1);
+    lost_while_compared(3, COMPACTS);
+}
+
 static void quorum_buried_restarted_and_compacted(void)
 {
     lost_while_compared(2, COMPACTS | RESTARTS);
@@ -407,6 +414,7 @@ const struct directed directed_quorum[] = {
     CASE(quorum_buried_at_the_last),
     CASE(quorum_buried_everywhere),
     CASE(quorum_buried_and_compacted),
+    CASE(quorum_buried_in_the_history),
     CASE(quorum_buried_restarted_and_compacted),
     CASE(buried_under_many_versions),
     CASE(buried_value_beats_a_concurrent_one),

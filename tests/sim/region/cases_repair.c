@@ -559,6 +559,13 @@ static void restamp_after_all_clocks_were_ahead(void)
     put(A, "h/k");
 }
 
+/* At this cluster version, the corrected timestamps come from the region's clock. */
+static void restamp_from_the_clock_after_all_were_ahead(void)
+{
+    world_set_cluster_version(MACHINE_LEVEL_CLOCKS - 1);
+    restamp_after_all_clocks_were_ahead();
+}
+
 static void begin_restamp(void)
 {
     world.branched = world.restamped = true;
@@ -827,6 +834,7 @@ const struct directed directed_repair[] = {
     CASE(source_sends_a_hidden_entry),
     CASE(source_restores_a_hidden_entry_meanwhile),
     CASE(restamp_after_all_clocks_were_ahead),
+    CASE(restamp_from_the_clock_after_all_were_ahead),
     CASE(restamp_keeps_later_writes),
     CASE(restamp_keeps_writes_in_transit),
     CASE(restamp_keeps_writes_under_a_new_leader),

@@ -561,7 +561,7 @@ static void empty_replacement_during_a_copy(void)
     run(2000);
     site_close(B);
     memset(&world.sites[B], 0, sizeof(world.sites[B]));
-    site_open(B);
+    site_open(B, MACHINE_LEVEL);
     mend(B, C);
     mend(A, B);
     world.links[A][B].slow = true;
@@ -668,7 +668,7 @@ static void replaced_region_gets_its_lists(void)
     settle();
     site_close(B);
     memset(&world.sites[B], 0, sizeof(world.sites[B]));
-    site_open(B);
+    site_open(B, MACHINE_LEVEL);
     heal();
     HOLDS(!add_region(A, B));
     check_copies();

@@ -156,7 +156,7 @@ struct region_state *site_state(int i);
 struct regions *site_table(int i);
 bool site_in(int i, uint32_t group); /* alive, and in the group by its own table */
 uint32_t site_groups(int i);         /* how many its table has */
-void site_open(int i);
+void site_open(int i, uint8_t cluster_version);
 void site_close(int i);
 void site_tick(int i);
 void site_flush(int i);
@@ -179,6 +179,7 @@ const struct stored *site_stored(int i, uint32_t group, uint64_t origin, uint64_
 
 void world_open(uint64_t seed, struct region_settings settings);
 void world_grow(const char *hubs); /* to eight sites, before federate */
+void world_set_cluster_version(uint8_t version); /* before federate */
 void world_close(void);
 /* So many regions, which share r/ (replicated) and h/ (home A). A and B share p/, too. */
 void federate(int n);

@@ -393,14 +393,15 @@ void site_kill(int i)
     isolate(i);
 }
 
-void site_open(int i)
+void site_open(int i, uint8_t cluster_version)
 {
     struct site *s = &world.sites[i];
     s->alive = true;
     s->cluster = prng_next(&world.random);
     machine_open(&s->machine, &world.heap);
     lead(i);
-    CHECK(!site_request(i, (struct request){ .type = REQUEST_LEVEL, .level = MACHINE_LEVEL }).err);
+    struct request r = { .type = REQUEST_LEVEL, .level = cluster_version };
+    CHECK(!site_request(i, r).err);
 }
 
 void site_close(int i)

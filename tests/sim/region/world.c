@@ -34,7 +34,7 @@ void world_open(uint64_t seed, struct region_settings settings)
     arena_open(&world.arena, &world.heap);
     arena_open(&world.scratch, &world.heap);
     for (int i = 0; i < world.n_sites; i++) {
-        site_open(i);
+        site_open(i, MACHINE_LEVEL);
     }
 }
 
@@ -42,7 +42,17 @@ void world_grow(const char *hubs)
 {
     world.hubs = hubs;
     while (world.n_sites < SITES)
-        site_open(world.n_sites++);
+        site_open(world.n_sites++, MACHINE_LEVEL);
+}
+
+void world_set_cluster_version(uint8_t version)
+{
+    world.old_table = version < MACHINE_LEVEL_RECOVERY;
+    for (int i = 0; i < world.n_sites; i++) {
+        site_close(i);
+        memset(&world.sites[i], 0, sizeof(world.sites[i]));
+        site_open(i, version);
+    }
 }
 
 void world_close(void)
