@@ -466,9 +466,11 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
     }
     /* After a forced move, a stored entry can have a grant that was revoked concurrently. Only the
      * home region removes it. Keep the revocation's marker until then, because this region may
-     * become the home first. */
+     * become the home first. Without such a marker, do not wait: there may be no home. */
     if (group == AUTH_GROUP && !revocation_is_enforced_here(*y->state) &&
-        regions_get_key_version_range_index((*y->state)->table, REGION_OWN_RULE))
+        regions_get_key_version_range_index((*y->state)->table, REGION_OWN_RULE) &&
+        !version_vector_dominates(&(*y->state)->groups[group].stable, v) &&
+        revocation_has_unenforced_marker(*y->state, &y->enforced))
         lower_to(v, y->alloc, &y->enforced);
     return all;
 }

@@ -729,6 +729,21 @@ bool revocation_is_enforced_here(const struct region_state *s)
            (may == REGION_WRITABLE || may == REGION_DRAINED);
 }
 
+bool revocation_has_unenforced_marker(const struct region_state *s,
+                                      const struct version_vector *enforced)
+{
+    struct items markers = { 0 };
+    bool found = false;
+    non_kv_items_visit(s, REGION_KEY, keys_prefix(KEYS_REVOCATION), collect_item, &markers);
+    for (size_t i = 0; !found && i < markers.list.n; i++) {
+        struct region_entry e = region_entry_from_non_kv_item(s, markers.list.items[i]);
+        found = !entry_is_in_vector(&e, &s->groups[AUTH_GROUP].stable) &&
+                !entry_is_in_vector(&e, enforced);
+    }
+    VEC_CLOSE(&markers.list, s->alloc);
+    return found;
+}
+
 static bool has_grant(const struct region_state *s, struct acl_restriction_checker *c,
                       const struct marker *m)
 {

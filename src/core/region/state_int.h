@@ -593,6 +593,9 @@ void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_
 void revocation_remove_all_revoked_grants(struct region_state *s,
                                           const struct version_vector *before);
 bool revocation_is_enforced_here(const struct region_state *s);
+/* True if a marker is covered neither by the stable vector nor by `enforced`. */
+bool revocation_has_unenforced_marker(const struct region_state *s,
+                                      const struct version_vector *enforced);
 
 /* ---- denylist.c: revoked tokens and certificates ---- */
 

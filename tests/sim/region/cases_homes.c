@@ -560,6 +560,45 @@ static void revocations_outlast_a_home_without_the_grants(void)
         check_users(i, true);
 }
 
+/* No region may wait forever for the stable vector of a home whose writes are paused. */
+static void stable_vector_advances_after_a_forced_move(void)
+{
+    federate(3);
+    HOLDS(!move_home(B, OWN, B));
+    settle();
+    world.branched = world.restamped = true;
+    put(C, "r/restamped");
+    HOLDS(!site_command(B, (struct region_command){ .kind = REGION_DO_RESTAMP }));
+    settle();
+    for (int i = A; i <= C; i++)
+        site_backup(i);
+    for (int i = A; i <= C; i++)
+        site_set_back(i, true);
+    settle();
+    put(C, "r/drained");
+    HOLDS(!move_home(B, OWN, A));
+    for (int i = A; i <= C; i++)
+        HOLDS(!site_command(i, (struct region_command){ .kind = REGION_DO_DRAIN, .flag = true }));
+    for (int i = C; i > A; i--) {
+        UNTIL(!remove_region(i, i, false));
+        settle();
+    }
+}
+
+/* A drained region does not replace a removed home, so no region enforces revocations. */
+static void drained_region_leaves_without_a_home(void)
+{
+    diverge(A);
+    settle();
+    site_kill(B);
+    put(C, "r/last");
+    for (int i = A; i <= C; i += C - A)
+        HOLDS(!site_command(i, (struct region_command){ .kind = REGION_DO_DRAIN, .flag = true }));
+    HOLDS(!remove_region(A, B, true));
+    site_restart(C);
+    UNTIL(!remove_region(C, C, false));
+}
+
 static void new_home_revokes(void)
 {
     diverge(B);
@@ -896,6 +935,8 @@ const struct directed directed_homes[] = {
     CASE(old_home_revokes),
     CASE(new_home_revokes),
     CASE(revocations_outlast_a_home_without_the_grants),
+    CASE(stable_vector_advances_after_a_forced_move),
+    CASE(drained_region_leaves_without_a_home),
     CASE(reverted_home_grants),
     CASE(old_home_revokes_compared),
     CASE(new_home_revokes_compared),
