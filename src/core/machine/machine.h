@@ -105,6 +105,7 @@ enum {
     MACHINE_LEVEL_HOME_TIES = 28, /* see region_enable_breaking_home_ties */
     /* See region_enable_skipping_past_deletions. */
     MACHINE_LEVEL_PAST_DELETIONS = 28,
+    MACHINE_LEVEL_CANCELS = 28, /* see region_enable_revoking_after_canceled_restamp */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

@@ -331,7 +331,10 @@ static enum err do_cancel_restamp(struct execution *x)
         !region_new_writer_id_is_acked_by_all_regions(r))
         return ERR_REGION_PENDING;
     r->renewing = REGION_END_NONE;
-    return region_table_withdraw_proposal(r);
+    enum err err = region_table_withdraw_proposal(r);
+    if (x->s->revokes_after_cancel)
+        revocation_remove_all_revoked_grants(x->s, NULL);
+    return err;
 }
 
 static enum err do_forked(struct execution *x)

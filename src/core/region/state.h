@@ -141,6 +141,9 @@ void region_enable_breaking_home_ties(struct region_state *s, bool enabled);
 /* Anti-entropy does not replace a tombstone with a deletion from the source's history of the key.
  * Otherwise our deletion could lose to the source's value without leaving a conflict. */
 void region_enable_skipping_past_deletions(struct region_state *s, bool enabled);
+/* When a restamp is canceled, the home removes revoked grants that arrived while its writes were
+ * paused. After a completed restamp, the comparison that follows does that. */
+void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
  * span. The caller cannot find this out from the stored users, because the user may have been

@@ -171,6 +171,7 @@ struct region_state {
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
     /* See region_enable_skipping_past_deletions. */
     bool skips_past_deletions;
+    bool revokes_after_cancel; /* see region_enable_revoking_after_canceled_restamp */
     struct arena out;
     struct buf scratch;
     VEC(struct region_applied_record) written;

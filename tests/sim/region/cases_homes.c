@@ -560,6 +560,25 @@ static void revocations_outlast_a_home_without_the_grants(void)
         check_users(i, true);
 }
 
+/* The home B receives A's grants while a restamp has paused its writes. The restamp is then
+ * canceled, because C's record does not arrive. */
+static void grants_arrive_during_a_canceled_restamp(void)
+{
+    diverge(B);
+    world.branched = true;
+    run(2000);
+    cut(A, C);
+    world.links[C][B].slow = true;
+    put(C, "r/delayed");
+    uint64_t origin = regions_local_writer_id(site_table(B));
+    HOLDS(!site_command(B, (struct region_command){ .kind = REGION_DO_RESTAMP }));
+    mend(A, B);
+    UNTIL(!regions_get_reason_for_new_writer_id(site_table(B)));
+    HOLDS(regions_local_writer_id(site_table(B)) == origin);
+    settle();
+    check_outcome(B);
+}
+
 /* No region may wait forever for the stable vector of a home whose writes are paused. */
 static void stable_vector_advances_after_a_forced_move(void)
 {
@@ -935,6 +954,7 @@ const struct directed directed_homes[] = {
     CASE(old_home_revokes),
     CASE(new_home_revokes),
     CASE(revocations_outlast_a_home_without_the_grants),
+    CASE(grants_arrive_during_a_canceled_restamp),
     CASE(stable_vector_advances_after_a_forced_move),
     CASE(drained_region_leaves_without_a_home),
     CASE(reverted_home_grants),
