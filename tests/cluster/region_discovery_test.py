@@ -199,6 +199,9 @@ class Incomplete(unittest.TestCase):
         eu.cli("role", "grant", "app", "--services", "default", "--verbs", "read")
         eu.cli("service-account", "set", "app", "--roles", "app")
         key = eu.cli("service-account", "key", "add", "app").split()[0]
+        for n in range(40):  # The copy of these separates the account from its role.
+            eu.do("POST", "txn", dict(changes=[dict(key=f"{n}/{i}", value="x" * 1000)
+                                               for i in range(100)]))
         for r in eu, us:
             r.cli("user", "add", "root:secret")
             r.cli("user", "grant-role", "root", "root")
@@ -209,7 +212,12 @@ class Incomplete(unittest.TestCase):
         us.door.start()
         eventually(lambda: is_waiting_for_region(us))
         self.assertEqual(lookup(key), "region_joining")
-        for r in eu, us:
-            eu.cli("region", "add", r.name, "--peer", r.peers[0], "--user", "root:secret")
+        pool = self.enterContext(ThreadPoolExecutor(1))
+        steps = [pool.submit(eu.cli, "region", "add", r.name, "--peer", r.peers[0],
+                             "--user", "root:secret") for r in (eu, us)]
+        while not steps[-1].done():
+            self.assertIn(lookup(key), ("region_joining", "unhealthy", 200))
+        for step in steps:
+            step.result()
         eventually(lambda: lookup(key) == 200)
         eventually(lambda: lookup(key[:-8] + "a" * 8) == "auth_token")

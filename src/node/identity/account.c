@@ -1,7 +1,9 @@
 /* Authenticates callers by the API keys of service accounts (core/account). */
 #include "node/identity/account.h"
 #include <string.h>
+#include "base/format.h"
 #include "core/account/consul_token.h"
+#include "core/region/region.h"
 #include "node/identity/login_int.h"
 
 enum err account_load(struct node *n, struct span name, struct account *out, int64_t *revision)
@@ -73,6 +75,17 @@ static bool fits_listener(const struct call *call, struct span name, const struc
     return !imported || (api && api->protocol && strcmp(api->protocol, "consul") == 0);
 }
 
+/* True if the account came with the region's first copy, which is not complete yet. Its user and
+ * roles may still be missing, so requests would be denied and lists would be empty. */
+static bool awaits_roles(struct node *n, struct span name)
+{
+    const struct region_state *s = n->machine.region;
+    if (!region_key_awaits_initial_sync(s, SPAN(ACCOUNT_ROOT)))
+        return false;
+    struct span key = ARENA_JOIN(&n->turn, SPAN(ACCOUNT_ROOT), name);
+    return region_get_key_replication_metadata(s, key).number != 0;
+}
+
 enum err account_authenticate(struct call *call, struct span token)
 {
     struct node *n = call->node;
@@ -84,6 +97,8 @@ enum err account_authenticate(struct call *call, struct span token)
         n->metrics.accounts_refused++;
         return ERR_AUTH_TOKEN;
     }
+    if (awaits_roles(n, name))
+        return ERR_REGION_JOINING;
     call->caller.who = principal_new(&n->alloc, account_user(name, &n->turn));
     int64_t left = key->expires_ms ? key->expires_ms - wall_ms : LOGIN_TRUST_MS;
     login_cache_credential_on_conn(call, token, loop_now_ms(n->loop) + left);
