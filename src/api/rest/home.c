@@ -103,7 +103,8 @@ static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
 {
     struct buf patch, merged;
     *detail = "each region counts its own revisions: give a time or a version, or say whose "
-              "revision it is with consistency=home or consistency=local";
+              "revision it is with consistency=home or consistency=local (reads and the timeline "
+              "show local revisions, writes return the home's)";
     if (c->consistency != CONSISTENCY_LINEARIZABLE)
         return ERR_REGION_ELSEWHERE;
     int64_t at_ms = time_of_revision(c->change, kv);
