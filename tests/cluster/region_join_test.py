@@ -53,11 +53,14 @@ class RegionsByToken(unittest.TestCase):
         eu.init()
         eu.start()
         eu.root("secret", "put", "s", "k=from-eu")
+        eu.root("service", "register", "web", "127.0.0.1:8099")
         token = eu.token("--region", "us", "--this-region", "eu")
         self.assertEqual(json.loads(us.join(token, "--json").stdout)["region"], "us")
         self.assertEqual(regions(eu), {})   # a machine that has not started changes nothing
         own = shutil.copy(us.path("tls/member.pem"), us.home)
         us.start("--cert-file", own, "--key-file", own)
+        self.assertEqual(us.root("get", "confman/catalog/eu/", "--prefix", "--keys-only")
+                         .stdout.count("/web/"), 1)
         self.assertIn("from-eu", us.root("secret", "get", "s").stdout)
 
         # A TLS file that cannot be reloaded does not take the region out of service.

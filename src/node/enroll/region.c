@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include "node/enroll/enroll_int.h"
 #include "base/text.h"
+#include "node/registry/registry.h"
 
 enum { CHANGE_TIMEOUT_MS = 15000, RETRY_MS = 3000 };
 
@@ -151,7 +152,7 @@ static void advance_pending_join(struct node *n, const struct kv_version *v,
         start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
     else if (answers && !t)
         start_change(n, (struct region_change){ REGION_CHANGE_FOUND, .name = a->founder });
-    else if (answers && !next)
+    else if (answers && !next && !registry_is_publishing_first_copy(n))
         start_change(n, (struct region_change){ REGION_CHANGE_ADD, .name = a->region, .urls = &peer,
                                                 .n_urls = 1 });
 }

@@ -168,6 +168,17 @@ static void publish_one(struct remote *r)
     free_stale(&s->node, &n->alloc);
 }
 
+bool registry_is_publishing_first_copy(const struct node *n)
+{
+    enum { FIRST_COPY_MS = 10000 };
+    const struct remote *r = n->state.registry->remote;
+    const struct region_table *t = own_table(n);
+    if (!t || t->n_regions > 1)
+        return false;
+    return !r || (loop_now_ms(n->loop) - r->opened_ms < FIRST_COPY_MS &&
+                  (!r->leads || r->scanning.len || r->stale.root || r->due.root));
+}
+
 /* Reads the next page of keys under a prefix. The cursor is empty after the last page. */
 static struct kv_page next_page(struct remote *r, struct buf *cursor, struct span prefix,
                                 size_t limit)

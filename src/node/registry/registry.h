@@ -20,6 +20,9 @@ const struct catalog_regions *registry_remote_catalogs(const struct node *n);
 /* True if a service that the other regions' catalogs lack may still exist, because this member is
  * loading them, or because this region is joining and has not received them completely. */
 bool registry_is_loading_remote_catalogs(const struct node *n);
+/* On the leader of the only region, true until it has published its services for the first time.
+ * This lasts at most 10 s, because services that keep changing are never all published. */
+bool registry_is_publishing_first_copy(const struct node *n);
 /* Returns how stale the local copy of a region's catalog may be. The copy has everything that the
  * region published more than this many milliseconds ago, and the region could publish then. */
 int64_t registry_remote_staleness_ms(struct node *n, struct span region);
