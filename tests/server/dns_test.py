@@ -472,6 +472,21 @@ class Rights(unittest.TestCase):
             self.assertEqual(addresses(ask(port, "web.svc")), ["10.0.0.5"])
             self.assertEqual(ask(port, "other.svc").rcode(), dns.rcode.NXDOMAIN)
 
+    def test_a_disabled_account_as_dns_user(self):
+        def set_account(disabled):
+            body = json.dumps(dict(roles=["root"], disabled=disabled))
+            answer = curl(node.url + "/v1/service-accounts/dns", "-X", "PUT", "--json", body,
+                          "-u", "root:secret")
+            self.assertLess(answer.status, 300, answer)
+        port = free_both()
+        args = ["--listen-dns", "%s:%d" % (HOST, port), "--dns-user", "service:dns"]
+        with Node(args=args) as node:
+            enable_auth(node)
+            for disabled in False, True, False:
+                set_account(disabled)
+                self.assertEqual(ask(port, "web.svc").rcode(),
+                                 dns.rcode.REFUSED if disabled else dns.rcode.NXDOMAIN)
+
 
 UNBOUND = """server:
   interface: 127.0.0.1

@@ -4,6 +4,7 @@
 #include <arpa/inet.h>
 #include <stdio.h>
 #include "base/check.h"
+#include "node/identity/identity.h"
 
 /* ---- answering a query ---- */
 
@@ -21,9 +22,10 @@ static bool is_other_region(void *context, struct span name)
     return registry_is_name_of_other_region(context, name);
 }
 
-static bool has_user(const struct node *n)
+static bool has_user(struct node *n)
 {
-    return n->params.dns_user[0] && auth_who(n->machine.auth, span_text(n->params.dns_user));
+    struct span user = span_text(n->params.dns_user);
+    return user.len && auth_who(n->machine.auth, user) && !account_user_is_disabled(n, user);
 }
 
 static bool exceeds_rate_limit(struct node *n)
