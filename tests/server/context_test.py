@@ -460,4 +460,4 @@ class Members(Home):
         self.cli("status")
         self.assertNotIn("using", self.attempt("seal", "status").stderr)
         self.assertRegex(self.attempt("doctor", ENDPOINT=one.endpoint).stdout,
-                         "First run confman status .* each other member.*--force-new-cluster")
+                         "First check /health/ready on each other member.*--force-new-cluster")
