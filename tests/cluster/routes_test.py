@@ -35,7 +35,8 @@ HIDDEN = "not-for-you"      # the value of every foreign resource
 # What the leader writes by itself, and the keys of locks, whose leases expire after a minute.
 LEADER_KEYS = re.compile(r"confman/(services/|probes|mesh/)|.*\.\d+/[0-9a-f]+$")
 DNS_OWN, DNS_FOREIGN = dict(t="app-dns", a=7), dict(t="hid-dns", a=8)
-HAS_LEVELS = Selection(rest="(?!SAY).*", grpc=".*", flagd=".*", etcd="/watch /maintenance/snapshot")
+HAS_LEVELS = Selection(rest="(?!SAY).*", grpc=".*", flagd=".*", xds=".*",
+                       etcd="/watch /maintenance/snapshot")
 LEVEL_READS = [one for one in ROWS
                if one in HAS_LEVELS and not routes.writes(one) and "consistency" not in one.path]
 
@@ -496,6 +497,15 @@ class Routes(unittest.TestCase):
                 after = self.client.request(one, user, dict(words, consistency="local"))
                 self.expect(one, before.status == after.status, f"{user}: {after}")
         self.report("a level with a quorum")
+
+    def test_a_staleness_limit_is_met_or_refused(self) -> None:
+        """The limit makes a follower wait for a read index where it would not otherwise."""
+        for one in ROWS:
+            if not routes.writes(one):
+                words = self.prepare(one)
+                after = self.client.request(one, "root", dict(words, max_staleness_ms="0"))
+                self.expect(one, after.verdict == SERVED or after.status == 400, str(after))
+        self.report("a staleness limit")
 
 
 @confman_only

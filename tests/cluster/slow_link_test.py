@@ -6,11 +6,13 @@ import time
 from collections.abc import Iterator
 from contextlib import closing
 
+import grpc
 import pytest
 
 from lib.cluster import Cluster, Member
 from lib.discovery import Request
 from lib.etcd_api import pb
+from lib.mesh_kit import ENDPOINTS, Stream, values
 from lib.node import free_port, wait_until
 from lib.web import Answer, curl
 
@@ -116,6 +118,19 @@ def test_a_region_change_at_a_follower_sees_the_previous_change(cluster: Cluster
     answer = curl(follower.url + "/v1/regions:share", "--json",
                   '{"prefix": "shared/", "policy": "replicated"}')
     assert answer.status == 200, answer
+
+
+@pytest.mark.check
+def test_an_xds_stream_waits_for_the_consistency_that_it_demands(cluster: Cluster) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    cluster.proxy.tell("delay", leader.number, follower.number, 250)
+    with grpc.insecure_channel(follower.endpoint) as channel:
+        for n, demand in enumerate([("consistency", "linearizable"), ("max_staleness_ms", "0")]):
+            instance = {"service": f"web{n}", "host": "127.0.0.1", "port": 80, "ttl_s": 0}
+            assert Request(leader.port, "POST", "/v1/register", instance).result()[0] < 300
+            with closing(Stream(channel, metadata=[demand])) as stream:
+                [assignment] = stream.fetch(ENDPOINTS, f"default/web{n}").values()
+                assert values(assignment, 2, 2, 1, 1, 1, 3) == [80]
 
 
 @pytest.mark.check

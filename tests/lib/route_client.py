@@ -105,10 +105,9 @@ class HttpCall:
 class GrpcCall:
     """As HttpCall. The server ends an xDS stream whose client has no more to send."""
 
-    def __init__(self, channel, path, message, key, consistency=""):
-        level = [("consistency", consistency)] if consistency else []
+    def __init__(self, channel, path, message, key, freshness=()):
         options = dict(timeout=SECONDS, metadata=[("x-confman-environment", "prod"),
-                                                  *level,
+                                                  *freshness,
                                                   *([("token", key)] if key else [])])
         self.requests = queue.Queue()
         if path.startswith(routes.ADS):
@@ -153,10 +152,12 @@ class Client:
         return json.loads(answer.text) if answer.text else {}
 
     def send(self, one, user, words):
+        freshness = [(name, words[name]) for name in ("consistency", "max_staleness_ms")
+                     if name in words]
         if one.protocol not in GRPC_PROTOCOLS:
             path = substitute(one.path, words)
-            if "consistency" in words:
-                path += ("&" if "?" in path else "?") + "consistency=" + words["consistency"]
+            for name, value in freshness:
+                path += ("&" if "?" in path else "?") + name + "=" + value
             return self.http(user, one.method, path,
                              substitute(one.body, words), one.protocol,
                              one in routes.STREAMS or one in routes.DOWNLOADS, words.get("etag"))
@@ -164,8 +165,7 @@ class Client:
             message = etcd_message(one.path, substitute(one.body, words))
         else:
             message = one.body(words["t"]) if callable(one.body) else one.body
-        return GrpcCall(self.channel, one.path, message, self.keys.get(user),
-                        words.get("consistency", ""))
+        return GrpcCall(self.channel, one.path, message, self.keys.get(user), freshness)
 
     def request(self, one, user, words):
         call = self.send(one, user, words)

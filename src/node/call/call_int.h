@@ -291,8 +291,6 @@ void call_retry(struct call_request *request);
  * use a struct call_request. */
 void call_await_read_index(struct call *call, enum call_consistency consistency,
                            void (*resume)(struct call *call));
-/* True if the client has explicitly requested a consistency level that needs a read index. */
-bool call_consistency_needs_read_index(const struct call *call);
 /* Waits for a read index and then calls `resume`. This needs no credential and checks no
  * permission, so that public routes can use it. `resume` must authorize the caller. */
 void call_await_read_index_unauthenticated(struct call *call, void (*resume)(struct call *call));

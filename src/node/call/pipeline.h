@@ -185,6 +185,8 @@ void call_authenticate_and_decode_http(struct call *call, const struct http_requ
 /* Starts the pipeline for a request. A running request may submit a nested request on the same
  * call. */
 void call_submit(struct call *call, struct call_request *request);
+/* True if the client has explicitly requested a consistency level that needs a read index. */
+bool call_consistency_needs_read_index(const struct call *call);
 /* Returns the request that the pipeline is running for the call, or NULL. */
 struct call_request *call_running_request(const struct call *call);
 /* Removes a request from its call without responding, so that the enclosing request or the protocol

@@ -3,6 +3,7 @@
  * faster than these passes are sent together. */
 #include "node/mesh/mesh_int.h"
 #include "base/check.h"
+#include "base/take.h"
 #include "core/region/region.h"
 #include "node/resolver/resolver.h"
 
@@ -20,7 +21,8 @@ struct mesh_stream {
     struct call_request request;
     struct call *call;
     struct mesh_stream *next, *prev;
-    struct xds_session *session;
+    struct xds_session *session; /* NULL until the request has passed the pipeline */
+    struct buf held; /* the messages received until then, each with a 32-bit length prefix */
 };
 
 static void send(void *context, struct span message)
@@ -138,6 +140,7 @@ static void on_call_gone(struct call_request *request)
 {
     struct mesh_stream *s = request->context;
     struct mesh *m = request->call->node->state.mesh;
+    buf_close(&s->held);
     if (!s->session)
         return;
     CHECK(m->n_streams > 0);
@@ -151,6 +154,35 @@ static void on_call_gone(struct call_request *request)
         s->next->prev = s->prev;
     m->n_streams--;
     xds_session_close(s->session);
+}
+
+static void handle_message(struct mesh_stream *s, struct span message)
+{
+    struct node *n = s->call->node;
+    struct xds_session *session = s->session;
+    enum xds_type rejected;
+    const char *why = xds_session_on_request(session, message, &rejected);
+    n->metrics.xds_rejected += rejected != XDS_TYPES;
+    if (rejected != XDS_TYPES && n->state.mesh->logged++ < LOGGED_MAX)
+        slog(SLOG_WARN, "an xDS client rejected its configuration", "client=%s reason=%s",
+             slog_quote(arena_text(&n->turn, xds_session_client(session)->id)),
+             slog_quote(arena_text(&n->turn, xds_session_nack_reason(session, rejected))));
+    if (why)
+        end_with_error(s, GRPC_INVALID_ARGUMENT, why);
+    else
+        mesh_schedule_xds_push(n);
+}
+
+static void handle_held_messages(struct mesh_stream *s)
+{
+    /* A message can end the call, which frees s->held. */
+    struct buf held = s->held;
+    struct span message, rest = buf_all(&held);
+    uint32_t len;
+    buf_open(&s->held, held.alloc);
+    while (!s->call->ended && span_u32(&rest, &len) && span_take(&rest, len, &message))
+        handle_message(s, message);
+    buf_close(&held);
 }
 
 /* Opens the xDS session, once per stream. The request then stays pending, so that the stream is
@@ -175,6 +207,7 @@ static void open_session(struct call_request *request)
     m->n_streams++;
     call_mark_long_lived(call);
     call_suspend(request, 0);
+    handle_held_messages(s);
 }
 
 /* Ends a refused stream. A deleted user gets "permission denied" rather than "invalid token",
@@ -193,12 +226,14 @@ static void submit(struct call *call)
                                          .gone = on_call_gone };
     static const struct call_resource any_user = { .verb = CALL_USER };
     struct mesh_stream *s = ARENA_NEW(&call->arena, struct mesh_stream);
+    bool strict = call_consistency_needs_read_index(call);
     s->call = call;
+    buf_open(&s->held, &call->node->alloc);
     s->request = (struct call_request){ .ops = &ops,
                                         .context = s,
                                         .resources = &any_user,
                                         .n_resources = 1,
-                                        .consistency = CALL_LOCAL,
+                                        .consistency = strict ? CALL_STRICT : CALL_LOCAL,
                                         .unmetered = !call->node->params.rate_limit_streams };
     call_submit(call, &s->request);
 }
@@ -206,22 +241,19 @@ static void submit(struct call *call)
 void mesh_handle_xds_request(struct call *call, struct span message)
 {
     struct node *n = call->node;
-    enum xds_type rejected;
     if (call->work == &call->handler && n->subsystems.hooks->regions->may_stream(call))
         submit(call);
     if (call->ended)
         return;
-    struct xds_session *session = ((struct mesh_stream *)call->work)->session;
-    const char *why = xds_session_on_request(session, message, &rejected);
-    n->metrics.xds_rejected += rejected != XDS_TYPES;
-    if (rejected != XDS_TYPES && n->state.mesh->logged++ < LOGGED_MAX)
-        slog(SLOG_WARN, "an xDS client rejected its configuration", "client=%s reason=%s",
-             slog_quote(arena_text(&n->turn, xds_session_client(session)->id)),
-             slog_quote(arena_text(&n->turn, xds_session_nack_reason(session, rejected))));
-    if (why)
-        end_with_error((struct mesh_stream *)call->work, GRPC_INVALID_ARGUMENT, why);
-    else
-        mesh_schedule_xds_push(n);
+    struct mesh_stream *s = (struct mesh_stream *)call->work;
+    if (s->session) {
+        handle_message(s, message);
+    } else if (s->held.len > (size_t)n->params.request_bytes_max) {
+        call_refuse(&s->request, ERR_BODY_TOO_LARGE);
+    } else { /* The request is waiting for a read index. */
+        buf_u32(&s->held, (uint32_t)message.len);
+        buf_span(&s->held, message);
+    }
 }
 
 void mesh_end_xds_streams(struct node *n)
