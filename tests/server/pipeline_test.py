@@ -221,7 +221,7 @@ class AuditTest(DiscoveryTest):
         apis = [("vault", local % self.vault_port + "/v1/secret/data/a", rb'^{"errors":\['),
                 ("consul", local % self.node.consul_port + "/v1/kv/a", rb"^\w"),
                 ("vault", url + "/v1/vault/sys/mounts/a", rb'^{"errors":\['),
-                ("mcp", url + "/mcp", rb'^{"jsonrpc":"2.0","error":{"code":-32600,'),
+                ("mcp", url + "/mcp", rb'^{"jsonrpc":"2.0","id":null,"error":{"code":-32600,'),
                 ("rest", url + "/ofrep/v1/evaluate/flags", rb'"errorCode":"GENERAL"'),
                 ("eureka", url + "/eureka/apps/PAY", rb'"detail":'),
                 ("gateway", url + "/v3/kv/put", rb'"detail":')]

@@ -66,7 +66,9 @@ static void respond_error(const struct message *m, int status, int code, const c
 
 void mcp_build_error(enum err e, const char *detail, struct arena *arena, struct http_answer *out)
 {
-    struct mcp_call call = { .id = SPAN_NONE };
+    /* The request was not parsed. MCP's schema omits an unknown ID, but the Python SDK discards an
+     * error unless it has the null ID of JSON-RPC 2.0, section 5. */
+    struct mcp_call call = { .id = SPAN("null") };
     const struct message m = { .arena = arena, .call = &call, .out = out };
     respond_error(&m, err_http(e), err_http(e) < 500 ? INVALID_REQUEST : INTERNAL_ERROR,
                   detail ? detail : err_native_text(e), NULL);
