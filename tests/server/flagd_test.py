@@ -11,6 +11,7 @@ import urllib.request
 import grpc
 import pytest
 
+from lib import http2
 from lib.etcd_api import load
 from lib.events import Events
 from lib.node import ROOT, Node, ServerTest, target, wait_until
@@ -517,3 +518,43 @@ class ManyFlagsTest(unittest.TestCase):
         self.write([0], schedule={"from": time.strftime("%FT%TZ", time.gmtime(time.time() + 1))})
         for _ in ("the write", "the schedule"):
             self.assertEqual(set(plain(next(stream).data)["flags"]), {"f0"})
+
+
+@unittest.skipIf(target() != "confman", "etcd has no flagd API")
+class ResponseMemoryTest(unittest.TestCase):
+    def check(self, threads):
+        size = 800_000  # The limit leaves room for /metrics, but not for a second response.
+        node = self.enterContext(Node(args=["--answer-bytes-max", str(size * 2),
+                                            "--network-threads", str(threads)]))
+        flag = {"variants": {"a": "x" * (size // 4)}, "defaultVariant": "a"}
+        for name in "abcd":
+            answer = curl(node.url + "/v1/flags/" + name, "-X", "PUT",
+                          "-H", "Content-Type: application/json", body=json.dumps(flag).encode())
+            self.assertEqual(answer.status, 201)
+        channel = self.enterContext(grpc.insecure_channel(node.endpoint))
+
+        def held():
+            text = curl(node.url + "/metrics").body.decode()
+            return float(re.search(r"^confman_answer_bytes (\S+)$", text, re.M).group(1))
+
+        for path in ("/flagd.sync.v1.FlagSyncService/FetchAllFlags",
+                     "/flagd.evaluation.v1.Service/ResolveAll"):
+            call = channel.unary_unary(path)
+            headers = http2.call_headers(path.encode())
+            with socket.create_connection(("127.0.0.1", node.port)) as unread:
+                unread.sendall(
+                    http2.PREFACE + http2.frame(http2.SETTINGS, 0, 0) +
+                    http2.frame(http2.HEADERS, http2.END_HEADERS, 1, headers) +
+                    http2.frame(http2.DATA, http2.END_STREAM, 1, http2.grpc_message(b"")))
+                wait_until(lambda: held() >= size, 20, path + " holds memory")
+                self.assertEqual(call.future(b"", timeout=20).code(),
+                                 grpc.StatusCode.RESOURCE_EXHAUSTED)
+            wait_until(lambda: held() == 0, 20, "the unread response is released")
+            self.assertGreater(len(call(b"", timeout=20)), size)
+            wait_until(lambda: held() == 0, 20, "the sent response is released")
+
+    def test_without_network_threads(self):
+        self.check(0)
+
+    def test_with_network_threads(self):
+        self.check(2)

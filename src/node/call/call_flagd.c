@@ -117,12 +117,16 @@ void call_flagd_respond(struct call *call)
     buf_open(&out, &n->mem.pool.alloc);
     int code = flagd_answer(call_flagd(call), flagset_of_call(call), loop_wall_ms(n->loop),
                             &call->arena, &out, &text);
-    if (code == 0) {
+    enum err e = code == 0 ? call_reserve_response_memory(call, out.len) : ERR_OK;
+    if (code == 0 && e == ERR_OK) {
         buf_span(call_message_begin(call), buf_all(&out));
         call_message_end(call);
     }
     buf_close(&out);
-    call_finish(call, code, text);
+    if (e == ERR_OK)
+        call_finish(call, code, text);
+    else
+        call_end(call, e);
 }
 
 /* ---- streams ---- */
