@@ -485,6 +485,8 @@ class Routes(unittest.TestCase):
         self.report("no quorum")
         strict = [(one, dict(words, consistency=level)) for one, words in prepared
                   for level in ("linearizable", "home") if one in LEVEL_READS]
+        strict += [(one, dict(words, max_staleness_ms="1")) for one, words in prepared
+                   if one in LEVEL_READS and one.protocol != "rest"]
         for one, answer in self.send_all(self.client, strict):
             self.expect(one, answer.verdict == UNAVAILABLE or answer.status == 400, str(answer))
         self.report("no quorum for a level")

@@ -875,7 +875,8 @@ void call_handle_grpc_message(struct call *call, struct span message, struct req
     }
     bool first = !call->asked;
     call->asked = true;
-    if (call->consistency && call_buffer_message_until_read_index(call, message, first))
+    if ((call->consistency || call->bounded) &&
+        call_buffer_message_until_read_index(call, message, first))
         return;
     if (kind == GRPC_REFLECTION) {
         reflect(call, message);

@@ -71,15 +71,16 @@ static void run_held_messages(struct call_request *request)
 
 /* True if the gRPC call must wait for a read index before it starts. This concerns watches, flagd
  * streams, snapshots and Status, which use this member's state directly. They wait if the client's
- * consistency level requires it.
+ * consistency level requires it. A flagd stream also waits to meet a staleness limit.
  *
  * Status does not wait for the level "home", because clients may send that with every call only to
  * have their writes forwarded. */
-static bool method_needs_barrier(const struct call *call)
+static bool method_needs_barrier(struct call *call)
 {
     enum grpc_kind kind = call->method->kind;
     if (kind == GRPC_WATCH || kind == GRPC_FLAGD_STREAM || kind == GRPC_SNAPSHOT)
-        return call_consistency_needs_read_index(call);
+        return call_consistency_needs_read_index(call) ||
+               (kind == GRPC_FLAGD_STREAM && call->bounded && !call_is_within_max_staleness(call));
     return call->consistency == CONSISTENCY_LINEARIZABLE &&
            span_is(span_text(call->method->path), "/etcdserverpb.Maintenance/Status");
 }
