@@ -134,6 +134,18 @@ def test_an_xds_stream_waits_for_the_consistency_that_it_demands(cluster: Cluste
 
 
 @pytest.mark.check
+def test_a_watch_with_a_staleness_limit_starts_after_a_delayed_write(cluster: Cluster) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    cluster.proxy.tell("delay", leader.number, follower.number, 250)
+    written = curl(leader.url + "/v3/kv/put", body=b'{"key": "YQ=="}').json["header"]["revision"]
+    create = pb.WatchRequest(create_request={"key": b"a"})
+    with grpc.insecure_channel(follower.endpoint) as channel:
+        watch = channel.stream_stream("/etcdserverpb.Watch/Watch")(
+            iter([create.SerializeToString()]), timeout=20, metadata=[("max_staleness_ms", "0")])
+        assert pb.WatchResponse.FromString(next(watch)).header.revision >= int(written)
+
+
+@pytest.mark.check
 def test_a_follower_behind_a_slow_link_is_stalled(cluster: Cluster) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]
     slow_down(cluster, follower, 6000)

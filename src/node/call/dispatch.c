@@ -71,7 +71,8 @@ static void run_held_messages(struct call_request *request)
 
 /* True if the gRPC call must wait for a read index before it starts. This concerns watches, flagd
  * streams, snapshots and Status, which use this member's state directly. They wait if the client's
- * consistency level requires it. A flagd stream also waits to meet a staleness limit.
+ * consistency level or staleness limit requires it. Without a leader, dispatch() refuses a watch or
+ * snapshot that exceeds its limit at once.
  *
  * Status does not wait for the level "home", because clients may send that with every call only to
  * have their writes forwarded. */
@@ -80,7 +81,8 @@ static bool method_needs_barrier(struct call *call)
     enum grpc_kind kind = call->method->kind;
     if (kind == GRPC_WATCH || kind == GRPC_FLAGD_STREAM || kind == GRPC_SNAPSHOT)
         return call_consistency_needs_read_index(call) ||
-               (kind == GRPC_FLAGD_STREAM && call->bounded && !call_is_within_max_staleness(call));
+               (call->bounded && !call_is_within_max_staleness(call) &&
+                (kind == GRPC_FLAGD_STREAM || replica_leader_id(call->node)));
     return call->consistency == CONSISTENCY_LINEARIZABLE &&
            span_is(span_text(call->method->path), "/etcdserverpb.Maintenance/Status");
 }
