@@ -322,13 +322,14 @@ class Routes(unittest.TestCase):
 
     def is_rate_limited(self, one):
         """The limit is one request a second, so each second that passes allows another one."""
-        while self.client.http("limited", "GET", "/v1/keys/k").read().verdict != LIMITED:
-            pass
         start = time.monotonic()
         for served in itertools.count(1):
             words = self.prepare(one)
             if one in routes.HEARTBEATS:
                 self.request(one, "root", words)
+            # Before every attempt, because one that is served can take over a second.
+            while self.client.http("limited", "GET", "/v1/keys/k").read().verdict != LIMITED:
+                pass
             if self.request(one, "limited", words).verdict == LIMITED:
                 return True
             if one in routes.NOT_RATE_LIMITED or served > 1 + time.monotonic() - start:
