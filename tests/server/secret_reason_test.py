@@ -29,6 +29,7 @@ def test_reasons_of_writes(tmp_path: Path) -> None:
         secrets.Delete(path="a", reason="delete")
         secrets.Delete(path="a", all=True, reason="remove")
         node.stop()
-    records = map(json.loads, log.read_text().splitlines())
+    records = [json.loads(line) for line in log.read_text().splitlines()]
+    assert [r["namespace"] for r in records if r.get("reason") == "refused"] == ["secret"]
     assert {r["reason"]: r["result"] == "ok" for r in records if "reason" in r} == dict(
         set=True, refused=False, rest=True, vault=True, delete=True, remove=True)

@@ -588,6 +588,8 @@ static void log_unproposed(struct call *call, const char *request,
     call->audited = true;
     jsonw_put_string(&w, "request", request);
     write_secret_reason(&w, call);
+    if (call->rest && call->rest->secret && call->rest->secret->name_space.len)
+        write_named(&w, "namespace", call->rest->secret->name_space);
     /* Some of Vault's paths end with a token. */
     struct span path = call->http.path;
     bool vault = strcmp(protocol_of(call), "vault") == 0 || span_starts(path, SPAN("/v1/auth/")) ||
