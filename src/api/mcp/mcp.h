@@ -30,7 +30,7 @@ struct mcp_call {
 
 bool mcp_handles_path(struct span path);
 
-/* Encodes the refusal of a message that has not been parsed, as a JSON-RPC error without an ID. */
+/* Encodes the refusal of a message that has not been parsed, as a JSON-RPC error with a null ID. */
 http_error_encoder mcp_build_error;
 
 /* Parses a message. Returns true for a tool call, with the REST request to run in *rest_request,

@@ -72,7 +72,9 @@ enum call_consistency {
     /* Linearizable while there is a quorum; without one, reads this member's possibly stale
      * state. */
     CALL_AVAILABLE,
-    CALL_LOCAL, /* Uses this member's state at once. */
+    /* Uses this member's state. The request can still wait, for example to meet the client's
+     * staleness limit, so its handler may run after call_submit has returned. */
+    CALL_LOCAL,
 };
 
 /* The kind of access that a request needs. CALL_ANYONE and CALL_USER need no permission on the key,

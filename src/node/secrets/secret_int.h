@@ -64,7 +64,8 @@ enum err ring_get_key(struct node *n, const struct key_ring *r, int64_t *number,
                       uint8_t key[CIPHER_KEY]) MUST_CHECK;
 
 /* Appends to out the plaintext of `box`, which version `number` of the ring's key has encrypted.
- * Also tries the kept keys of that number. Fails with ERR_SEALED or ERR_CORRUPT. */
+ * Also tries the kept keys of that number. Fails with ERR_SEALED, ERR_CORRUPT, or
+ * ERR_REGION_JOINING if the key may still arrive from another region. */
 enum err ring_decrypt(struct node *n, const struct key_ring *r, int64_t number, struct span aad,
                       struct span box, struct buf *out) MUST_CHECK;
 /* Like ring_decrypt, for a box that holds a key. */

@@ -60,7 +60,8 @@ enum err seal_export_settings(struct node *n, struct span *out, const char **det
  * sets *e to ERR_OK or ERR_SEALED. */
 bool secrets_ensure_ca_wrapping_key(struct call *call, enum err *e);
 /* Both functions append their result to `out`. `aad` is the associated data, which must be
- * identical for encryption and decryption. They fail with ERR_SEALED or ERR_CORRUPT. */
+ * identical for encryption and decryption. They fail with ERR_SEALED, ERR_CORRUPT or
+ * ERR_REGION_JOINING. */
 enum err secrets_encrypt_ca_key(struct node *n, struct span aad, struct span plain,
                                 struct buf *out) MUST_CHECK;
 enum err secrets_decrypt_ca_key(struct node *n, struct span aad, struct span ciphertext,
@@ -99,7 +100,8 @@ bool seal_is_unsealed(struct node *n);
  * next start would then fail, or leave the member sealed. */
 bool seal_has_bad_key_file(struct node *n);
 /* Decrypts the root key whose id is `by`, or the newest if `by` is NULL. Returns ERR_SEALED,
- * ERR_NOT_FOUND if no root key exists yet, or ERR_CORRUPT if none has that id. */
+ * ERR_NOT_FOUND if no root key exists yet, or ERR_CORRUPT if none has that id. The latter becomes
+ * ERR_REGION_JOINING if the key may still arrive from another region. */
 enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY]) MUST_CHECK;
 /* Ensures that a root key exists and is encrypted with the current seal key. Returns true if it
  * started a write for that; otherwise *e holds the result. */
