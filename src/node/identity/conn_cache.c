@@ -24,6 +24,7 @@ void login_cache_credential_on_conn(struct call *call, struct span credential, i
     p->who = principal_ref(call->caller.who);
     p->basic = call->caller.basic;
     p->revision = call->caller.revision;
+    p->signing_key = call->caller.signing_key;
     p->generation = n->state.identity->logins.generation;
     p->until_ms = until_ms < trust ? until_ms : trust;
 }
@@ -38,5 +39,6 @@ bool login_authenticate_from_conn_cache(struct call *call, struct span credentia
         return false;
     call->caller.who = principal_ref(p->who);
     call->caller.revision = p->revision;
+    call->caller.signing_key = p->signing_key;
     return true;
 }

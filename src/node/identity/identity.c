@@ -11,6 +11,7 @@ static bool open(struct node *n)
     struct identity *i = n->state.identity = mem_zero(&n->alloc, sizeof(*i));
     buf_open(&i->revoked_swept, &n->alloc);
     buf_open(&i->clients_swept, &n->alloc);
+    map_open(&i->withdrawn_keys, &n->alloc);
     map_open(&i->deleted_users, &n->alloc);
     if (login_open(n, why) && oidc_open(n, why))
         return true;
@@ -72,6 +73,7 @@ static void close(struct node *n)
     struct identity *i = n->state.identity;
     buf_close(&i->revoked_swept);
     buf_close(&i->clients_swept);
+    map_close(&i->withdrawn_keys);
     map_close(&i->deleted_users);
     mem_free(&n->alloc, i, sizeof(*i));
 }

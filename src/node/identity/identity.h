@@ -50,7 +50,7 @@ enum {
 struct proven {
     struct buf said;
     struct principal *who;
-    uint64_t revision, generation;
+    uint64_t revision, generation, signing_key;
     int64_t until_ms;
     /* True if the cached credential is a password. A token must never match it: wrong tokens are
      * not throttled, so a client could guess passwords by sending them as tokens. */
@@ -109,6 +109,8 @@ struct caller {
     /* The auth revision at which the confman token or the password was valid; 0 for other
      * credentials. */
     uint64_t revision;
+    /* The fingerprint of the OIDC issuer's key that signed the token; 0 for other credentials. */
+    uint64_t signing_key;
     enum err err;     /* why the credential was rejected, or ERR_OK */
     bool basic;       /* the credential is a password, not a token */
     bool certificate; /* the client certificate may authenticate this call */
@@ -169,8 +171,8 @@ enum err login_check_body_size(const struct call *call, size_t bytes) MUST_CHECK
 
 /* True if the credential with which `user` opened a stream is no longer valid. A service account
  * key or Vault token may have been revoked or have expired, or a token may have been logged out. A
- * password change invalidates both the password and the tokens obtained with it. Once true, the
- * result stays true. */
+ * password change invalidates both the password and the tokens obtained with it. An OIDC issuer
+ * may have withdrawn the signing key. Once true, the result stays true. */
 bool login_credential_is_revoked(struct call *call, struct span user);
 /* True if the user must be refused even with a valid credential. Either the user is a disabled
  * service account, or this region's copy of the users and roles is too stale to be trusted. */

@@ -96,6 +96,7 @@ static enum err accept_cached(struct call *call, struct span said, const struct 
 {
     call->caller.who = principal_ref(p->who);
     call->caller.revision = revision;
+    call->caller.signing_key = p->signing_key;
     login_cache_credential_on_conn(call, said, p->until_ms);
     return ERR_OK;
 }
@@ -868,7 +869,8 @@ bool login_credential_is_revoked(struct call *call, struct span user)
         return c->lost;
     if (c->ticket)
         c->lost = url_ticket_is_revoked(call) || password_login_is_revoked(call, SPAN_NONE);
-    else if (!c->basic && token_is_revoked(n, c->said))
+    else if (oidc_key_is_withdrawn(n, c->signing_key) ||
+             (!c->basic && token_is_revoked(n, c->said)))
         c->lost = true;
     else if (!c->basic && span_starts(c->said, SPAN(BEARER_PREFIX)))
         c->lost = client_token_authenticate(n, c->said, &part, &index) != ERR_OK;

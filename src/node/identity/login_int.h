@@ -78,6 +78,8 @@ struct identity {
     /* Index 0 is the primary issuer (the field `oidc`); the others come from
      * --oidc-issuers-file. */
     struct oidc *issuers[OIDC_ISSUERS_MAX];
+    /* The set of fingerprints of the keys that an issuer has published, and no longer does. */
+    struct map withdrawn_keys;
     /* Maps the hash of a deleted user's name to the store revision of the deletion. */
     struct map deleted_users;
     /* Keys at which the periodic scans of revocations and of Vault tokens resume. */

@@ -82,6 +82,7 @@ static bool accept_cached(struct call *call, struct span token, enum cache_scope
     if (!p || call->caller.by_login)
         return false;
     call->caller.who = principal_ref(p->who);
+    call->caller.signing_key = p->signing_key;
     if (scope == SCOPE_ALL)
         login_cache_credential_on_conn(call, token, p->until_ms);
     return true;
@@ -95,11 +96,15 @@ static enum err accept_and_cache(struct call *call, struct span user, enum cache
     uint8_t hash[TOKEN_HASH];
     int64_t left = ends_ms - loop_wall_ms(n->loop);
     int64_t until_ms = loop_now_ms(n->loop) + (left < LOGIN_SEEN_MS ? left : LOGIN_SEEN_MS);
+    /* The issuer's keys may have changed while the call waited for a role update. */
+    if (oidc_key_is_withdrawn(n, call->caller.signing_key))
+        return ERR_AUTH_TOKEN;
     call->caller.who = principal_new(&n->alloc, user);
     if (call->caller.by_login) /* A login's ID token has not been checked as a bearer token. */
         return ERR_OK;
     cache_key(n, call->caller.said, scope, hash);
-    token_cache_add(&n->state.identity->logins.seen, hash, user, 0, until_ms);
+    struct proof *p = token_cache_add(&n->state.identity->logins.seen, hash, user, 0, until_ms);
+    p->signing_key = call->caller.signing_key;
     if (scope == SCOPE_ALL)
         login_cache_credential_on_conn(call, call->caller.said, until_ms);
     return ERR_OK;
@@ -283,7 +288,7 @@ bool oidc_has_valid_signature(struct call *call, struct span token)
 static enum err unverified_token_error(struct call *call, const struct jwt_parts *parts)
 {
     struct oidc_claims c;
-    bool undecided = !oidc_get_caller_issuer(call)->keys.n &&
+    bool undecided = !oidc_has_current_keys(oidc_get_caller_issuer(call)) &&
                      oidc_parse_claims(parts->claims, SPAN_NONE, SPAN("sub"), NULL, 0,
                                        &call->node->turn, &c) == ERR_OK &&
                      c.issuer.len;
@@ -303,7 +308,7 @@ enum err oidc_authenticate(struct call *call, struct span token, bool may_wait)
         return ERR_OK;
     oidc_select_issuer(call, token);
     enum oidc_fault fault =
-        oidc_verify_signature(oidc_get_caller_issuer(call), token, &parts, &signer, &again, &why);
+        oidc_verify_caller_signature(call, token, &parts, &signer, &again, &why);
     if (fault == OIDC_FINE && oidc_is_login_token_type(parts.type))
         return verify_claims(call, parts.claims, signer, token, may_wait);
     if (fault == OIDC_FINE) {

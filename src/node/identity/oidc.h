@@ -30,7 +30,7 @@ enum {
     OIDC_FETCH_MS = 5000,       /* timeout of one request to the issuer */
     /* An issuer's signing keys are fetched again when they reach this age. */
     OIDC_KEYS_AGE_MS = 3600 * 1000,
-    /* An issuer's signing keys are discarded at this age if they could not be refreshed. */
+    /* An issuer's signing keys authenticate no new request from this age on. */
     OIDC_KEYS_LAST_MS = 24 * 3600 * 1000,
     OIDC_WAIT_MAX = 500,   /* calls waiting for keys; more are rejected */
     OIDC_CODES_MAX = 200,  /* concurrent code exchanges */
@@ -50,6 +50,8 @@ void oidc_tick(struct node *n);
 bool oidc_token_looks_like_jwt(const struct node *n, struct span token);
 /* True if a known key of an issuer has signed the token. Its claims are not checked. */
 bool oidc_has_valid_signature(struct call *call, struct span token);
+/* True if this member has seen an issuer remove the key with this fingerprint from its key set. */
+bool oidc_key_is_withdrawn(const struct node *n, uint64_t fingerprint);
 /* Authenticates the call with an OIDC token: fills in call->caller or returns an error. If
  * may_wait is set, the call may instead be suspended (caller.waits) until the issuer's keys are
  * fetched or the user's roles are updated. */

@@ -11,6 +11,7 @@ struct oidc_checker {
     struct span id;     /* key ID; may be empty */
     struct span issuer; /* the only issuer that this key signs for; empty for any */
     struct key *key;
+    uint64_t fingerprint; /* equal on all members, and never 0 */
 };
 
 enum oidc_stage { OIDC_IDLE, OIDC_DISCOVERY, OIDC_KEYS };
@@ -84,6 +85,7 @@ void oidc_select_issuer(struct call *call, struct span token);
  * suspended. */
 bool oidc_wait_for_issuer(struct call *call);
 void oidc_refresh_keys_if_due(struct oidc *o);
+bool oidc_has_current_keys(const struct oidc *o);
 void oidc_discard_keys(struct oidc *o);
 
 void oidc_init_http_request(struct oidc_job *j, const char *ca_file);
@@ -96,6 +98,11 @@ void oidc_run_http_request(struct job *job);
 enum oidc_fault oidc_verify_signature(struct oidc *o, struct span token, struct jwt_parts *parts,
                                       struct span *signer, bool *refetch_keys,
                                       const char **why) MUST_CHECK;
+/* Like oidc_verify_signature, for the call's own token, whose key it records in caller.signing_key.
+ * An open stream may use keys of any age, so that it survives an outage of the issuer. */
+enum oidc_fault oidc_verify_caller_signature(struct call *call, struct span token,
+                                             struct jwt_parts *parts, struct span *signer,
+                                             bool *refetch_keys, const char **why) MUST_CHECK;
 
 /* ---- oidc.c: tokens ---- */
 

@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "node/identity/oidc_int.h"
 
-enum { ERROR_LOG_INTERVAL_MS = 60000 };
+enum { ERROR_LOG_INTERVAL_MS = 60000, WITHDRAWN_KEYS_MAX = 16384 };
 
 void oidc_init_http_request(struct oidc_job *j, const char *ca_file)
 {
@@ -96,6 +96,25 @@ static const char *parse_discovery(struct oidc *o)
     return NULL;
 }
 
+/* Covers the key material, because an issuer may replace a key but keep its ID. */
+static uint64_t key_fingerprint(const struct oidc *o, const struct oidc_key *k, const char *alg)
+{
+    const struct span parts[] = {
+        span_text(o->is.issuer), span_text(alg), k->id, k->issuer, k->first, k->second
+    };
+    uint8_t hash[TOKEN_HASH];
+    uint64_t fingerprint = 0;
+    struct buf b;
+    buf_open(&b, &o->node->alloc);
+    for (size_t i = 0; i < sizeof(parts) / sizeof(*parts); i++)
+        buf_sized(&b, parts[i]);
+    token_hash(buf_all(&b), hash);
+    buf_close(&b);
+    for (size_t i = 0; i < sizeof(fingerprint); i++)
+        fingerprint = fingerprint << 8 | hash[i];
+    return fingerprint | 1;
+}
+
 /* A key without an "alg" may be used with every algorithm of its key type. */
 static void add_key(struct oidc *o, const struct oidc_key *k)
 {
@@ -103,12 +122,54 @@ static void add_key(struct oidc *o, const struct oidc_key *k)
     size_t before = o->keys.n;
     for (const char *const *m = key_methods(&numbers); *m; m++) {
         struct oidc_checker c = { .id = arena_copy(&o->ids, k->id),
-                                  .issuer = arena_copy(&o->ids, k->issuer) };
+                                  .issuer = arena_copy(&o->ids, k->issuer),
+                                  .fingerprint = key_fingerprint(o, k, *m) };
         if ((!k->alg.len || span_is(k->alg, *m)) &&
             key_open_numbers(*m, &numbers, &c.key) == ERR_OK)
             VEC_PUSH(&o->keys, &o->node->alloc, c);
     }
     o->n_ids += o->keys.n > before;
+}
+
+bool oidc_key_is_withdrawn(const struct node *n, uint64_t fingerprint)
+{
+    return fingerprint && map_get(&n->state.identity->withdrawn_keys, fingerprint);
+}
+
+/* Installs a new key set. The tokens of keys that it lacks stop working, also in open streams. */
+static void replace_keys(struct oidc *o, const struct oidc_key *keys, size_t n)
+{
+    struct logins *l = &o->node->state.identity->logins;
+    struct map *withdrawn = &o->node->state.identity->withdrawn_keys;
+    size_t n_old = o->keys.n;
+    uint64_t *old = ARENA_ARRAY(&o->node->turn, uint64_t, n_old + 1);
+    bool some_withdrawn = false;
+    if (withdrawn->n >= WITHDRAWN_KEYS_MAX && !l->look) { /* Their streams have ended. */
+        map_close(withdrawn);
+        map_open(withdrawn, &o->node->alloc);
+    }
+    for (size_t i = 0; i < n_old; i++) {
+        old[i] = o->keys.items[i].fingerprint;
+        map_set(withdrawn, old[i], o);
+    }
+    oidc_discard_keys(o);
+    arena_reset(&o->ids);
+    for (size_t i = 0; i < n; i++)
+        add_key(o, &keys[i]);
+    for (size_t i = 0; i < o->keys.n; i++)
+        map_remove(withdrawn, o->keys.items[i].fingerprint);
+    for (size_t i = 0; i < n_old; i++)
+        some_withdrawn |= oidc_key_is_withdrawn(o->node, old[i]);
+    if (!some_withdrawn)
+        return;
+    token_cache_clear(&l->seen);
+    l->generation++;
+    l->look = true;
+}
+
+bool oidc_has_current_keys(const struct oidc *o)
+{
+    return o->keys.n && loop_now_ms(o->node->loop) - o->keys_ms <= OIDC_KEYS_LAST_MS;
 }
 
 static const char *parse_keys(struct oidc *o)
@@ -117,10 +178,7 @@ static const char *parse_keys(struct oidc *o)
     size_t n;
     if (oidc_keys_read(buf_all(&o->job.body), &o->node->turn, &keys, &n) != ERR_OK)
         return "its keys are not a key set, or more than 64";
-    oidc_discard_keys(o);
-    arena_reset(&o->ids);
-    for (size_t i = 0; i < n; i++)
-        add_key(o, &keys[i]);
+    replace_keys(o, keys, n);
     o->keys_ms = loop_now_ms(o->node->loop);
     o->node->metrics.oidc_fetches++;
     return o->keys.n ? NULL : "there is no key among its keys that can be used";
@@ -175,8 +233,6 @@ static void refresh_keys(struct oidc *o)
 void oidc_refresh_keys_if_due(struct oidc *o)
 {
     int64_t age = o->keys_ms ? loop_now_ms(o->node->loop) - o->keys_ms : INT64_MAX;
-    if (age > OIDC_KEYS_LAST_MS)
-        oidc_discard_keys(o);
     if (age > OIDC_KEYS_AGE_MS || o->due)
         refresh_keys(o);
 }
@@ -264,16 +320,19 @@ static const struct oidc_checker *find_signer(const struct oidc *o, const struct
 
 /* Sets *again if fetching the issuer's keys again might help. That includes a wrong signature,
  * because an issuer may replace a key but keep its ID. */
-enum oidc_fault oidc_verify_signature(struct oidc *o, struct span token, struct jwt_parts *parts,
-                                      struct span *signer, bool *again, const char **why)
+static enum oidc_fault verify_signature(struct oidc *o, struct caller *caller, struct span token,
+                                        struct jwt_parts *parts, struct span *signer, bool *again,
+                                        const char **why)
 {
-    bool tried;
+    bool tried = false, usable = oidc_has_current_keys(o) || (caller && caller->was_authenticated);
     *again = false;
     *why = "it cannot be read, or is longer than 16384 bytes";
     if (jwt_split(token, &o->node->turn, parts) != ERR_OK)
         return OIDC_FORM;
-    const struct oidc_checker *c = find_signer(o, parts, &tried);
+    const struct oidc_checker *c = usable ? find_signer(o, parts, &tried) : NULL;
     *signer = c ? c->issuer : SPAN_NONE;
+    if (c && caller)
+        caller->signing_key = c->fingerprint;
     if (c)
         return OIDC_FINE;
     *again = !span_is(parts->alg, "none") && !span_starts(parts->alg, SPAN("HS"));
@@ -281,4 +340,18 @@ enum oidc_fault oidc_verify_signature(struct oidc *o, struct span token, struct 
            : parts->kid.len ? "its key is not among the issuer's, or is of another method"
                             : "it names no key, and the issuer has several, or of another method";
     return OIDC_SIGNATURE;
+}
+
+enum oidc_fault oidc_verify_signature(struct oidc *o, struct span token, struct jwt_parts *parts,
+                                      struct span *signer, bool *again, const char **why)
+{
+    return verify_signature(o, NULL, token, parts, signer, again, why);
+}
+
+enum oidc_fault oidc_verify_caller_signature(struct call *call, struct span token,
+                                             struct jwt_parts *parts, struct span *signer,
+                                             bool *again, const char **why)
+{
+    return verify_signature(oidc_get_caller_issuer(call), &call->caller, token, parts, signer,
+                            again, why);
 }

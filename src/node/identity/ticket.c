@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/number.h"
+#include "base/take.h"
 #include "base/text.h"
 #include "node/identity/login_int.h"
 
@@ -39,6 +40,8 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
         o.ends_ms = 0;
     buf_open(&bytes, call->arena.alloc);
     bearer_origin_write(&o, &bytes);
+    if (call->caller.signing_key) /* Earlier releases ignore these bytes. */
+        buf_u64(&bytes, call->caller.signing_key);
     buf_u8(ticket, '.');
     base64_encode(buf_all(&bytes), true, ticket);
     buf_close(&bytes);
@@ -88,7 +91,10 @@ static bool origin_is_valid(struct call *call, struct span user, struct span tex
     struct node *n = call->node;
     struct bearer_token t = { .user = user };
     struct span bytes;
+    uint64_t signing_key;
     if (!decode(&n->turn, text, &bytes) || !bearer_origin_read(&bytes, &t.origin))
+        return false;
+    if (span_u64(&bytes, &signing_key) && oidc_key_is_withdrawn(n, signing_key))
         return false;
     if (t.origin.kind == BEARER_ORIGIN_TOKEN)
         return client_token_load_if_valid(n, t.origin.id, &t) == ERR_OK;
@@ -107,7 +113,8 @@ static bool origin_is_valid(struct call *call, struct span user, struct span tex
 }
 
 /* Verifies a ticket and returns its user, or an empty span if the ticket is invalid. */
-static struct span verify_ticket(struct call *call, struct span ticket, struct span environment)
+static struct span verify_ticket(struct call *call, struct span ticket, struct span environment,
+                                 bool opening)
 {
     struct node *n = call->node;
     const uint8_t *last = ticket.len ? memrchr(ticket.data, '.', ticket.len) : NULL;
@@ -115,37 +122,38 @@ static struct span verify_ticket(struct call *call, struct span ticket, struct s
     struct span rest = text, shown, user;
     uint8_t mac[MAC];
     int64_t end_s;
-    bool good = last && decode(&call->arena, span_from(ticket, text.len + 1), &shown) &&
+    bool good = last && decode(&n->turn, span_from(ticket, text.len + 1), &shown) &&
                 shown.len == MAC && sign(n, environment, text, mac) &&
                 CRYPTO_memcmp(mac, shown.data, MAC) == 0 &&
                 number_read(span_cut(&rest, '.'), &end_s) && end_s > loop_wall_ms(n->loop) / 1000 &&
-                decode(&call->arena, span_cut(&rest, '.'), &user) && user.len <= PRINCIPAL_MAX &&
-                (!rest.len || origin_is_valid(call, user, rest, true));
+                decode(&n->turn, span_cut(&rest, '.'), &user) && user.len <= PRINCIPAL_MAX &&
+                (!rest.len || origin_is_valid(call, user, rest, opening));
     return good ? user : SPAN_NONE;
+}
+
+static bool find_ticket(struct node *n, struct span query, struct span *ticket,
+                        struct span *environment)
+{
+    bool found = false;
+    *ticket = *environment = SPAN_NONE;
+    return http_query(query, "access", &n->turn, ticket, &found) == ERR_OK && found &&
+           http_query(query, "environment", &n->turn, environment, &found) == ERR_OK;
 }
 
 bool url_ticket_is_revoked(struct call *call)
 {
-    struct node *n = call->node;
-    struct span ticket = SPAN_NONE;
-    bool found;
-    if (http_query(call->http.query, "access", &n->turn, &ticket, &found) != ERR_OK || !found)
-        return true;
-    span_cut(&ticket, '.');
-    span_cut(&ticket, '.');
-    struct span origin = span_cut(&ticket, '.');
-    return ticket.len && !origin_is_valid(call, principal_name(call->caller.who), origin, false);
+    struct span ticket, environment;
+    return !find_ticket(call->node, call->http.query, &ticket, &environment) ||
+           !verify_ticket(call, ticket, environment, false).len;
 }
 
 bool url_ticket_authenticate_flag_stream_request(struct call *call, const struct http_request *head)
 {
-    struct span ticket = SPAN_NONE, environment = SPAN_NONE;
-    bool found = false, named = false;
+    struct span ticket, environment;
     if (call->method || !span_is(head->path, EVENTS_PATH) ||
-        http_query(head->query, "access", &call->arena, &ticket, &found) != ERR_OK || !found ||
-        http_query(head->query, "environment", &call->arena, &environment, &named) != ERR_OK)
+        !find_ticket(call->node, head->query, &ticket, &environment))
         return false;
-    struct span user = verify_ticket(call, ticket, environment);
+    struct span user = verify_ticket(call, ticket, environment, true);
     if (user.len)
         call->caller.who = principal_new(&call->node->alloc, user);
     else

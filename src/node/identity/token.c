@@ -164,8 +164,8 @@ void token_cache_remove(struct tokens *t, struct proof *p)
     t->n--;
 }
 
-void token_cache_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct span user,
-                     uint64_t number, int64_t until_ms)
+struct proof *token_cache_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct span user,
+                              uint64_t number, int64_t until_ms)
 {
     /* If two hashes share their first 8 bytes, the older entry is evicted. */
     struct proof *before = map_get(&t->by_hash, slot_of(hash));
@@ -187,6 +187,7 @@ void token_cache_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct sp
     map_set(&t->by_hash, slot_of(hash), p);
     link_newest(t, p);
     t->n++;
+    return p;
 }
 
 struct proof *token_cache_find(struct tokens *t, const uint8_t hash[TOKEN_HASH], int64_t now_ms)

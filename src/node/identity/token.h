@@ -47,7 +47,8 @@ struct proof {
     struct proof *older[LRU_KINDS], *newer[LRU_KINDS];
     struct token_user *user;
     struct principal *who;
-    uint64_t number; /* a log index, an auth revision or a password ID; see struct logins */
+    uint64_t number;      /* a log index, an auth revision or a password ID; see struct logins */
+    uint64_t signing_key; /* see struct caller */
     int64_t until_ms;
     int64_t shared_until_ms; /* when the other members expire this simple token */
     uint8_t hash[TOKEN_HASH];
@@ -66,9 +67,9 @@ struct tokens {
 void token_cache_open(struct tokens *t, struct alloc *alloc, size_t max);
 void token_cache_close(struct tokens *t);
 
-/* Adds an entry, replacing any entry with the same hash. */
-void token_cache_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct span user,
-                     uint64_t number, int64_t until_ms);
+/* Adds an entry and returns it, replacing any entry with the same hash. */
+struct proof *token_cache_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct span user,
+                              uint64_t number, int64_t until_ms);
 /* Returns the entry and marks it most recently used, or returns NULL if it is absent or expired.
  * The pointer is valid until the next operation on the table. */
 struct proof *token_cache_find(struct tokens *t, const uint8_t hash[TOKEN_HASH], int64_t now_ms);
