@@ -601,13 +601,6 @@ size_t admit_safe_response_size(const struct call *call)
     return part > ANSWER_SMALL_BYTES ? part : ANSWER_SMALL_BYTES;
 }
 
-size_t admit_stream_queue_limit(const struct node *n)
-{
-    const struct serve *s = n->state.serve;
-    return net_memory_used_bytes(s->net) < s->queue_bytes_max ? (size_t)n->params.watch_queue_bytes
-                                                              : 1;
-}
-
 void admit_cancel_reservation(struct call *call)
 {
     resize_reservation(call->node->state.serve, call->answer_owner, &call->answer_bytes, 0);

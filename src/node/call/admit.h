@@ -33,11 +33,6 @@ enum err admit_request(struct call *call, const struct request *r) MUST_CHECK;
 enum err admit_key_access(struct call *call, struct span user, const struct span *keys,
                           size_t n_keys) MUST_CHECK;
 
-/* Returns the number of unsent bytes at which a stream is paused; it later catches up from history.
- * Each stalled client can hold that much, so the limit drops when all connections together exceed
- * their memory budget. */
-size_t admit_stream_queue_limit(const struct node *n);
-
 /* Reserves memory for a reply before it is encoded; the bytes count until they are sent. Returns
  * ERR_ANSWER_TOO_LARGE or ERR_ANSWERS_FULL on failure. The request's write takes effect
  * regardless. */
@@ -61,3 +56,21 @@ void admit_cancel_reservation(struct call *call);
 void admit_release_call(struct call *call);
 /* Releases the reserved bytes of a connection that has drained. */
 void admit_release_conn(struct conn *c);
+
+/* ---- admit_stream.c: the send queues of push streams ---- */
+
+/* Returns the number of unsent bytes at which a stream is paused. It drops to 1 when all
+ * connections together exceed their memory budget. */
+size_t admit_stream_queue_limit(const struct node *n);
+/* True if the stream may be sent an update now. Every push stream must call this before it builds
+ * one, and try again later if the result is false. */
+bool admit_stream_has_space(struct call *call);
+/* Like admit_stream_has_space, but also needs the queue to be half empty, so that a lagging stream
+ * does not pause and resume for every message. */
+bool admit_stream_has_drained(struct call *call);
+/* True if there is memory to send a new client its initial state. */
+bool admit_has_space_for_new_stream(const struct node *n);
+/* Records the size of a push stream's queue, after a message was added to it. */
+void admit_record_stream_queue(struct call *call);
+/* Called every second. Measures the queues, and aborts unread streams if they hold too much. */
+void admit_check_unread_streams(struct node *n);

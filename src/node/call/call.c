@@ -166,6 +166,8 @@ inline void call_message_end(struct call *call)
         call_gateway_message_end(call);
     else if (call->stream)
         net_grpc_end_message(call->stream);
+    if (call->pushes)
+        admit_record_stream_queue(call);
 }
 
 static void abort_response(struct call *call, bool cancel)
@@ -453,6 +455,8 @@ void call_write_text(struct call *call, struct span text)
         net_stream_write(call->stream, text, false);
     else
         net_send_chunk_or_ws_message(&call->conn->net, text, SPAN_NONE);
+    if (call->pushes)
+        admit_record_stream_queue(call);
 }
 
 bool call_is_websocket(const struct call *call)
@@ -463,6 +467,8 @@ bool call_is_websocket(const struct call *call)
 void call_send_websocket_text(struct call *call, struct span head, struct span tail)
 {
     net_send_chunk_or_ws_message(&call->conn->net, head, tail);
+    if (call->pushes)
+        admit_record_stream_queue(call);
 }
 
 /* Ends a text stream from the server side. */

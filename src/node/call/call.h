@@ -90,16 +90,18 @@ struct call {
     struct http_request http;
     struct buf body; /* the REST request body, or buffered gRPC messages */
     struct watch_stream *watch;
-    unsigned changing; /* number of transactions proposed so far (node/rest) */
-    bool begun;        /* the response headers have been sent */
-    bool ended;        /* the response is complete */
+    unsigned changing;   /* number of transactions proposed so far (node/rest) */
+    bool begun;          /* the response headers have been sent */
+    bool ended;          /* the response is complete */
+    bool pushes;         /* is a push stream, whose queue admit_stream.c limits */
+    uint8_t undrained_s; /* seconds of memory shortage since that queue was last empty */
     bool input_over;
     bool watches_health;
-    bool asked;       /* a request message has been received */
+    bool asked; /* a request message has been received */
     /* the call's write to the service registry is accepted locally, without a Raft commit */
     bool provisional;
-    bool proposed;    /* a write was submitted and may still be committed */
-    bool writes;      /* True if the request is a write, so its refusal goes to the audit log. */
+    bool proposed; /* a write was submitted and may still be committed */
+    bool writes;   /* True if the request is a write, so its refusal goes to the audit log. */
     /* True if the raw write bypasses a guard with the "override" permission. */
     bool overrides_guard;
     /* How often the write about to be proposed has already failed because of concurrent writes
@@ -132,6 +134,7 @@ struct call {
     uint32_t standing_place;    /* 1-based index in the list of long-lived calls; 0 if absent */
     size_t answer_bytes;        /* bytes reserved for a large response until it is sent */
     uint64_t answer_owner;      /* the caller that answer_bytes counts against */
+    size_t queue_peak_bytes;    /* most bytes in a push stream's queue since it was empty */
     int64_t retry_ms;           /* delay to suggest before a retry; 0 for none */
     int64_t began_ms;           /* start time of a gRPC call, for metrics */
     struct loop_timer deadline; /* fires at the gRPC client's timeout */
@@ -276,9 +279,10 @@ bool call_begin_events(struct call *call, void (*on_text)(struct call *call, str
 void call_free_upgrade_request(struct call *call); /* frees call->http of an open WebSocket */
 void snapshot_handle_rest(struct call *call);
 
-/* These functions write to a flagd stream. call_flagd_send_ready sends the initial messages, unless
- * they were already sent. call_flagd_send_changes reports changed flags. They send only what `user`
- * may read. If they set the field `error` of struct flagd_call, the caller must end the call. */
+/* These functions write to a flagd stream. call_flagd_send_ready sends the initial messages, or
+ * the current document, unless they were already sent. call_flagd_send_changes reports changed
+ * flags. They send only what `user` may read. If they set the field `error` of struct flagd_call,
+ * the caller must end the call. */
 void call_flagd_send_ready(struct call *call, struct span user);
 void call_flagd_send_changes(struct call *call, struct span user, const struct watch_batch *batch);
 /* Reports as changed the flags whose schedule starts or ends in `elapsed`, or all if it is NULL. */

@@ -24,6 +24,8 @@ void call_send_grpc_with_deferred_encoding(struct call *call, const struct defer
     call->node->metrics.methods[call->method->number].sent++;
     net_grpc_send_deferred_message(call->stream, !call->begun, message);
     call->begun = true;
+    if (call->pushes)
+        admit_record_stream_queue(call);
 }
 
 bool call_try_encode_reply_on_network_thread(struct call *call, const struct reply *reply)

@@ -174,7 +174,7 @@ void call_flagd_send_names(struct call *call, struct span user,
 void call_flagd_send_ready(struct call *call, struct span user)
 {
     struct flagd_call *f = call_flagd(call);
-    if (f->ready)
+    if (f->ready && f->ask != FLAGD_SYNC)
         return;
     f->ready = true;
     if (f->ask == FLAGD_SYNC) {
@@ -189,10 +189,9 @@ void call_flagd_send_ready(struct call *call, struct span user)
 
 void call_flagd_send_changes(struct call *call, struct span user, const struct watch_batch *batch)
 {
-    if (call_flagd(call)->ask == FLAGD_SYNC) {
-        send_document(call, user);
+    call_flagd_send_ready(call, user);
+    if (call_flagd(call)->ask == FLAGD_SYNC)
         return;
-    }
     struct node *n = call->node;
     struct flagd_change *changes = ARENA_ARRAY(&n->apply, struct flagd_change, batch->n + 1);
     size_t count = 0;

@@ -84,8 +84,9 @@ struct serve {
      * its client has stopped reading. */
     int64_t evict_until_ms;
     struct answer_shares answer_shares;
-    size_t queue_bytes_max;                /* limit on the memory of all connection queues */
-    bool status_is_public;                 /* an address of --listen-metrics is not loopback */
+    size_t queue_bytes_max; /* limit on the memory of all connection queues */
+    size_t non_queue_bytes; /* memory outside stream queues; 0 if not measured */
+    bool status_is_public;  /* an address of --listen-metrics is not loopback */
     /* True if authentication must be enabled, because nothing else protects some listener on a
      * non-loopback address. */
     bool auth_needed;
@@ -160,6 +161,7 @@ struct conn {
     /* Handles WebSocket messages. If NULL, they are ignored. */
     void (*on_text)(struct call *call, struct span text);
     uint8_t client_version; /* 1-based index in metrics.clients; 0 if not reported */
+    bool pushes;            /* has carried a push stream */
     size_t answer_bytes;    /* HTTP/1.1: bytes reserved for responses until they are sent */
     uint64_t answer_owner;  /* the caller that answer_bytes counts against */
     /* queue of this connection's calls that are postponed to a later event loop iteration */

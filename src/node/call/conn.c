@@ -214,6 +214,7 @@ void conn_tick(struct node *n)
     pause_accept(n, false);
     conn_recheck_mesh_certs(n);
     admit_check_unread_responses(n);
+    admit_check_unread_streams(n);
     net_tick(n->state.serve->net);
 }
 

@@ -10,8 +10,7 @@
 enum {
     PUSH_GAP_MS = 10, /* minimum interval between the starts of two passes over all streams */
     PUSH_SLICE_US = 4000,
-    PUSH_QUEUED_MAX = 1 << 20, /* a client with this many unread bytes is skipped */
-    LOGGED_MAX = 10,           /* rejections logged per second */
+    LOGGED_MAX = 10, /* rejections logged per second */
     GRPC_INVALID_ARGUMENT = 3,
     GRPC_RESOURCE_EXHAUSTED = 8,
 };
@@ -114,7 +113,7 @@ static void push(void *context)
     while (m->cursor && loop_clock_us() - began_us < PUSH_SLICE_US) {
         struct mesh_stream *s = m->cursor;
         m->cursor = s->next;
-        if (!s->call->ended && call_queued_bytes(s->call) < PUSH_QUEUED_MAX &&
+        if (!s->call->ended && admit_stream_has_space(s->call) &&
             !login_stream_must_pause(s->call, s->request.user) &&
             !xds_session_send_updates(s->session, &world))
             end_with_error(s, GRPC_RESOURCE_EXHAUSTED,

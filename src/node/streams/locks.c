@@ -536,7 +536,7 @@ static void observe(struct contender *l)
         call_end(call, e);
         return;
     }
-    if (call_queued_bytes(call) >= admit_stream_queue_limit(n)) {
+    if (!admit_stream_has_space(call)) {
         set_due(l);
         return;
     }

@@ -20,7 +20,7 @@ enum {
     /* If a client subscribes while this member has no leader, the subscription is ended after this
      * long unless a leader appears. */
     STAY_MS = 30000,
-    SMALL_VIEW = 64 << 10, /* Messages up to this size are sent even if the send queues are full. */
+    SMALL_VIEW = 64 << 10, /* A first message up to this size is admitted like an update. */
 };
 
 /* A link in a circular list. An unlinked element points to itself. */
@@ -398,7 +398,7 @@ static bool send_difference(struct resolved_views *x, struct resolved_subscriber
     size_t size = (c->read.configs.n + 1) * sizeof(size_t), *sent = mem_alloc(&n->alloc, size);
     buf_shrink(configs, KEEP_BYTES);
     size_t n_sent = encode_difference(v, &c->read, configs, sent);
-    bool fits = configs->len <= SMALL_VIEW || admit_stream_queue_limit(n) > 1;
+    bool fits = configs->len <= SMALL_VIEW || v->snapshot || admit_has_space_for_new_stream(n);
     if (fits && !v->snapshot)
         record_running_revision(v);
     if (fits && (configs->len || v->forced || needs_newer_revision(v, waves))) {

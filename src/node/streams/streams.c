@@ -21,7 +21,7 @@ void stream_cancel_progress_notification(struct delayed_progress *d)
 void stream_send_or_queue_progress_notification(struct delayed_progress *d)
 {
     struct node *n = d->call->node;
-    if (call_queued_bytes(d->call) < admit_stream_queue_limit(n)) {
+    if (admit_stream_has_space(d->call)) {
         stream_cancel_progress_notification(d);
         d->send(d->context);
     } else if (!d->place) {

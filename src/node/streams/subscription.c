@@ -142,8 +142,7 @@ static struct push_reconnect reconnect_hint(struct node *n, struct arena *arena)
 /* A stream that has lost its credential has no space, so it gets no updates before it is ended. */
 bool push_has_queue_space(const struct push_stream *s)
 {
-    return call_queued_bytes(s->call) < admit_stream_queue_limit(s->call->node) &&
-           !login_stream_must_pause(s->call, s->user);
+    return admit_stream_has_space(s->call) && !login_stream_must_pause(s->call, s->user);
 }
 
 void push_send_message(struct push_stream *s, enum push_server_type what, int64_t moves_on,

@@ -445,8 +445,7 @@ static bool has_drained(const struct watcher *w)
 {
     const struct subscription *u = w->owner;
     struct call *call = u->stream->call;
-    return call_queued_bytes(call) <= admit_stream_queue_limit(call->node) / 2 &&
-           !login_stream_must_pause(call, u->stream->user);
+    return admit_stream_has_drained(call) && !login_stream_must_pause(call, u->stream->user);
 }
 
 bool subscription_any_blocked_on_send_queue(const struct node *n)

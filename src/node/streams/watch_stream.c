@@ -106,8 +106,7 @@ static void on_call_ended(struct call *call)
 /* A stream that has lost its credential has no space, so it gets no events before it is ended. */
 static bool has_queue_space(const struct watch_stream *s)
 {
-    return call_queued_bytes(s->call) < admit_stream_queue_limit(s->node) &&
-           !login_stream_must_pause(s->call, s->user);
+    return admit_stream_has_space(s->call) && !login_stream_must_pause(s->call, s->user);
 }
 
 /* ---- sending ---- */
@@ -302,6 +301,7 @@ static void send_to_flag_streams(struct node *n, const struct kv_change *changes
         return;
     struct watch_batch b = { .changes = ARENA_ARRAY(&n->apply, const struct kv_change *, count) };
     for (struct watch_stream *s = n->state.streams->watches; s; s = s->next) {
+        const struct flagd_call *f = call_flagd(s->call);
         b.watcher = is_flag_stream(s) ? s->first : NULL;
         for (; b.watcher && !s->ends; b.watcher = b.watcher->link[1]) {
             struct span prefix, end;
@@ -313,6 +313,8 @@ static void send_to_flag_streams(struct node *n, const struct kv_change *changes
             /* A stream that misses these changes must end, even if its account is enabled again. */
             if (b.n && login_stream_must_pause(s->call, s->user))
                 s->call->caller.lost = true;
+            else if (b.n && f && (f->ask == FLAGD_SYNC || !f->ready))
+                stream_send_or_queue_progress_notification(&s->progress);
             else if (b.n)
                 send_message(s, &b, NULL);
         }
@@ -322,7 +324,7 @@ static void send_to_flag_streams(struct node *n, const struct kv_change *changes
 
 /* Sends flag streams the changes that a rollout or a local override causes. These are not in the
  * history of the flags, so they are sent even if the queue is full; there is only one per wave or
- * switch. Other watches see only stored values. */
+ * switch. Only the large messages of flagd wait. Other watches see only stored values. */
 void watch_stream_send_rollout_changes(struct node *n, const struct kv_change *own, size_t n_own)
 {
     struct kv_change *changes;
@@ -347,6 +349,8 @@ static void send_schedule_changes(struct watch_stream *s, int64_t now_ms)
     struct flagset_period elapsed = { s->schedules.from_ms, now_ms };
     if (f && f->ask == FLAGD_SYNC)
         return; /* In-process providers evaluate schedules themselves. */
+    if (f && !f->ready)
+        return; /* The initial messages will name every flag. */
     if ((elapsed.from_ms <= now_ms && now_ms < s->schedules.until_ms) || !has_queue_space(s))
         return;
     struct flagset *set = flagsets_get(config_get_flag_cache(n), n->machine.kv,
@@ -430,13 +434,10 @@ static void end_compacted(struct node *n, struct watcher *w)
         end_later(s, call_flagd(s->call) ? ERR_COMPACTED : ERR_OK); /* the client reconnects */
 }
 
-/* Waits until the queue is half empty, so that watchers do not pause and resume for every
- * message. */
 static bool has_drained(const struct watcher *w)
 {
     const struct watch_stream *s = w->owner;
-    return call_queued_bytes(s->call) <= admit_stream_queue_limit(s->node) / 2 &&
-           !login_stream_must_pause(s->call, s->user);
+    return admit_stream_has_drained(s->call) && !login_stream_must_pause(s->call, s->user);
 }
 
 /* Once the stream's queue is full, pauses all its watchers so that none reads history in vain. */
@@ -480,6 +481,7 @@ void watch_stream_init(struct node *n)
 
 bool watch_stream_catch_up(struct node *n)
 {
+    end_marked_streams(n);
     return catch_up_lagging_watchers_step(n, &n->state.streams->behind);
 }
 
@@ -493,7 +495,7 @@ static void send_created(struct watch_stream *s, int64_t id)
         etcd_watch_created(&n->header, revision, id, call_message_begin(s->call));
         call_message_end(s->call);
     } else if (call_flagd(s->call)) {
-        call_flagd_send_ready(s->call, s->user);
+        stream_send_or_queue_progress_notification(&s->progress);
     } else if (!s->first) { /* only for the stream's first watcher */
         call_send_text(s->call, rest_watch_encode_ready_event(revision, form_of(s), &n->turn));
     }
@@ -709,6 +711,18 @@ void watch_stream_reauthorize(struct node *n)
 
 /* ---- periodic progress notifications ---- */
 
+/* flagd has no progress notifications. Its streams use their slot for the initial messages or the
+ * document that is waiting for queue space. */
+static void send_flagd_state(struct watch_stream *s)
+{
+    if (login_stream_must_pause(s->call, s->user))
+        s->call->caller.lost = true; /* as in send_to_flag_streams */
+    else
+        call_flagd_send_ready(s->call, s->user);
+    if (call_flagd(s->call)->error != ERR_OK)
+        end_later(s, call_flagd(s->call)->error);
+}
+
 /* The notification of a lagging watcher stays due until the watcher has caught up. */
 static void send_due_progress(void *context)
 {
@@ -716,6 +730,8 @@ static void send_due_progress(void *context)
     struct node *n = s->node;
     if (s->ends)
         return;
+    if (call_flagd(s->call))
+        send_flagd_state(s);
     for (struct watcher *w = s->first; s->etcd && w; w = w->link[1])
         send_watcher_progress(s, w);
     if (s->progress_due && all_caught_up(s)) {

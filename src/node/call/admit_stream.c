@@ -1,0 +1,124 @@
+/* Limits the total memory of the send queues of push streams.
+ *
+ * Once the member's memory use reaches --queue-bytes-max, a stream gets an update only when its
+ * queue is empty. That is no bound, because one update can be large. So updates also wait while the
+ * queues together hold too much, and the streams that are not being read are then aborted. */
+#include "node/call/admit.h"
+#include "node/call/call_int.h"
+
+/* The memory of all queues at which each kind of message waits, in percent of --queue-bytes-max.
+ * The steps keep new clients from delaying established ones, and the large updates of flagd and xDS
+ * from delaying watches. */
+enum { INITIAL_STATE_PERCENT = 100, FULL_STATE_PERCENT = 150, CHANGES_PERCENT = 200 };
+/* While memory is short, a client has this long to empty its queue, even if it keeps reading. */
+enum { STREAM_DRAIN_S = 60 };
+
+/* All growth since the last tick counts as queues. The rest of the member's memory must not count,
+ * or it could pause the streams for good. */
+static bool queues_are_below(const struct serve *s, size_t percent)
+{
+    return net_memory_used_bytes(s->net) <= s->non_queue_bytes + s->queue_bytes_max * percent / 100;
+}
+
+static size_t percent_for(struct call *call)
+{
+    if (!call_flagd(call) && !(call->method && call->method->kind == GRPC_DISCOVERY))
+        return CHANGES_PERCENT;
+    return call->begun ? FULL_STATE_PERCENT : INITIAL_STATE_PERCENT;
+}
+
+size_t admit_stream_queue_limit(const struct node *n)
+{
+    const struct serve *s = n->state.serve;
+    return net_memory_used_bytes(s->net) < s->queue_bytes_max ? (size_t)n->params.watch_queue_bytes
+                                                              : 1;
+}
+
+bool admit_stream_has_space(struct call *call)
+{
+    size_t queued = call_queued_bytes(call), limit = admit_stream_queue_limit(call->node);
+    call->pushes = call->conn->pushes = true;
+    if (!queued)
+        call->queue_peak_bytes = call->undrained_s = 0;
+    return queued < limit &&
+           (limit > 1 || queues_are_below(call->node->state.serve, percent_for(call)));
+}
+
+bool admit_stream_has_drained(struct call *call)
+{
+    return call_queued_bytes(call) <= (size_t)call->node->params.watch_queue_bytes / 2 &&
+           admit_stream_has_space(call);
+}
+
+bool admit_has_space_for_new_stream(const struct node *n)
+{
+    return queues_are_below(n->state.serve, INITIAL_STATE_PERCENT);
+}
+
+/* Leaves out the output of an HTTP/2 connection, which net_stream_unsent_bytes can include. */
+static size_t own_queued_bytes(const struct call *call)
+{
+    size_t shared = call->stream ? net_conn_unsent_bytes(&call->conn->net) : 0;
+    return call_queued_bytes(call) - (shared >= OUTPUT_BYTES ? shared : 0);
+}
+
+void admit_record_stream_queue(struct call *call)
+{
+    size_t queued = own_queued_bytes(call);
+    if (queued > call->queue_peak_bytes)
+        call->queue_peak_bytes = queued;
+}
+
+/* A queue keeps its memory until it is empty, even after its call has ended. */
+static size_t held_by_call(const struct call *call)
+{
+    return call->pushes && call->conn && own_queued_bytes(call) ? call->queue_peak_bytes : 0;
+}
+
+/* Returns the output that streams have passed on to their connection. */
+static size_t held_by_conn(const struct conn *c)
+{
+    return c->pushes && !(c->call && c->call->pushes) ? net_conn_unsent_bytes(&c->net) : 0;
+}
+
+static size_t held_by_all(const struct serve *s)
+{
+    size_t held = 0;
+    for (const struct conn *c = s->conns; c; c = c->next)
+        held += held_by_conn(c);
+    for (size_t i = 0; i < s->calls.n; i++)
+        held += held_by_call(s->calls.items[i]);
+    return held;
+}
+
+static void abort_unread_streams(struct serve *s)
+{
+    for (struct conn *c = s->conns; c; c = c->next)
+        if (held_by_conn(c))
+            net_conn_check_stall(&c->net, NET_EVICT_STALLED);
+    for (size_t i = 0; i < s->calls.n; i++) {
+        struct call *call = s->calls.items[i];
+        if (!held_by_call(call))
+            continue;
+        enum net_eviction evict =
+            ++call->undrained_s > STREAM_DRAIN_S ? NET_EVICT_UNSENT : NET_EVICT_STALLED;
+        if (call->stream)
+            net_stream_check_stall(call->stream, evict);
+        else
+            net_conn_check_stall(&call->conn->net, evict);
+    }
+}
+
+void admit_check_unread_streams(struct node *n)
+{
+    struct serve *s = n->state.serve;
+    size_t used = net_memory_used_bytes(s->net);
+    if (used < s->queue_bytes_max) {
+        s->non_queue_bytes = 0;
+        return;
+    }
+    size_t held = held_by_all(s);
+    s->non_queue_bytes = used > held ? used - held : 0;
+    if (held >= s->queue_bytes_max)
+        abort_unread_streams(s);
+}
