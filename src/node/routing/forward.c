@@ -355,6 +355,23 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
     forward_http_request_to_target_region(x, &r, proven_user(call, &who), wait_ms + FORWARD_MS);
 }
 
+static const char executed_text[] =
+    "the request was executed, but its response is too large to send";
+
+static void send_grpc_response(struct routing_call_state *x)
+{
+    struct call *call = x->call;
+    enum err e = call_reserve_response_memory(call, x->answer->body.len);
+    if (e == ERR_OK) {
+        buf_span(call_message_begin(call), x->answer->body);
+        call_message_end(call);
+    }
+    if (e == ERR_OK || x->reads || call->waiter.dry_run)
+        call_end(call, e);
+    else /* Clients retry after ERR_ANSWERS_FULL, which would repeat the write. */
+        call_finish(call, err_grpc(ERR_ANSWER_TOO_LARGE), executed_text);
+}
+
 void forward_send_response_to_client(struct routing_call_state *routing)
 {
     enum { GRPC_CODE_MAX = 16 };
@@ -380,9 +397,7 @@ void forward_send_response_to_client(struct routing_call_state *routing)
     } else if (code) {
         call_finish(call, code, arena_text(&call->arena, a->body));
     } else {
-        buf_span(call_message_begin(call), a->body);
-        call_message_end(call);
-        call_end(call, ERR_OK);
+        send_grpc_response(routing);
     }
 }
 
@@ -404,8 +419,7 @@ static struct region_frame_answer size_refusal(const struct call *call, int stat
     bool executed = call->proposed && (call->method ? status == RELAY_GRPC_OK : status < 400);
     return (struct region_frame_answer){
         .status = (uint64_t)(call->method ? RELAY_GRPC_OK + err_grpc(e) : err_http(e)),
-        .body = executed ? SPAN("the request was executed, but its response is too large to send")
-                         : span_text(err_text(e))
+        .body = span_text(executed ? executed_text : err_text(e))
     };
 }
 
