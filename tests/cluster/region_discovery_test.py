@@ -85,9 +85,8 @@ class Joined(unittest.TestCase):
         self.eu.cli("service", "maintenance", paused, "off")
         eventually(lambda: endpoints(self.us, "paused") == [80])
 
-    def test_the_catalog_of_a_drained_region_is_stale(self):
-        register(self.us, "web", 1)
-        register(self.ap, "web", 2)
+    def test_a_drained_region_publishes_its_instances(self):
+        ids = {1: register(self.us, "web", 1), 2: register(self.ap, "web", 2)}
         eventually(lambda: ports(self.eu, "web?region=*") == [1, 2])
         [port] = ports(self.eu, "web")
         nearest, other_port = (self.us, 2) if port == 1 else (self.ap, 1)
@@ -96,10 +95,15 @@ class Joined(unittest.TestCase):
         nearest.cli("region", "drain", nearest.name)
         register(nearest, "web", 3)
         eventually(lambda: ports(self.eu, "web") == endpoints(self.eu, "web") == [other_port])
-        eventually(lambda: "age_ms" in self.eu.get("services/" + lookup)[0])
-        self.assertEqual(ports(self.eu, bounded), "region_stale")
-        nearest.cli("region", "rejoin")
         eventually(lambda: ports(self.eu, bounded) == [port, 3])
+        nearest.cli("service", "deregister", ids[port])
+        eventually(lambda: ports(self.eu, bounded) == [3])
+        nearest.door.kill()
+        nearest.door.start()
+        self.all.ready()
+        register(nearest, "web", 4)
+        eventually(lambda: ports(self.eu, bounded) == [3, 4])
+        nearest.cli("region", "rejoin")
 
 
 class Incomplete(unittest.TestCase):

@@ -32,7 +32,7 @@
  * guessing. The number is the version of the peer protocol that came with it: a release has one for
  * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 28
+#define MACHINE_LEVEL 29
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
@@ -106,6 +106,7 @@ enum {
     /* See region_enable_skipping_past_deletions. */
     MACHINE_LEVEL_PAST_DELETIONS = 28,
     MACHINE_LEVEL_CANCELS = 28, /* see region_enable_revoking_after_canceled_restamp */
+    MACHINE_LEVEL_DRAINS = 29,  /* a drained region can publish its services */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

@@ -216,7 +216,14 @@ static enum err do_move(struct execution *x)
 
 static enum err do_drain(struct execution *x)
 {
-    x->s->table->drained = x->c->flag;
+    struct regions *r = x->s->table;
+    /* The pending change may be this region's removal, after which it must write nothing. */
+    bool may_be_leaving = r->drained == REGION_DRAIN_ALL && regions_proposed_table(r);
+    if (!x->c->flag)
+        r->drained = REGION_DRAIN_NONE;
+    else
+        r->drained =
+            x->c->number && !may_be_leaving ? REGION_DRAIN_EXCEPT_CATALOG : REGION_DRAIN_ALL;
     x->s->table->version++;
     return ERR_OK;
 }

@@ -29,8 +29,10 @@ enum region_command_kind {
      * writer's id; chain: the cumulative hash of the writer's earlier records; bytes: the record.
      */
     REGION_DO_RECORD,
-    REGION_DO_MOVE,  /* Moves a prefix's home region. bytes: from region_home_move_encode. */
-    REGION_DO_DRAIN, /* flag: true to refuse writes to shared keys, false to accept them again */
+    REGION_DO_MOVE, /* Moves a prefix's home region. bytes: from region_home_move_encode. */
+    /* flag: true to refuse writes to shared keys, false to accept them again. number: 1 to keep
+     * publishing the service catalog, from cluster version 29 on. */
+    REGION_DO_DRAIN,
     /* Recovers from a wrong clock: writes that no other region has applied yet are replicated again
      * with corrected timestamps. */
     REGION_DO_RESTAMP,

@@ -181,7 +181,7 @@ struct region_state {
     /* The keys of the revocation markers (revocation.c) that will be sent with this region's next
      * replication record. */
     VEC(struct span) markers;
-    uint32_t writing;         /* the group being written to */
+    uint32_t writing; /* the group being written to */
     struct kv_stamp stamp;
     struct crdt *plans;
     /* A CRDT key, such as a counter, whose merged value must be recomputed because a region's
@@ -252,7 +252,7 @@ enum there { THERE_NOTHING, THERE_VALUE, THERE_DELETED };
 struct region_entry {
     struct span key;
     uint8_t space, there;
-    bool past;    /* true if this is an older version from the sending region's key history */
+    bool past; /* true if this is an older version from the sending region's key history */
     /* An enum fate. It is nonzero if the entry was never replicated, or if the replication record
      * that wrote it was discarded. It is left out when the entry is encoded. */
     uint8_t fate;

@@ -83,8 +83,8 @@ struct region_group {
 
 struct region_prefix_rule {
     struct span prefix;
-    uint8_t kind;        /* REGION_HOME or REGION_REPLICATED */
-    uint32_t group;      /* group id */
+    uint8_t kind;   /* REGION_HOME or REGION_REPLICATED */
+    uint32_t group; /* group id */
     /* The region that began sharing the prefix. It sends the keys that it already had there to the
      * other regions. */
     struct span founder;
@@ -118,7 +118,7 @@ enum writer_retirement_reason {
 struct region_retired_writer {
     uint64_t origin;
     uint32_t group;
-    uint64_t last;    /* number of the final record; later records are never accepted */
+    uint64_t last; /* number of the final record; later records are never accepted */
     /* cumulative hash of all replication records written under this writer id, up to record
      * `last` */
     uint64_t chain;
@@ -206,6 +206,10 @@ enum writer_retirement_reason regions_get_reason_for_new_writer_id(const struct 
  * that must run in only one region. */
 bool regions_self_is_replication_group_coordinator(const struct regions *r, uint32_t group);
 bool regions_local_region_is_drained(const struct regions *r);
+/* Which writes to shared keys an operator has stopped. Checkpoints store these numbers. A region
+ * can leave the federation only with REGION_DRAIN_ALL. */
+enum region_drain { REGION_DRAIN_NONE, REGION_DRAIN_ALL, REGION_DRAIN_EXCEPT_CATALOG };
+enum region_drain regions_local_drain_mode(const struct regions *r);
 /* True once every region has confirmed that all its members support cluster version 12. Only then
  * may a region write something that an older release would misread. The result never becomes false
  * again, and older regions are refused from then on. It is false if there is no table.

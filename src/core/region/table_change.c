@@ -272,7 +272,7 @@ static enum err remove_region(const struct regions *r, const struct region_chang
     bool self = span_equal(name, name_of(&r->self)), expel = c->kind == REGION_CHANGE_EXPEL;
     if (at < 0)
         return ERR_REGION_UNKNOWN;
-    if (self && (!r->drained || c->n_names || t->n_regions == 1))
+    if (self && (r->drained != REGION_DRAIN_ALL || c->n_names || t->n_regions == 1))
         return ERR_REGION_SELF;
     for (size_t i = 0; i < t->n_rules && !c->force && !expel; i++) {
         struct region_home_status home = regions_get_home_region_status(r, &t->rules[i]);

@@ -163,7 +163,8 @@ struct region_key_placement region_get_key_placement(const struct regions *r, st
         out.may = REGION_JOINING;
     if (out.may == REGION_WRITABLE && is_paused(r, rule))
         out.may = REGION_JOINING;
-    if (out.may == REGION_WRITABLE && r->drained)
+    if (out.may == REGION_WRITABLE && r->drained &&
+        (r->drained == REGION_DRAIN_ALL || !span_starts(key, keys_prefix(KEYS_CATALOG))))
         out.may = REGION_DRAINED;
     return out;
 }

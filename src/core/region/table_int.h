@@ -83,11 +83,11 @@ struct regions {
     uint8_t
         renewing;   /* enum writer_retirement_reason: why this region needs a new writer id, or 0 */
     bool reissuing; /* true while this region resends writes that replication had discarded */
-    bool drained;   /* true if an operator has stopped this region's writes */
+    uint8_t drained; /* enum region_drain */
     /* True if this region had authentication enabled when it last applied a command on the region
      * table. It is sent to the other regions in gossip. */
     bool auth;
-    uint64_t proof; /* fingerprint of the seal key */
+    uint64_t proof;       /* fingerprint of the seal key */
     uint32_t auth_groups; /* bit (id - 1) is set if a peer in that group has authentication on */
     /* True if the cluster version supports recovery from repeated restores
      * (region_enable_recovery_from_multiple_restores). Not saved in checkpoints. */

@@ -115,6 +115,11 @@ bool regions_local_region_is_drained(const struct regions *r)
     return r && r->drained;
 }
 
+enum region_drain regions_local_drain_mode(const struct regions *r)
+{
+    return r ? r->drained : REGION_DRAIN_NONE;
+}
+
 bool regions_all_confirmed_min_cluster_version(const struct regions *r)
 {
     return r && r->now.table.upgraded;
@@ -252,7 +257,7 @@ static void follow_origin(struct regions *r, const struct region_table *t, int64
         region_table_replace_with_deep_copy(&r->former, r->alloc, &r->now.table);
     if (at < 0 && (was_in || region_find_retired_writer_id(t, 0, r->origin))) {
         r->origin = region_generate_writer_id(r, now_ms);
-        r->drained = false;
+        r->drained = REGION_DRAIN_NONE;
         region_pause_writes_to_replicated_keys(r, REGION_END_NONE, now_ms);
     } else if (at >= 0 && t->regions[at].origin != r->origin) {
         /* The table lists a newer writer id for this region than the one that we have stored, so

@@ -77,6 +77,9 @@ enum region_fault {
     REGION_FAULT_STANDBY = 128,
     /* the sender knows that another cluster is running as the same region */
     REGION_FAULT_DUPLICATE,
+    /* The sender is drained, but nothing keeps it from publishing its services. This is not a state
+     * of its own, because older releases must still see the sender as drained. */
+    REGION_FAULT_ONLY_DRAINED,
 };
 
 #define U8(x) uint8_t x;

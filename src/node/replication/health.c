@@ -142,7 +142,8 @@ static void track_read_only(struct remote_region *x, int64_t now_ms)
 {
     enum { REPUBLISH_MS = 2000 };
     bool is_new = x->state == REGION_REPORTED_JOINING && !x->verdict.served;
-    if (is_new || x->state == REGION_REPORTED_DRAINED || x->fault == REGION_FAULT_WRONG_CLOCK)
+    bool stopped = x->state == REGION_REPORTED_DRAINED && x->fault != REGION_FAULT_ONLY_DRAINED;
+    if (is_new || stopped || x->fault == REGION_FAULT_WRONG_CLOCK)
         x->read_only_until_ms = now_ms + REPUBLISH_MS;
     else if (x->ever_heard && now_ms >= x->read_only_until_ms)
         x->writable_ms = x->heard_ms;

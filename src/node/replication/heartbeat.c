@@ -127,6 +127,13 @@ uint64_t region_count_requests_refused_while_partitioned(const struct replicatio
     return r->refused + m->region_writes_fenced + m->region_sessions_refused;
 }
 
+static uint8_t fault_for_other_regions(const struct replication *r)
+{
+    bool publishes = r->state == REGION_REPORTED_DRAINED && r->fault <= REGION_FAULT_OVERLOADED &&
+                     regions_local_drain_mode(r->n->machine.regions) == REGION_DRAIN_EXCEPT_CATALOG;
+    return publishes ? REGION_FAULT_ONLY_DRAINED : r->fault;
+}
+
 void region_heartbeat_send(struct replication *r, struct region_channel *c)
 {
     struct node *n = r->n;
@@ -139,7 +146,7 @@ void region_heartbeat_send(struct replication *r, struct region_channel *c)
         .epoch = t ? t->epoch : 0,
         .origin = regions_local_writer_id(n->machine.regions),
         .state = r->state,
-        .fault = r->fault,
+        .fault = c->member ? r->fault : fault_for_other_regions(r),
         .drills = region_partition_drill_is_active(r),
         .refused = region_count_requests_refused_while_partitioned(r),
         .takes_homes = n->params.region_failover_seconds != 0,

@@ -46,7 +46,8 @@ uint64_t remote_region_last_applied_record(const struct remote_region *remote, u
     return p ? version_vector_get(&p->has, writer_id) : 0;
 }
 
-static uint64_t count_unacked(const struct replication *r, struct span name, bool only_overdue)
+static uint64_t count_unacked(const struct replication *r, struct span name, bool only_overdue,
+                              const struct region_record_id *drained_at)
 {
     const struct region_table *t = region_active_table(r);
     uint64_t origin = regions_local_writer_id(r->n->machine.regions), count = 0;
@@ -62,6 +63,8 @@ static uint64_t count_unacked(const struct replication *r, struct span name, boo
             remote_region_find_replication_progress(remote_region_find(r, name), group);
         if (only_overdue)
             written = p && p->written_origin == origin ? p->written[0] : 0;
+        if (drained_at && drained_at->origin == origin && group == RESERVED_KEYS_GROUP)
+            written = drained_at->number;
         if (written > confirmed && region_is_in_replication_group(t, name, group))
             count += written - confirmed;
     }
@@ -70,12 +73,18 @@ static uint64_t count_unacked(const struct replication *r, struct span name, boo
 
 uint64_t remote_region_count_unacked_records(const struct replication *r, struct span name)
 {
-    return count_unacked(r, name, false);
+    return count_unacked(r, name, false, NULL);
+}
+
+uint64_t remote_region_count_unacked_before_drain(const struct replication *r, struct span name,
+                                                  struct region_record_id drained_at)
+{
+    return count_unacked(r, name, false, &drained_at);
 }
 
 uint64_t remote_region_count_records_with_overdue_ack(const struct replication *r, struct span name)
 {
-    return count_unacked(r, name, true);
+    return count_unacked(r, name, true, NULL);
 }
 
 static void sample_written(const struct replication *r, struct remote_region *x)

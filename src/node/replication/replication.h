@@ -31,9 +31,9 @@ enum { REGION_NEVER_MS = INT32_MAX };
 /* Returns the time since the region's last heartbeat, or since this member began connecting to it.
  * Returns 0 for this region. */
 int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
-/* Returns for how long another region has refused writes to shared keys, because it is joining, is
- * drained or has a wrong clock. Returns 0 once it has accepted them for long enough to publish its
- * services, and REGION_NEVER_MS if this member has never seen it accept them. */
+/* Returns for how long another region has refused writes to its service catalog, because it is
+ * joining, has REGION_DRAIN_ALL or has a wrong clock. Returns 0 once it has accepted them for long
+ * enough to publish its services, and REGION_NEVER_MS if this member has never seen that. */
 int64_t region_read_only_ms(const struct node *n, struct span name);
 /* Returns how stale this member's copy of a region's writes to a replication group may be. All
  * writes older than the result have been applied here. */

@@ -38,7 +38,7 @@ struct replication_sender {
 struct region_channel {
     struct region_conn *line;
     struct remote_region *remote; /* the peer that we dialed; NULL for an inbound connection */
-    uint64_t id;           /* changes with each reconnect */
+    uint64_t id;                  /* changes with each reconnect */
     uint64_t federation;
     uint64_t member; /* the peer's member id if it is in this cluster, else 0 */
     char name[REGION_NAME_MAX + 1];
@@ -46,8 +46,8 @@ struct region_channel {
     /* True for an extra connection that carries only the forwarded requests that the region's usual
      * member cannot serve (fallback.c). */
     bool is_fallback;
-    uint8_t version;  /* the protocol version that both ends agreed on */
-    uint8_t offered;  /* the newest version that this end offered */
+    uint8_t version; /* the protocol version that both ends agreed on */
+    uint8_t offered; /* the newest version that this end offered */
     /* True if the peer's last heartbeat showed up-to-date state and a writer id that is still in
      * use. */
     bool current;
@@ -215,9 +215,9 @@ struct home_lease {
 };
 
 struct trust {
-    bool known;          /* true if current_ms is valid */
-    bool refuses;        /* the result of region_auth_data_is_too_stale_to_trust at the last tick */
-    int64_t current_ms;  /* when the users and roles were last current, from loop_lasting_ms */
+    bool known;         /* true if current_ms is valid */
+    bool refuses;       /* the result of region_auth_data_is_too_stale_to_trust at the last tick */
+    int64_t current_ms; /* when the users and roles were last current, from loop_lasting_ms */
     /* The time up to which this member had all writes of the other regions, when `current_ms` was
      * last computed. Replication does not update `current_ms` again until that time changes. */
     int64_t complete_ms;
@@ -251,12 +251,12 @@ enum data_loss_kind {
 struct unsaved_loss {
     enum data_loss_kind loss;
     char region[REGION_NAME_MAX + 1];
-    uint64_t count;     /* number of lost replication records, or 0 if unknown */
+    uint64_t count; /* number of lost replication records, or 0 if unknown */
     /* True if `count` may overstate the loss, because the region was sending the existing keys of a
      * newly replicated prefix. Some lost records may then be copies of old data instead of client
      * writes. */
     bool counts_copies;
-    int64_t revision;   /* the store's revision when the loss was detected */
+    int64_t revision; /* the store's revision when the loss was detected */
     int64_t retry_ms;
 };
 
@@ -271,7 +271,7 @@ struct replication {
     char sync_source[REGION_NAME_MAX + 1];
     char scrub_from[128]; /* the key of the next conflict to check for destroyed secrets */
     VEC(struct remote_region *) remotes;
-    struct remote_region *leader;   /* this cluster's leader, while this member is a follower */
+    struct remote_region *leader; /* this cluster's leader, while this member is a follower */
     VEC(struct region_channel *) channels; /* inbound and outbound */
     VEC(struct fallback *) fallbacks;
     struct intakes intakes;
@@ -396,6 +396,11 @@ uint64_t remote_region_last_applied_record(const struct remote_region *remote, u
                                            uint64_t writer_id);
 /* Returns how many of our records the region has not confirmed. */
 uint64_t remote_region_count_unacked_records(const struct replication *r, struct span name);
+enum { RESERVED_KEYS_GROUP = 1 }; /* the replication group of "confman/" */
+/* Like remote_region_count_unacked_records, but ignores the records of RESERVED_KEYS_GROUP after
+ * `drained_at`. They only publish services, which may never stop changing. */
+uint64_t remote_region_count_unacked_before_drain(const struct replication *r, struct span name,
+                                                  struct region_record_id drained_at);
 /* Like remote_region_count_unacked_records, but counts only records written at least 10 s ago. */
 uint64_t remote_region_count_records_with_overdue_ack(const struct replication *r,
                                                       struct span name);

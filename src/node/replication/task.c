@@ -41,7 +41,8 @@ void region_admin_task_propose_command(struct replication *r, struct region_admi
 static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
-        uint64_t missing = remote_region_count_unacked_records(r, r->remotes.items[i]->name);
+        uint64_t missing =
+            remote_region_count_unacked_before_drain(r, r->remotes.items[i]->name, t->drained_at);
         if (missing) {
             EXPLAIN(t, "%s has yet to confirm %llu records", r->remotes.items[i]->channel.name,
                     (unsigned long long)missing);
@@ -53,10 +54,22 @@ static void drain_wait(struct replication *r, struct region_admin_task_run *t)
     region_admin_task_finish(t, ERR_OK);
 }
 
+static void drain_note_last_record(struct replication *r, struct region_admin_task_run *t)
+{
+    t->drained_at.origin = regions_local_writer_id(r->n->machine.regions);
+    t->drained_at.number = region_last_applied(r, RESERVED_KEYS_GROUP, t->drained_at.origin);
+    region_admin_task_set_step(r, t, drain_wait);
+}
+
 static void drain_begin(struct replication *r, struct region_admin_task_run *t)
 {
-    if (!region_admin_task_fail_if_data_would_be_lost(r, t, region_own_name(r)))
-        region_admin_task_propose_command(r, t, REGION_DO_DRAIN, true, drain_wait);
+    struct region_command c = { .kind = REGION_DO_DRAIN,
+                                .flag = true,
+                                .number = r->n->machine.level >= MACHINE_LEVEL_DRAINS };
+    if (region_admin_task_fail_if_data_would_be_lost(r, t, region_own_name(r)))
+        return;
+    t->proposed = region_propose_command(r, &c, &t->proposer.waiter);
+    region_admin_task_set_step(r, t, drain_note_last_record);
 }
 
 static const struct region_channel *find_split_channel(const struct replication *r,

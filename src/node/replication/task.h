@@ -23,6 +23,7 @@ struct region_admin_task_run {
     uint64_t epoch, origin, repairs, repaired;
     /* counts refused requests, conflicts and unreplicated writes in an outage drill */
     uint64_t refused, conflicts, exposed;
+    struct region_record_id drained_at; /* see remote_region_count_unacked_before_drain */
     struct span homes;
     struct region_result result;
     char detail[DETAIL_BYTES];

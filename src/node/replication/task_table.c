@@ -294,7 +294,8 @@ void region_admin_task_check_proposal_result(struct replication *r, struct regio
         await_copy(r, t, region_own_name(r));
     } else if (e == ERR_REGION_SELF && region_is_home_of_any_prefix(r) && !t->task.change.force) {
         region_admin_task_finish(t, ERR_REGION_HOME);
-    } else if (e == ERR_REGION_SELF && !regions_local_region_is_drained(r->n->machine.regions)) {
+    } else if (e == ERR_REGION_SELF &&
+               regions_local_drain_mode(r->n->machine.regions) != REGION_DRAIN_ALL) {
         region_admin_task_propose_command(r, t, REGION_DO_DRAIN, true,
                                           region_admin_task_begin_table_change);
     } else if (e == ERR_REGION_SELF || (early && (e == ERR_REGION_PENDING || e == ERR_LEVEL))) {

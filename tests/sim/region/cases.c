@@ -274,6 +274,23 @@ static void leaving(void)
     HOLDS(shown(C, "r/c") == last);
 }
 
+static void drained_region_publishes_until_it_leaves(void)
+{
+    struct region_command drain = { .kind = REGION_DO_DRAIN, .flag = true, .number = 1 };
+    struct request publish = { .type = REQUEST_PUT, .put.key = SPAN("confman/catalog/c/n/s/0") };
+    all_have_k(3);
+    HOLDS(!site_command(C, drain));
+    site_restart(C);
+    HOLDS(try_put(C, "r/c") == ERR_REGION_DRAINED && !site_request(C, publish).err);
+    settle();
+    HOLDS(remove_region(C, C, false) == ERR_REGION_SELF);
+    HOLDS(!site_command(C, (struct region_command){ .kind = REGION_DO_DRAIN, .flag = true }));
+    HOLDS(!remove_region(C, C, false) && !site_command(C, drain));
+    HOLDS(site_request(C, publish).err == ERR_REGION_DRAINED);
+    settle();
+    HOLDS(!add_region(A, C));
+}
+
 static void rebuilt_with_the_same_id(void)
 {
     all_have_k(3);
@@ -836,6 +853,7 @@ const struct directed directed[] = {
     CASE(old_origin_after_expulsion),
     CASE(tombstones_full),
     CASE(leaving),
+    CASE(drained_region_publishes_until_it_leaves),
     CASE(split),
     CASE(lost_while_returning),
     CASE(rebuilt_with_the_same_id),
