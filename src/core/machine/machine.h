@@ -107,6 +107,7 @@ enum {
     MACHINE_LEVEL_PAST_DELETIONS = 28,
     MACHINE_LEVEL_CANCELS = 28, /* see region_enable_revoking_after_canceled_restamp */
     MACHINE_LEVEL_DRAINS = 29,  /* a drained region can publish its services */
+    MACHINE_LEVEL_HIDDEN = 29,  /* see region_enable_hiding_copied_entries */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

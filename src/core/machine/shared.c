@@ -89,6 +89,7 @@ void machine_enable_supported_replication_features(struct machine *m)
     region_enable_breaking_home_ties(m->region, m->level >= MACHINE_LEVEL_HOME_TIES);
     region_enable_skipping_past_deletions(m->region, m->level >= MACHINE_LEVEL_PAST_DELETIONS);
     region_enable_revoking_after_canceled_restamp(m->region, m->level >= MACHINE_LEVEL_CANCELS);
+    region_enable_hiding_copied_entries(m->region, m->level >= MACHINE_LEVEL_HIDDEN);
 }
 
 enum err machine_validate_request_for_replicated_keys(struct machine *m, struct request *r,

@@ -4,7 +4,11 @@
  * history. Writes that lost to an unconfirmed write of this region are saved too, for restamp.c.
  *
  * A saved ("hidden") entry is stored in an item that has the stamp of the overwriting entry. So the
- * item is ignored once the key is written again, and can be dropped at any later time. */
+ * item is ignored once the key is written again, and can be dropped at any later time.
+ *
+ * The entry to restore is the newest that our version vector covers, as no record will deliver it
+ * again. A run advances the vector only if it finishes. An item can therefore hold two entries: the
+ * one that the vector covers now, and then a newer one that it will cover after the run. */
 #include "core/region/state_int.h"
 
 static struct non_kv_item *find_item(const struct region_state *s, const struct region_entry *e)
@@ -42,6 +46,27 @@ static struct span encode(struct region_state *s, const struct region_entry *e)
     return buf_all(&s->scratch);
 }
 
+void anti_entropy_back_up_copied_entry(struct region_state *s, uint32_t group,
+                                       const struct region_entry *winner,
+                                       const struct region_entry *loser)
+{
+    const struct group *g = &s->groups[group];
+    struct region_entry kept, copied = *loser;
+    if (!s->hides_copied_entries || !entry_is_valid(loser) ||
+        entry_is_in_vector(winner, &g->applied) || entry_is_in_vector(winner, &g->theirs) ||
+        entry_is_in_vector(loser, &g->applied) || !entry_is_in_vector(loser, &g->theirs))
+        return;
+    buf_reset(&s->scratch);
+    if (region_find_backup_of_overwritten_entry(s, winner, &kept)) {
+        if (region_entry_compare_write_order(s, loser, &kept) <= 0)
+            return;
+        region_entry_encode(&kept, &s->scratch);
+    }
+    copied.past = false;
+    region_entry_encode(&copied, &s->scratch);
+    store(s, group, winner, buf_all(&s->scratch));
+}
+
 void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_t group,
                                                  const struct region_entry *local,
                                                  const struct region_entry *remote)
@@ -51,6 +76,7 @@ void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_
         return;
     bool certain = entry_is_valid(local) && entry_is_in_vector(local, applied);
     store(s, group, remote, certain ? encode(s, local) : hidden_by(s, local));
+    anti_entropy_back_up_copied_entry(s, group, remote, local);
 }
 
 static void store_if_newer(struct region_state *s, uint32_t group, const struct region_entry *here,
@@ -88,13 +114,29 @@ void clock_correction_save_losing_write_if_needed(struct region_state *s, uint32
         store_if_newer(s, group, local, loser);
 }
 
+bool region_decode_hidden_entry(struct span saved, const struct version_vector *applied,
+                                struct region_entry *out)
+{
+    struct decoder in = { .rest = saved };
+    bool found = false;
+    while (in.rest.len) {
+        struct region_entry e;
+        region_entry_decode(&in, &e);
+        if (in.bad)
+            return false;
+        if (entry_is_in_vector(&e, applied)) {
+            *out = e;
+            found = true;
+        }
+    }
+    return found;
+}
+
 bool region_find_backup_of_overwritten_entry(const struct region_state *s,
                                              const struct region_entry *local,
                                              struct region_entry *out)
 {
-    struct decoder in = { .rest = hidden_by(s, local) };
-    region_entry_decode(&in, out);
-    return decoder_consumed_all_input(&in) &&
-           entry_is_in_vector(
-               out, region_applied_version_vector(s, region_entry_replication_group_id(s, out)));
+    uint32_t group = region_entry_replication_group_id(s, local);
+    return region_decode_hidden_entry(hidden_by(s, local), region_applied_version_vector(s, group),
+                                      out);
 }

@@ -264,8 +264,11 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
     bool known_here = entry_is_in_vector(theirs, &g->applied);
     bool known_there = entry_is_in_vector(&here, &g->theirs);
-    if (denylist_local_entry_is_stricter(s, &here, theirs) ||
-        is_redundant_past_deletion(s, &here, theirs))
+    bool redundant = is_redundant_past_deletion(s, &here, theirs);
+    if (redundant ||
+        (entry_is_valid(&here) && region_entry_compare_write_order(s, theirs, &here) < 0))
+        anti_entropy_back_up_copied_entry(s, group, &here, theirs);
+    if (redundant || denylist_local_entry_is_stricter(s, &here, theirs))
         return;
     if (!theirs->there) {
         if (here.fate ? anti_entropy_must_replace_local_entry(s, group, &here)

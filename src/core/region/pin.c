@@ -127,7 +127,7 @@ bool region_snapshot_visit_next_entries(struct region_snapshot *snapshot, pin_vi
             return false;
         struct region_entry e = region_entry_from_non_kv_item(snapshot->state, x);
         w.budget--;
-        if (!(x->space & SPACE_HIDDEN))
+        if (snapshot->visits_hidden || !(x->space & SPACE_HIDDEN))
             visit_and_charge(&w, &e);
     }
     return true;

@@ -21,6 +21,7 @@ struct anti_entropy_server {
     struct region_snapshot *pin; /* NULL if no comparison is open */
     struct arena arena;
     struct version_vector theirs;
+    struct version_vector ours; /* our version vector at the time of the snapshot */
     bool repair;
     bool outdated; /* the snapshot can no longer be served; see send_hidden_entry */
     int64_t opened_ms, asked_ms;
@@ -51,6 +52,7 @@ static void unpin(struct anti_entropy_server *x)
     region_snapshot_close(x->pin);
     arena_close(&x->arena);
     map_close(&x->hashes);
+    version_vector_close(&x->ours, x->sync->alloc);
     x->pin = NULL;
     x->digests = NULL;
     x->past = NULL;
@@ -127,6 +129,7 @@ static bool handle_open(struct anti_entropy_server *x, struct decoder *in)
     if (!trusted && !theirs.applied.n && would_serve_partial_copy(x, group))
         return false;
     x->theirs = theirs.applied;
+    version_vector_copy(&x->ours, x->sync->alloc, &s->groups[group].applied);
     uint64_t fork = sync_find_writer_whose_log_diverged(x->sync, group, &theirs);
     if (fork) {
         x->kind = MESSAGE_FORKED;
@@ -325,9 +328,29 @@ static void send_hidden_entry(struct anti_entropy_server *x, const struct region
     region_entry_encode(&sent, &x->body);
 }
 
+/* If an unfinished comparison has stored an entry ahead of our version vector, sends the entry that
+ * it hides. The peer adopts that vector, so it must be able to restore the hidden entry too. */
+static void send_backup(struct anti_entropy_server *x, const struct region_entry *item)
+{
+    const struct region_state *s = x->pin->state;
+    struct region_entry hidden;
+    if (item->fate || entry_is_in_vector(item, &x->ours) ||
+        !region_decode_hidden_entry(item->value, &x->ours, &hidden) ||
+        entry_is_in_vector(&hidden, &x->theirs) ||
+        region_entry_replication_group_id(s, &hidden) != x->pin->group ||
+        region_entry_predates_prefix_sharing_change(s, x->pin->group, &hidden))
+        return;
+    hidden.past = true; /* so that the peer records no conflict for it */
+    region_entry_encode(&hidden, &x->body);
+}
+
 static bool visit_entry(void *context, const struct region_entry *e)
 {
     struct anti_entropy_server *x = context;
+    if (e->space & SPACE_HIDDEN) {
+        send_backup(x, e);
+        return x->body.len < x->sync->set.answer_bytes;
+    }
     if (e->fate && !entry_is_conflict(e)) {
         send_hidden_entry(x, e);
         return x->body.len < x->sync->set.answer_bytes;
@@ -347,6 +370,8 @@ bool anti_entropy_server_continue_request(struct anti_entropy_server *server, in
         (!region_snapshot_is_valid(server->pin) || now_ms - server->opened_ms > REGION_PIN_MS ||
          now_ms - server->asked_ms > IDLE_MS))
         refuse(server);
+    if (server->pin)
+        server->pin->visits_hidden = server->kind == MESSAGE_ENTRIES && !server->repair;
     if (server->kind == MESSAGE_DIGESTS) {
         if (region_snapshot_visit_next_entries(server->pin, visit_digest, server))
             return true;

@@ -139,6 +139,11 @@ void region_enable_breaking_home_ties(struct region_state *s, bool enabled)
     s->breaks_home_ties = enabled;
 }
 
+void region_enable_hiding_copied_entries(struct region_state *s, bool enabled)
+{
+    s->hides_copied_entries = enabled;
+}
+
 void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool enabled)
 {
     s->revokes_after_cancel = enabled;

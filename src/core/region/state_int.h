@@ -172,6 +172,7 @@ struct region_state {
     /* See region_enable_skipping_past_deletions. */
     bool skips_past_deletions;
     bool revokes_after_cancel; /* see region_enable_revoking_after_canceled_restamp */
+    bool hides_copied_entries; /* see region_enable_hiding_copied_entries */
     struct arena out;
     struct buf scratch;
     VEC(struct region_applied_record) written;
@@ -350,6 +351,14 @@ void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_
 void anti_entropy_back_up_write_that_lost_conflict(struct region_state *s, uint32_t group,
                                                    const struct region_entry *local,
                                                    const struct region_entry *loser);
+/* Saves `loser` if the running comparison will add it to our version vector, but will not add
+ * `winner`, the entry that the key keeps. */
+void anti_entropy_back_up_copied_entry(struct region_state *s, uint32_t group,
+                                       const struct region_entry *winner,
+                                       const struct region_entry *loser);
+/* Finds the newest entry that `applied` covers in `saved`, the value of a SPACE_HIDDEN item. */
+bool region_decode_hidden_entry(struct span saved, const struct version_vector *applied,
+                                struct region_entry *out);
 /* Call this when another region's write `loser` loses to our entry `local`. `local` may have won
  * only because our clock was ahead. If its timestamp can still be corrected (restamp.c), this saves
  * `loser`, which might then win after all. */
@@ -373,6 +382,7 @@ struct region_snapshot {
     uint32_t group;
     int64_t revision;
     uint64_t tick, epoch, rewinds;
+    bool visits_hidden; /* whether the scan includes SPACE_HIDDEN items */
     /* The iterator's position. It first visits the KV entries of each replicated prefix. Then it
      * visits the lists of items kept outside the KV store: tombstones, users, roles and each
      * writer's contributions to CRDT values. */

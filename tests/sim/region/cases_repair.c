@@ -533,6 +533,64 @@ static void source_restores_a_hidden_entry_meanwhile(void)
     lose_source_of_both(1500);
 }
 
+/* Lets B finish a comparison with C, which has `write` but no longer its record. */
+static void compare_with_second_source(int write)
+{
+    site_empty_outbox(C);
+    mend(B, C);
+    UNTIL(version_vector_get(&site_state(B)->groups[1].applied, world.writes[write].origin) >=
+          world.writes[write].number);
+}
+
+/* Removes A, and lets B catch up from D, which has none of the recent writes. */
+static void catch_up_from_lagging_source(void)
+{
+    site_restart(B);
+    site_kill(A);
+    for (int i = B; i <= D; i++)
+        for (int j = B; j < i; j++) {
+            mend(i, j);
+            world.links[i][j].slow = world.links[j][i].slow = true;
+            world.links[i][j].delay_ms = world.links[j][i].delay_ms = 500;
+        }
+    HOLDS(!remove_region(D, A, true));
+    UNTIL(site_state(B)->groups[1].voids);
+    isolate(C);
+    UNTIL(!site_state(B)->groups[1].voids);
+}
+
+/* B's version vector comes to cover a write of C, while the key holds a newer write of A. That one
+ * comes from an unfinished comparison between A and the region `first`. */
+static void lose_first_source(int first, const char *change)
+{
+    federate(4);
+    put(A, "r/k");
+    settle();
+    for (int i = A; i <= D; i++)
+        isolate(i);
+    int write = put(C, change), expected = shown(C, "r/k");
+    run(10 * TICK_MS);
+    compare_until_shown(first, "r/k", put(A, "r/k"));
+    compare_with_second_source(write);
+    catch_up_from_lagging_source();
+    HOLDS(shown(B, "r/k") == expected);
+}
+
+static void second_source_sends_a_loser(void)
+{
+    lose_first_source(B, "r/k");
+}
+
+static void second_source_sends_a_losing_deletion(void)
+{
+    lose_first_source(B, "-r/k");
+}
+
+static void second_source_has_a_hidden_entry(void)
+{
+    lose_first_source(C, "r/k");
+}
+
 /* ---- restamping ---- */
 
 /* All clocks were a day ahead, so all regions have applied a stamp that a restamp cannot undo. */
@@ -833,6 +891,9 @@ const struct directed directed_repair[] = {
     CASE(source_lost_after_an_older_record),
     CASE(source_sends_a_hidden_entry),
     CASE(source_restores_a_hidden_entry_meanwhile),
+    CASE(second_source_sends_a_loser),
+    CASE(second_source_sends_a_losing_deletion),
+    CASE(second_source_has_a_hidden_entry),
     CASE(restamp_after_all_clocks_were_ahead),
     CASE(restamp_from_the_clock_after_all_were_ahead),
     CASE(restamp_keeps_later_writes),
