@@ -123,6 +123,21 @@ class TwoHomes(Readable):
             transit(us, path)
         self.assertEqual([t for t in texts if t[0] == "old" and decrypts(us, *t)], [])
 
+    def test_a_missing_key_is_damage_once_no_region_can_send_it(self):
+        eu, us = self.eu, self.us
+
+        def error():
+            return us.ask("GET", "secrets/lost?namespace=team").json.get("code")
+
+        put(eu, "lost?namespace=team")
+        eu.cli("del", "confman/seal/team")
+        eventually(lambda: error() == "corrupt")
+        with self.all.without(eu):
+            take_home(us)
+            self.assertEqual([error(), error()], ["region_joining"] * 2)
+        eventually(lambda: error() == "corrupt")
+        self.assertEqual(us.door.log().count("an encryption key is damaged"), 1)
+
     def test_a_home_whose_seal_change_lost_returns_to_the_key_file(self):
         eu, us = self.eu, self.us
         secrets = [put(eu, "before")]

@@ -178,8 +178,7 @@ void non_kv_item_add(struct region_state *s, uint32_t group, const struct region
 
 /* ---- dropping tombstones ---- */
 
-/* True if a region was removed without its consent, and is not back. */
-static bool has_removed_region(const struct region_table *t)
+bool region_table_has_expelled_region(const struct region_table *t)
 {
     for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
         if ((e->why == REGION_END_REMOVED || e->why == REGION_END_EXPELLED) &&
@@ -252,8 +251,9 @@ static void collect_tombstones(struct region_state *s, const struct group *list,
 void region_purge_fully_replicated_tombstones(struct region_state *s, uint32_t group,
                                               int64_t now_ms)
 {
-    struct collection c = { group, s->rewind_rules && has_removed_region(state_table(s)), now_ms,
-                            COLLECT_MAX };
+    struct collection c = { group,
+                            s->rewind_rules && region_table_has_expelled_region(state_table(s)),
+                            now_ms, COLLECT_MAX };
     collect_tombstones(s, &s->groups[group], &c);
     if (group == AUTH_GROUP)
         collect_tombstones(s, &s->groups[AUTH_LIST], &c);

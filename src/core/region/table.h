@@ -205,6 +205,8 @@ enum writer_retirement_reason regions_get_reason_for_new_writer_id(const struct 
 /* True if this region is listed first in the replication group. The first region does the tasks
  * that must run in only one region. */
 bool regions_self_is_replication_group_coordinator(const struct regions *r, uint32_t group);
+/* True if a region was removed without its consent, and is not back. */
+bool region_table_has_expelled_region(const struct region_table *t);
 bool regions_local_region_is_drained(const struct regions *r);
 /* Which writes to shared keys an operator has stopped. Checkpoints store these numbers. A region
  * can leave the federation only with REGION_DRAIN_ALL. */

@@ -1,6 +1,7 @@
 /* Determines each region's health from what it reports and from whether most regions can reach it.
  * Health worsens within seconds but improves slowly, so that traffic does not flap. */
 #include "node/replication/replication_int.h"
+#include "node/secrets/secrets.h"
 
 enum {
     DEGRADED_AFTER_MS = 3000,
@@ -158,12 +159,29 @@ int64_t region_read_only_ms(const struct node *n, struct span name)
     return x->writable_ms ? region_now_ms(r) - x->writable_ms : REGION_NEVER_MS;
 }
 
+/* True if every region can write confman's own keys, and this member receives those writes without
+ * delay. An expelled region counts too, because it brings its encryption keys when it rejoins. */
+static bool all_regions_are_in_sync(const struct replication *r, const struct region_table *t)
+{
+    for (size_t i = 0; i < t->n_regions; i++) {
+        if (span_equal(t->regions[i].name, region_own_name(r)))
+            continue;
+        const struct remote_region *x = remote_region_find(r, t->regions[i].name);
+        if (!remote_region_is_alive(r, x) || x->state != REGION_REPORTED_UP ||
+            x->fault > REGION_FAULT_MEMBER_DOWN ||
+            region_staleness_ms(r->n, x->name, RESERVED_KEYS_GROUP) > REGION_AWAY_MS)
+            return false;
+    }
+    return r->state == REGION_REPORTED_UP && !region_table_has_expelled_region(t);
+}
+
 void region_health_tick(struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
     if (!t)
         return;
     r->fault = own_fault(r);
+    secrets_note_regions_in_sync(r->n, all_regions_are_in_sync(r, t));
     struct region_health_status s = reported_health(r->state, r->fault);
     if (!r->verdict.served && s.health <= REGION_IS_DEGRADED &&
         region_home_lease_state(r->n) != REGION_LEASE_HELD)

@@ -102,6 +102,16 @@ bool key_has_id(const uint8_t key[CIPHER_KEY], const uint8_t *by)
     return memcmp(id, by, CIPHER_ID) == 0;
 }
 
+void secrets_note_regions_in_sync(struct node *n, bool in_sync)
+{
+    enum { KEYS_ARRIVE_MS = 10000 };
+    struct secrets *s = n->state.secrets;
+    if (!in_sync)
+        s->keys_complete_ms = 0;
+    else if (!s->keys_complete_ms)
+        s->keys_complete_ms = loop_now_ms(n->loop) + KEYS_ARRIVE_MS;
+}
+
 /* A region can have a ciphertext before the key that decrypts it. While it catches up, it copies
  * entries one by one. After a forced move, a key that lost a conflict may exist only in the archive
  * of another region, until that region can replicate it. */
@@ -109,9 +119,24 @@ static enum err missing_key_error(const struct node *n)
 {
     const struct machine *m = &n->machine;
     uint32_t group = region_get_key_placement(m->regions, SPAN(SECRET_SEAL)).group;
-    bool may_arrive = group && (region_is_catching_up(m->region, group) ||
-                                regions_get_key_version_range_index(m->regions, SPAN(SECRET_SEAL)));
+    int64_t complete_ms = n->state.secrets->keys_complete_ms;
+    bool was_forced = group && regions_get_key_version_range_index(m->regions, SPAN(SECRET_SEAL));
+    bool may_arrive = (group && region_is_catching_up(m->region, group)) ||
+                      (was_forced && (!complete_ms || loop_now_ms(n->loop) < complete_ms));
     return may_arrive ? ERR_REGION_JOINING : ERR_CORRUPT;
+}
+
+/* Damage looks the same as a key that has yet to arrive, so this logs the latter too. Returns e. */
+static enum err warn_if_key_is_awaited(struct node *n, struct span ring_key, enum err e)
+{
+    enum { WARNING_INTERVAL_MS = 60000 };
+    struct secrets *s = n->state.secrets;
+    if (e == ERR_REGION_JOINING && loop_now_ms(n->loop) >= s->next_key_warning_ms) {
+        s->next_key_warning_ms = loop_now_ms(n->loop) + WARNING_INTERVAL_MS;
+        slog(SLOG_WARN, "an encryption key is damaged or has not arrived from another region",
+             "key_ring=%s", slog_quote(arena_text(&n->turn, ring_key)));
+    }
+    return e;
 }
 
 enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY])
@@ -129,7 +154,8 @@ enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHE
         return ERR_OK;
     if (key_archive_needs_seal_key_that_lost_conflict(n, NULL))
         return ERR_SEALED;
-    return keys.n ? missing_key_error(n) : ERR_NOT_FOUND;
+    return keys.n ? warn_if_key_is_awaited(n, SPAN(SECRET_SEAL), missing_key_error(n))
+                  : ERR_NOT_FOUND;
 }
 
 struct key_ring ring_of_namespace(struct node *n, struct span name)
@@ -195,7 +221,7 @@ enum err ring_unwrap_key(struct node *n, const struct key_ring *r, int64_t numbe
 {
     struct buf b;
     buf_open(&b, n->turn.alloc);
-    enum err e = ring_decrypt(n, r, number, aad, box, &b);
+    enum err e = warn_if_key_is_awaited(n, r->at, ring_decrypt(n, r, number, aad, box, &b));
     if (e == ERR_OK && b.len != CIPHER_KEY)
         e = ERR_CORRUPT;
     if (e == ERR_OK)

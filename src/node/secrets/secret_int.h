@@ -49,6 +49,9 @@ struct secrets {
     int64_t publish_ms;            /* when key_archive_replicate_new_keys next looks for keys */
     struct prng prng;              /* jitter for retries */
     struct worker *transit_worker; /* exists while the seal has a struct transit */
+    /* When every other region will have sent its archived keys, or 0 while one cannot. */
+    int64_t keys_complete_ms;
+    int64_t next_key_warning_ms;
 };
 
 static inline struct seal *seal_of(const struct node *n)

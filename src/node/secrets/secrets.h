@@ -103,6 +103,9 @@ bool seal_has_bad_key_file(struct node *n);
  * ERR_NOT_FOUND if no root key exists yet, or ERR_CORRUPT if none has that id. The latter becomes
  * ERR_REGION_JOINING if the key may still arrive from another region. */
 enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY]) MUST_CHECK;
+/* Reports, on each tick, whether all regions can write and this member receives their writes. Once
+ * that has lasted for a while, a missing key counts as damage. */
+void secrets_note_regions_in_sync(struct node *n, bool in_sync);
 /* Ensures that a root key exists and is encrypted with the current seal key. Returns true if it
  * started a write for that; otherwise *e holds the result. */
 bool seal_ensure_root_key(struct call *call, enum err *e);
