@@ -1,10 +1,14 @@
 """Streams and waiting queries end when their OIDC signing key or their URL ticket is revoked."""
+import glob
 import http.client
 import json
 import os
 import tempfile
+import time
 import unittest
+from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import grpc
 import pytest
@@ -17,6 +21,7 @@ from lib.oidc import ask, start
 from lib.web import curl
 
 SECONDS = 20
+DAY = 86400
 
 
 @confman_only
@@ -114,3 +119,30 @@ class WithdrawnKey(unittest.TestCase):
         ask(self.node, "POST", "users/root?action=password", {"password": "new"}, self.token)
         self.assertEqual(curl(self.node.url + ticket).status, 401)
         events.read()  # returns when the server closes the stream
+
+    @pytest.mark.check
+    def test_a_stream_outlasts_its_url_but_not_its_credential(self) -> None:
+        library, = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
+        folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+        def set_clock(days: int) -> None:
+            (folder / "new").write_text("+%dd" % days)
+            (folder / "new").rename(folder / "clock")
+
+        set_clock(0)
+        with mock.patch.dict(
+                os.environ, LD_PRELOAD=library, FAKETIME_DONT_FAKE_MONOTONIC="1",
+                FAKETIME_NO_CACHE="1", FAKETIME_TIMESTAMP_FILE=str(folder / "clock"),
+                ASAN_OPTIONS="verify_asan_link_order=0:" + os.getenv("ASAN_OPTIONS", "")):
+            self.start()
+        short_lived = self.open(self.ticket())
+        self.token = self.issuer.token(roles=["Admin"], exp=int(time.time()) + 5 * DAY)
+        ticket = self.ticket()
+        events = self.open(ticket)
+        set_clock(3)
+        short_lived.read()  # returns once the streams have been rechecked
+        self.assertEqual(curl(self.node.url + ticket).status, 401)
+        flag = ask(self.node, "PUT", "flags/f", {"percentage": 30}, self.token, 201)
+        self.assertIn(b"id: %d\n" % flag.json["revision"], events)
+        set_clock(6)
+        events.read()

@@ -28,15 +28,13 @@ static bool sign(struct node *n, struct span environment, struct span text, uint
     return true;
 }
 
-static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
+static void append_origin(struct call *call, struct buf *ticket)
 {
     struct bearer_origin o = credential_make_token_provenance_from_caller(call, call->caller.said);
     struct buf bytes;
-    /* Leave the credential's expiry time out of the ticket in two cases. If the ticket expires
-     * first, the time is not needed. If the credential is a login session, its expiry keeps
-     * advancing, which would keep changing the ticket and the ETag of the response that carries it.
-     * The session is instead looked up when the ticket is used. */
-    if (o.kind == BEARER_ORIGIN_SESSION || o.ends_ms / 1000 > end_s)
+    /* A login session's expiry keeps advancing, which would keep changing the ticket and the ETag
+     * of the response that carries it. The session is instead looked up when the ticket is used. */
+    if (o.kind == BEARER_ORIGIN_SESSION)
         o.ends_ms = 0;
     buf_open(&bytes, call->arena.alloc);
     bearer_origin_write(&o, &bytes);
@@ -65,7 +63,7 @@ struct span url_ticket_create_for_flag_stream(struct call *call, struct span env
     buf_format(&b, "%lld.", (long long)end_s);
     base64_encode(r.author, true, &b);
     if (n->machine.level >= MACHINE_LEVEL_TOKEN_ORIGIN)
-        append_origin(call, end_s, &b);
+        append_origin(call, &b);
     if (sign(n, environment, buf_all(&b), mac)) {
         buf_u8(&b, '.');
         base64_encode(span_of(mac, MAC), true, &b);
@@ -112,7 +110,9 @@ static bool origin_is_valid(struct call *call, struct span user, struct span tex
                             loop_now_ms(n->loop));
 }
 
-/* Verifies a ticket and returns its user, or an empty span if the ticket is invalid. */
+/* Verifies a ticket and returns its user, or an empty span if the ticket is invalid. An open stream
+ * outlasts the ticket's own expiry: once a reconnection is refused, OpenFeature's web provider
+ * stays STALE, and if it has a polling interval, it does not open another stream. */
 static struct span verify_ticket(struct call *call, struct span ticket, struct span environment,
                                  bool opening)
 {
@@ -125,7 +125,8 @@ static struct span verify_ticket(struct call *call, struct span ticket, struct s
     bool good = last && decode(&n->turn, span_from(ticket, text.len + 1), &shown) &&
                 shown.len == MAC && sign(n, environment, text, mac) &&
                 CRYPTO_memcmp(mac, shown.data, MAC) == 0 &&
-                number_read(span_cut(&rest, '.'), &end_s) && end_s > loop_wall_ms(n->loop) / 1000 &&
+                number_read(span_cut(&rest, '.'), &end_s) &&
+                (!opening || end_s > loop_wall_ms(n->loop) / 1000) &&
                 decode(&n->turn, span_cut(&rest, '.'), &user) && user.len <= PRINCIPAL_MAX &&
                 (!rest.len || origin_is_valid(call, user, rest, opening));
     return good ? user : SPAN_NONE;

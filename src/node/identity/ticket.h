@@ -19,5 +19,5 @@ struct http_request;
 /* True if the request carries a valid ticket; call->caller.who is then the ticket's user. */
 bool url_ticket_authenticate_flag_stream_request(struct call *call,
                                                  const struct http_request *head);
-/* True if the URL ticket that opened this stream has expired or been revoked. */
+/* True if the URL ticket that opened this stream was revoked, or its credential has ended. */
 bool url_ticket_is_revoked(struct call *call);
