@@ -239,10 +239,11 @@ void io_thread_report_sent_bytes_to_core(struct net_conn *c)
     /* Report to the core thread how much of the connection's output has been sent.
      *
      * If the connection carries only HTTP/2 streams or complete HTTP/1.1 responses, `c->written`
-     * stays 0, and the core thread needs to know only whether the output buffer is full. To save
-     * events, unsent bytes are then reported only once they reach OUTPUT_BYTES. */
+     * stays 0. To save events, unsent bytes are then reported only if they fill the output buffer,
+     * or if they wait for the client and so count against the memory limit of streams. */
     size_t queued = net_conn_unsent_bytes(c);
-    int64_t taken = c->written - (int64_t)(c->written || queued >= OUTPUT_BYTES ? queued : 0);
+    bool reports = c->written || queued >= OUTPUT_BYTES || c->transport->socket_full;
+    int64_t taken = c->written - (int64_t)(reports ? queued : 0);
     if (taken != c->taken)
         add_event(c, EVENT_TAKEN)->number = c->taken = taken;
 }

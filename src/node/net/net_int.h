@@ -92,6 +92,7 @@ struct transport {
     /* True if net_conn_check_stall has run since the last attempt to send. The next attempt then
      * adds one second to `stall_clock`. */
     bool stall_check_pending;
+    bool socket_full; /* the last attempt to send would have blocked */
     /* A clock, in seconds, for measuring how long the client has not read its output. It advances
      * only when net_conn_check_stall has run and we have then tried to send. A pause of this thread
      * therefore does not count against the client. */

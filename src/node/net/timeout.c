@@ -131,15 +131,18 @@ void net_stream_check_stall(struct net_stream *s, enum net_eviction evict)
      * as stalled while the socket itself has unsent output, or while the client is reading another
      * stream that this function monitors. */
     size_t unsent = h2_stream_queued(s->h2);
-    if (unsent < s->checked_bytes)
+    /* A push stream refills its queue, so the same length does not prove that nothing was sent. */
+    bool progressed = h2_stream_take_progress(s->h2);
+    if (progressed && s->checked_bytes)
         t->stream_progress_at = t->stall_clock;
-    if (!unsent || unsent != s->checked_bytes || t->out.len)
+    if (progressed || !unsent || unsent != s->checked_bytes || t->out.len)
         s->progress_at = t->stall_clock;
     s->checked_bytes = unsent;
     bool stalled =
         is_stalled_since(t, s->progress_at) && is_stalled_since(t, t->stream_progress_at);
     if ((evict && stalled) || (evict == NET_EVICT_UNSENT && unsent)) {
         net_counter_add(t->on, NET_EVICTED, 1);
-        h2_reset(s->h2, H2_CANCEL);
+        /* etcd's Go client resumes a watch after INTERNAL_ERROR, but gives up after CANCEL. */
+        h2_reset(s->h2, H2_INTERNAL);
     }
 }

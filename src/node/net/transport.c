@@ -292,6 +292,7 @@ static bool send_output(struct transport *t, size_t most)
     net_counter_add(t->on, NET_SENT_BYTES, done);
     t->stall_clock += t->stall_check_pending;
     t->stall_check_pending = false;
+    t->socket_full = full;
     if (done || !full)
         t->socket_progress_at = t->stall_clock;
     drop_sent(t, done);

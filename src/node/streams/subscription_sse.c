@@ -48,7 +48,8 @@ void sse_ping_streams(struct node *n)
         if (!s->number || s->call->method || now_ms + NODE_TICK_MS < s->pinged_ms + interval_ms)
             continue;
         s->pinged_ms = now_ms;
-        if (push_has_queue_space(s))
+        /* A stream that waits for memory must not look broken. */
+        if (push_has_queue_space(s) || !call_queued_bytes(s->call))
             call_send_text(s->call, SPAN(": ping\n\n"));
     }
 }

@@ -91,6 +91,8 @@ void h2_trailers_fixed(struct h2_stream *s, const struct h2_fixed *trailers);
 /* Breaks the stream off: what was sent of the answer is no answer. */
 void h2_reset(struct h2_stream *s, uint32_t code);
 size_t h2_stream_queued(const struct h2_stream *s);
+/* True if some of the stream's queue has been sent since the last call. */
+bool h2_stream_take_progress(struct h2_stream *s);
 
 /* Server: the answer is or will be whole though the request is not. The peer gets no more window on
  * this stream (what is on its way still comes) and, behind the answer, a reset with NO_ERROR: send

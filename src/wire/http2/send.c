@@ -161,6 +161,7 @@ void stream_ready(struct h2_stream *s)
 static void queue_sent(struct h2_stream *s, size_t n)
 {
     s->sent += n;
+    s->progressed = true;
     if (s->sent == s->queue.len) {
         buf_shrink(&s->queue, 0); /* an emptied queue keeps nothing: idle streams are many */
         s->sent = 0;
@@ -168,6 +169,13 @@ static void queue_sent(struct h2_stream *s, size_t n)
         buf_consume(&s->queue, s->sent);
         s->sent = 0;
     }
+}
+
+bool h2_stream_take_progress(struct h2_stream *s)
+{
+    bool progressed = s->progressed;
+    s->progressed = false;
+    return progressed;
 }
 
 static size_t least(size_t a, int64_t b)
