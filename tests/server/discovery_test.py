@@ -243,6 +243,7 @@ class DiscoveryTest(unittest.TestCase):
                            (dict(service="a", port=1, host="::"), "reach it"),
                            (dict(service="a", port=65536), "65535"),
                            (dict(service="a", port=1, ttl_s=86401), "86400"),
+                           (dict(service="a", port=1, ttl_s=2**63 - 1), "86400"),
                            (dict(service="a", port=1, metadata={"a b": "c"}), "letters"),
                            (dict(service="a", port=1, weights=dict(passing=0)), "at least 1"),
                            (dict(service="a" * 257, port=1), "256"),

@@ -135,7 +135,7 @@ static bool parse_ttl(struct request_parser *r, const struct jdoc *v)
 {
     int64_t ttl_s = 0;
     bool ok = parse_number(v, SERVICE_TTL_MAX_S, &ttl_s);
-    r->ask->check.ttl_ms = ttl_s * 1000;
+    r->ask->check.ttl_ms = ok ? ttl_s * 1000 : 0;
     r->ask->has_ttl = true;
     return ok;
 }
