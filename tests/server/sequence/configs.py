@@ -37,10 +37,10 @@ class Configs(Family):
     def subjects(self):
         return [(environment, key) for environment in ENVIRONMENTS for key in KEYS]
 
-    def visible(self, environment, values):
+    def visible(self, environment, values, parents=None):
         """Returns what an environment has or inherits of {(environment, name): value}."""
-        parent = self.parents.get(environment)
-        return {**(self.visible(parent, values) if parent else {}),
+        parent = (parents or self.parents).get(environment)
+        return {**(self.visible(parent, values, parents) if parent else {}),
                 **{name: value for (e, name), value in values.items() if e == environment}}
 
     def expected(self, environment):
@@ -50,10 +50,21 @@ class Configs(Family):
         n = self.run.fresh()
         return self.pick((n, f"v{n}", f"{n} é\"\\\n\t<&>'", {"n": n}, f"{n}" + "x" * 5000))
 
+    def violated_schemas(self, key, value):
+        return {name for name, types in self.schemas.items()
+                if (key == name or (name.endswith("/") and key.startswith(name)))
+                and value is not None and not isinstance(value, tuple(TYPES[t] for t in types))}
+
+    def breaks_inherited(self, values, parents):
+        """True if an environment would have an invalid value in place of a valid one."""
+        return any(self.violated_schemas(key, self.visible(e, values, parents).get(key)) -
+                   self.violated_schemas(key, old)
+                   for e in ENVIRONMENTS for key, old in self.expected(e).items())
+
     def is_valid(self, changes):
-        return all(value is None or isinstance(value, tuple(TYPES[t] for t in types))
-                   for (_, key), value in changes.items() for name, types in self.schemas.items()
-                   if key == name or (name.endswith("/") and key.startswith(name)))
+        values = {place: v for place, v in {**self.values, **changes}.items() if v is not None}
+        return not (any(self.violated_schemas(key, value) for (_, key), value in changes.items())
+                    or self.breaks_inherited(values, self.parents))
 
     def status_of(self, changes):
         return OK if self.is_valid(changes) else VIOLATION
@@ -110,12 +121,19 @@ class Configs(Family):
         if not self.values:
             return
         environment, key = place = self.pick(list(self.values))
-        self.pick((
-            lambda: self.client.rest("DELETE", "/v1/config/" + quote(key), environment=environment),
-            lambda: self.client.own("Configs", "Delete", environment=environment, key=key),
-            lambda: self.client.etcd("DeleteRange", key=("confman/config/%s/%s" % place).encode()),
-        ))()
-        self.settle({place: None})
+        changes, protocol = {place: None}, self.pick(("rest", "grpc", "etcd"))
+        accepted = protocol == "etcd" or self.is_valid(changes)
+        if protocol == "rest":
+            self.client.rest("DELETE", "/v1/config/" + quote(key), None, self.status_of(changes),
+                             environment=environment)
+        elif protocol == "grpc":
+            same(self.client.own("Configs", "Delete", "INVALID_ARGUMENT", environment=environment,
+                                 key=key) is not None, accepted)
+        else:
+            self.client.etcd("DeleteRange", key=("confman/config/%s/%s" % place).encode())
+        if accepted:
+            self.apply(changes)
+        self.check(*place)
 
     @step(3)
     def transaction(self):
@@ -148,6 +166,9 @@ class Configs(Family):
         if environment in self.parents and not parent and self.chance(0.5):
             self.client.rest("DELETE", "/v1/environments/" + environment, force="true")
             del self.parents[environment]
+        elif self.breaks_inherited(self.values, {**self.parents, environment: parent}):
+            self.client.rest("PUT", "/v1/environments/" + environment, {"parent": parent},
+                             VIOLATION)
         else:
             self.client.rest("PUT", "/v1/environments/" + environment,
                              {"parent": parent} if parent else {})
