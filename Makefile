@@ -174,6 +174,9 @@ $O/sim_federation: $(filter-out %/main.o,$(call runner,sim/world)) $(call runner
 $O/story: $(call runner,story)
 $O/crash: $(call runner,crash)
 $O/perf: $(call runner,perf)
+# Loops over empty arrays add 0 to a null pointer, which only clang reports. gcc's ASan build still
+# checks this folder for pointer overflows.
+build/fuzz/src/core/region/%.o: CFLAGS += -fno-sanitize=pointer-overflow
 $O/%_fuzz: $O/%_fuzz.o $(PURE)
 	$(LINK) -fsanitize=fuzzer $(LIBS)
 $O/%.o: %.c $O/compiler | $(addsuffix .h,$(GEN)) ; $(COMPILE)
@@ -282,6 +285,8 @@ soak: all
 		tests/sanitized.sh asan tests/py -m pytest -q --timeout 3600 \
 		tests/server/sequence_test.py tests/server/guard_property_test.py tests/cluster/mixed_test.py
 	@tests/sanitized.sh asan tests/py tests/cluster/chaos.py --seconds $(or $(SECONDS),600)
+	@s=$$(date +%s); for seed in $$s $$((s + 1)); do tests/sanitized.sh asan tests/py \
+		tests/cluster/route_fuzz.py --seed $$seed --seconds $(or $(SECONDS),600) || exit 1; done
 	@tests/sink/peers.sh && tests/py tests/sink/chaos.py
 	+@$(MAKE) --no-print-directory fuzz SECONDS=60
 bench: all

@@ -549,7 +549,7 @@ class Steps:
         stuck = status["wave"] < status["wave_count"] and any(
             gate.get("person", 0) > given for gate in status["gates"])
         stuck |= status["state"] == "held" and status.get("gate") not in ("person", "clients")
-        if not stuck:   # `next` is refused if the rollout now violates a guard, or a value is invalid
+        if not stuck:   # `next` is refused if the rollout now violates a guard or is invalid
             answer = self.world.send(self.root, "POST", path + ":next", {})
             self.world.log[-1] += f"\n      next -> {answer.status} {answer.text[:300]}"
             stuck = not answer.ok and ("guard" in answer.text or "cannot be written" in answer.text)

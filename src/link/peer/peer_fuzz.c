@@ -18,7 +18,8 @@ static void take(struct alloc *heap, struct span frame)
         peer_encode(&f, PEER_VERSION, &out);
         /* An error's name that is not known here is told on as "internal". */
         bool renamed = f.type == PEER_FORWARDED || f.type == PEER_READ_INDEX ||
-                       f.type == PEER_RENEWED || f.type == PEER_LOOKED;
+                       f.type == PEER_RENEWED || f.type == PEER_LOOKED ||
+                       f.type == PEER_STREAM_RESULT;
         CHECK(renamed || span_equal(frame, buf_all(&out)));
         CHECK(peer_decode(buf_all(&out), PEER_VERSION, &arena, &f) == ERR_OK);
     }
