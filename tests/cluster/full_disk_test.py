@@ -15,7 +15,7 @@ from lib.etcd_api import pb
 from lib.events import Events
 from lib.isolated import isolated
 from lib.node import confman_only, wait_until
-from lib.protocols import Exchange
+from lib.protocols import Exchange, b64
 
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
 ROOMY, FULL = "size=600m", "size=135m"  # a log segment and its spare take 128 MiB
@@ -216,6 +216,52 @@ class FullDisks(unittest.TestCase):
         other.kill()
         await_metric([leader], "confman_nospace", 1)
         other.start()
+
+    def repeat_until_refused(self, member, path, bodies):
+        for body in bodies:
+            answer = ask(member, "POST", path, body)
+            if answer.status != 200:
+                break
+        self.assertIn(b"database space exceeded", answer.body)
+
+    @isolated
+    def test_deletes_leave_log_space_for_emergencies(self):
+        self.start()
+        leader, followers = self.cluster.leader(), self.cluster.followers()
+        keys, padding = ["k%03d" % i for i in range(150)], "x" * 1000000
+        for key in keys:
+            ask(leader, "PUT", "/v1/keys/" + key, b"v")
+        ask(leader, "POST", "/v3/lease/grant", dict(ID=1, TTL=600))
+        ask(leader, "POST", "/v3/auth/role/add", dict(name="r"))
+        missing = [dict(key=b64(padding))] * 150
+        existing = (dict(success=[dict(request_delete_range=dict(
+            key=b64(key), range_end=b64(key + padding)))]) for key in keys)
+        await_event(lambda: all(shutil.disk_usage(m.data).used >= 128 << 20
+                                for m in (leader, *followers)), "the logs are allocated")
+        for m in followers:
+            resize(m, FULL)
+        await_metric([leader], "confman_nospace", 1)
+        self.repeat_until_refused(followers[0], "/v3/kv/deleterange", missing)
+        self.switch_off(followers[0], "search")
+        resize(leader, FULL)
+        for _ in range(2):  # Restarts must not let deletes use the rest.
+            for m in self.cluster.members.values():
+                m.kill()
+            for m in self.cluster.members.values():
+                m.start()
+            for m in self.cluster.members.values():
+                m.wait_ready()
+            await_metric(self.cluster.members.values(), "confman_nospace", 1)
+            leader = self.cluster.leader()
+            self.repeat_until_refused(leader, "/v3/kv/deleterange", missing)
+            self.repeat_until_refused(leader, "/v3/kv/txn", existing)
+        self.assertEqual(ask(leader, "GET", "/v1/keys/k000").status, 404)
+        self.assertGreater(leader.metrics()["confman_log_left_bytes"], 31 << 20)
+        self.repeat_until_refused(leader, "/v3/lease/revoke", [dict(ID=2)])
+        for path, body in (("lease/revoke", dict(ID=1)), ("kv/compaction", dict(revision=9)),
+                           ("auth/role/delete", dict(role="r"))):
+            self.assertEqual(ask(leader, "POST", "/v3/" + path, body).status, 200, path)
+        self.switch_off(leader, "checkout")
 
     @isolated
     def test_the_audit_log_keeps_only_whole_lines(self):

@@ -1,11 +1,15 @@
 """A full store refuses ordinary writes, but keeps a reserve for emergencies in every protocol."""
 import datetime
 import json
+import shutil
+import subprocess
+import tempfile
 
 import pytest
 
 from lib.command import CommandTest
 from lib.eureka import info
+from lib.isolated import isolated
 from lib.node import wait_until
 from lib.protocols import Exchange, add_listeners, b64
 from lib.seal import sealed_node
@@ -143,6 +147,26 @@ class Reserve(CommandTest):
     def test_at_the_memory_limit(self):
         self.start("--store-bytes-max", "8000000")
         self.check_emergencies()
+
+    @isolated
+    def test_on_a_full_disk_after_useless_deletes(self):
+        disk = self.enterContext(tempfile.TemporaryDirectory())
+        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=300m", "tmpfs", disk], check=True)
+        self.addCleanup(subprocess.run, ["umount", "-l", disk], check=True)
+        self.start("--data-dir", disk + "/data")
+        self.prepare_services()
+        self.prepare_the_rest()
+        size = shutil.disk_usage(disk).used + (8 << 20)
+        subprocess.run(["mount", "-o", "remount,size=%d" % size, disk], check=True)
+        self.fill()
+        for key in ("x" * 500000, "x"):
+            while (answer := self.ask("rest", "POST", "/v3/kv/deleterange",
+                                      dict(key=b64(key)))).status == 200:
+                pass
+            self.assertIn(b"space exceeded", answer.body)
+        self.check_services()
+        self.check_the_rest()
+        self.check_refusals()
 
     def test_under_the_nospace_alarm_and_after_replaying_the_log(self):
         self.start("--quota-backend-bytes", "2000000")

@@ -334,6 +334,115 @@ int64_t emergency_space_limit_for_write_priority(enum reserve_class class)
     return RESERVE_BYTES / 4 * quarters[class];
 }
 
+/* ---- log space on a full disk ---- */
+
+static enum log_priority priority_of_delete(const struct kv *kv, const struct kv_delete *d,
+                                            struct arena *arena)
+{
+    struct kv_range range = { .key = d->key, .range_end = d->range_end, .count_only = true };
+    struct kv_range_result found;
+    if (kv_range(kv, &range, arena, &found) != ERR_OK || !found.count)
+        return LOG_PRIORITY_OTHER;
+    switch (keys_find_reserved_prefix(d->key)) {
+    case KEYS_TOKEN:
+    case KEYS_MOUNT:
+    case KEYS_CLUSTER_TOKEN:
+    case KEYS_MESH_JOIN:
+        return LOG_PRIORITY_EMERGENCY;
+    case KEYS_SERVICE:
+    case KEYS_HEALTH:
+    case KEYS_MAINTENANCE:
+        return LOG_PRIORITY_UPKEEP;
+    default:
+        return deleting_key_might_revoke_access(d->key) ? LOG_PRIORITY_EMERGENCY
+                                                        : LOG_PRIORITY_DELETE;
+    }
+}
+
+/* Returns the priority of the most urgent operation that would run now. */
+static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_txn *t,
+                                         enum log_priority of_puts, struct arena *arena)
+{
+    /* A write with a class is retried after a conflict, so it must get as far as the conflict. */
+    bool succeeds = of_puts != LOG_PRIORITY_OTHER || kv_compares_hold(kv, t);
+    enum log_priority best = LOG_PRIORITY_OTHER;
+    for (size_t i = 0; i < (succeeds ? t->n_success : t->n_failure); i++) {
+        const struct kv_op *op = succeeds ? &t->success[i] : &t->failure[i];
+        enum log_priority p = LOG_PRIORITY_OTHER;
+        if (op->type == KV_OP_DELETE)
+            p = priority_of_delete(kv, &op->del, arena);
+        else if (op->type == KV_OP_TXN)
+            p = priority_of_txn(kv, op->txn, of_puts, arena);
+        else if (op->type == KV_OP_PUT &&
+                 !is_companion(op->put.key, keys_find_reserved_prefix(op->put.key)))
+            p = of_puts;
+        best = p < best ? p : best;
+    }
+    return best;
+}
+
+/* A full region proposes another region's records only if an emergency write is among them. */
+static enum log_priority priority_of_region_command(const struct region_command *c)
+{
+    if (c->kind == REGION_DO_RECORD)
+        return LOG_PRIORITY_EMERGENCY;
+    return c->kind <= REGION_DO_RESTAMP ? LOG_PRIORITY_RECOVERY : LOG_PRIORITY_UPKEEP;
+}
+
+static bool may_reduce_access(const struct auth_goal *g)
+{
+    return g && (g->deletes_user || g->exact || g->n_taken || g->n_roles_taken);
+}
+
+/* A denied command enters the log too, because the state machine authorizes it. The additional
+ * rules for raw writes were checked by the member that received the request. */
+static bool is_denied(const struct machine *m, struct request r)
+{
+    r.plain = false;
+    enum err e = machine_permits(m, &r);
+    return e != ERR_OK && e != ERR_AUTH_OLD_REVISION;
+}
+
+enum log_priority reserve_log_priority(const struct machine *m, const struct request *r,
+                                       enum reserve_class class, struct arena *arena)
+{
+    static const enum log_priority by_class[] = { [RESERVE_NONE] = LOG_PRIORITY_OTHER,
+                                                  [RESERVE_LOGIN] = LOG_PRIORITY_LOGIN,
+                                                  [RESERVE_UPKEEP] = LOG_PRIORITY_UPKEEP,
+                                                  [RESERVE_EMERGENCY] = LOG_PRIORITY_EMERGENCY };
+    static const enum log_priority by_type[REQUEST_TYPE_COUNT] = {
+        [REQUEST_USER_DELETE] = LOG_PRIORITY_EMERGENCY,
+        [REQUEST_USER_PASSWORD] = LOG_PRIORITY_EMERGENCY,
+        [REQUEST_USER_REVOKE] = LOG_PRIORITY_EMERGENCY,
+        [REQUEST_ROLE_DELETE] = LOG_PRIORITY_EMERGENCY,
+        [REQUEST_ROLE_REVOKE] = LOG_PRIORITY_EMERGENCY,
+        [REQUEST_COMPACT] = LOG_PRIORITY_RECOVERY,
+        [REQUEST_ALARM] = LOG_PRIORITY_RECOVERY,
+        [REQUEST_LEVEL] = LOG_PRIORITY_RECOVERY,
+        [REQUEST_LEASE_REVOKE] = LOG_PRIORITY_UPKEEP,
+        [REQUEST_LEASE_EXPIRE] = LOG_PRIORITY_UPKEEP,
+    };
+    if (is_denied(m, *r))
+        return LOG_PRIORITY_OTHER;
+    if (may_reduce_access(r->goal))
+        return LOG_PRIORITY_EMERGENCY;
+    if (r->type == REQUEST_DELETE)
+        return priority_of_delete(m->kv, &r->del, arena);
+    if (r->type == REQUEST_TXN)
+        return priority_of_txn(m->kv, &r->txn, by_class[class], arena);
+    if (r->type == REQUEST_REGION)
+        return priority_of_region_command(&r->region);
+    if (r->type == REQUEST_AUTHENTICATE &&
+        auth_admin(m->auth, r->auth.user, auth_revision(m->auth)) == ERR_OK)
+        return LOG_PRIORITY_RECOVERY;
+    /* A renewal has to clear its lease's TTL checkpoint. Making new checkpoints is optional. */
+    if (r->type == REQUEST_LEASE_NOTE && r->notes.n == 1 && !r->notes.items[0].remaining_ms)
+        return LOG_PRIORITY_UPKEEP;
+    if (by_type[r->type])
+        return machine_check(m, r, arena) == ERR_OK ? by_type[r->type] : LOG_PRIORITY_OTHER;
+    return request_of_auth(r->type) ? LOG_PRIORITY_LOGIN : by_class[class];
+}
+
 /* ---- writes from other regions ---- */
 
 /* True if `value`, a secret's new record, deletes or destroys a version that is not already in that

@@ -2,7 +2,10 @@
  *
  * The decision depends only on the keys and values that a transaction writes, so it is the same for
  * every protocol. Raw writes, whose keys the client chose, never qualify. Deletes, compaction and
- * changes to users and roles need no reserve, because they are never refused for space. Pure. */
+ * changes to users and roles need no reserve in a full store.
+ *
+ * A full disk is different, because every command uses up log space. See enum log_priority.
+ * Pure. */
 #pragma once
 #include "core/machine/machine.h"
 
@@ -17,6 +20,22 @@ struct request_reserve emergency_space_compute_write_priority(const struct kv *k
  * Frequent writes have lower limits, so that they cannot use up the space that a kill switch or a
  * revocation needs. */
 int64_t emergency_space_limit_for_write_priority(enum reserve_class class);
+
+/* On a full disk, only the preallocated log is left. Each value is the part of a log segment, in
+ * units of 1/LOG_PRIORITY_PARTS, that a command must leave for more urgent ones. */
+enum log_priority {
+    LOG_PRIORITY_OTHER = 40, /* includes the commands that are denied or delete nothing */
+    LOG_PRIORITY_DELETE = 32,
+    LOG_PRIORITY_LOGIN = 24,
+    LOG_PRIORITY_UPKEEP = 16,
+    LOG_PRIORITY_RECOVERY = 8,
+    LOG_PRIORITY_EMERGENCY = 1, /* the rest is for elections and membership changes */
+};
+enum { LOG_PRIORITY_PARTS = 64 };
+
+/* `class` is the request's class in a full store. */
+enum log_priority reserve_log_priority(const struct machine *m, const struct request *r,
+                                       enum reserve_class class, struct arena *arena);
 
 /* True if a put replicated from another region might switch a flag off, end a rollout, delete a
  * secret's version or revoke access. The check cannot rely on the stored value being the one that

@@ -88,6 +88,10 @@ enum err storage_append(struct storage *s, struct span records, uint64_t last_in
 
 /* Returns the size that the next segment should have. Call this where storage_append may be. */
 uint32_t storage_next_segment_bytes(const struct storage *s);
+/* Return the size of the newest segment, and how much of it is unused; 0 if there is no segment.
+ * Call these where storage_append may be. */
+uint32_t storage_newest_segment_bytes(const struct storage *s);
+uint32_t storage_unused_segment_bytes(const struct storage *s);
 /* Creates a zero-filled spare segment. Numbers start at 1. The number of an unused spare replaces
  * it, and no other may be reused. May return ERR_DISK_FULL, which leaves the unused spare. */
 enum err storage_preallocate_segment(struct storage *s, uint64_t number, uint32_t bytes) MUST_CHECK;

@@ -391,6 +391,16 @@ uint32_t storage_next_segment_bytes(const struct storage *s)
     return newest->number == 1 ? newest->size : 2 * newest->size;
 }
 
+uint32_t storage_newest_segment_bytes(const struct storage *s)
+{
+    return s->file ? s->writer.segment.size : 0;
+}
+
+uint32_t storage_unused_segment_bytes(const struct storage *s)
+{
+    return s->file ? (uint32_t)(s->writer.segment.size - s->offset) : 0;
+}
+
 enum err storage_preallocate_segment(struct storage *s, uint64_t number, uint32_t bytes)
 {
     static const uint8_t zeros[64 << 10];

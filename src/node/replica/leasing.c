@@ -36,22 +36,24 @@ void leasing_arm_timer(struct node *n)
 }
 
 /* Proposes the revocation of leases whose deadline has passed. */
-static void expire_leases(struct node *n)
+static enum err expire_leases(struct node *n)
 {
     int64_t now = loop_now_ms(n->loop);
     for (int i = 0; i < EXPIRE_PER_TURN; i++) {
         int64_t id = lease_expire(n->machine.lease, now);
         if (!id)
-            return;
+            break;
         struct request r = { .type = REQUEST_LEASE_EXPIRE,
                              .author = SPAN("lease"),
                              .expire = { id, n->machine.applied_index } };
-        if (replica_propose(n, &r, NULL, id) != ERR_OK) {
+        enum err e = replica_propose(n, &r, NULL, id);
+        if (e != ERR_OK) {
             lease_not_proposed(n->machine.lease, id);
-            return;
+            return e;
         }
         n->metrics.leases_expired++;
     }
+    return ERR_OK;
 }
 
 /* Renewals only extend deadlines, so the timer may fire early and find no expired lease. */
@@ -60,10 +62,10 @@ void leasing_on_timer(void *context)
     struct node *n = context;
     if (!n->state.replica->counting)
         return;
-    expire_leases(n);
+    int64_t retry_ms = expire_leases(n) == ERR_NOSPACE ? SPACE_CHECK_MS : 1;
     int64_t at = lease_deadline_ms(n->machine.lease), now = loop_now_ms(n->loop);
     if (at != INT64_MAX)
-        loop_timer_set(n->loop, &n->state.replica->lease_timer, at > now ? at : now + 1);
+        loop_timer_set(n->loop, &n->state.replica->lease_timer, at > now ? at : now + retry_ms);
 }
 
 static enum err propose_notes(struct node *n, const struct lease_note *notes, size_t count,

@@ -64,15 +64,19 @@ enum {
 };
 _Static_assert((int)WAITING_BYTES_MAX < (int)LOG_BATCH_BYTES_MAX, "they must fit into a batch");
 
-/* Removes the last command, which begins at offset start, if it exceeds the size limits. */
-static enum err check_command_size(struct replica *r, size_t start)
+/* Removes the last command, which begins at offset start, if it exceeds the size limits or the log
+ * has no space for it. */
+static enum err check_command_size(struct node *n, const struct request *request, size_t start)
 {
+    struct replica *r = n->state.replica;
     size_t size = r->commands.len - start;
     bool full = r->commands.len + r->records.len > WAITING_BYTES_MAX && size > COMMAND_SMALL_BYTES;
-    if (size <= COMMAND_BYTES_MAX && !full)
-        return ERR_OK;
-    r->commands.len = start;
-    return size > COMMAND_BYTES_MAX ? ERR_REQUEST_TOO_LARGE : ERR_TOO_MANY_REQUESTS;
+    enum err e = size > COMMAND_BYTES_MAX ? ERR_REQUEST_TOO_LARGE
+                 : full                   ? ERR_TOO_MANY_REQUESTS
+                                          : store_space_admit_to_log(n, request);
+    if (e != ERR_OK)
+        r->commands.len = start;
+    return e;
 }
 
 /* Returns a random positive lease id that is not in use. */
@@ -156,7 +160,7 @@ static enum err propose(struct node *n, const struct request *r, struct proposal
     machine_command(r, loop_wall_ms(n->loop), choose ? random_lease_id(n) : 0,
                     &n->state.replica->commands);
     CHECK(n->state.replica->commands.len > start);
-    e = check_command_size(n->state.replica, start);
+    e = check_command_size(n, r, start);
     if (e != ERR_OK)
         return e;
     if (t) {
@@ -199,6 +203,8 @@ enum err replica_dry_run(struct node *n, const struct request *r)
     struct request classified = with_reserve_class(n, r);
     r = &classified;
     enum err e = check_admission(n, r, true);
+    if (e == ERR_OK)
+        e = store_space_admit_to_log(n, r);
     if (e == ERR_OK)
         e = request_barred(&n->machine.alarms, r);
     return e == ERR_OK ? machine_would(&n->machine, r, &n->turn) : e;
@@ -244,7 +250,7 @@ static enum err add_command(struct node *n, struct span command, struct proposal
                         &n->state.replica->commands);
     else
         buf_span(&n->state.replica->commands, command);
-    e = check_command_size(n->state.replica, start);
+    e = check_command_size(n, &r, start);
     if (e != ERR_OK)
         return e;
     store_space_track_use_of_emergency_space(n, &r);
@@ -304,6 +310,7 @@ static void queue_records(struct node *n, const struct raft_update *u)
 {
     if (!u->number)
         return;
+    size_t start = n->state.replica->records.len;
     n->state.replica->records_number = u->number;
     if (u->cut) {
         struct log_record r = { .type = LOG_TRUNCATE, .index = u->cut };
@@ -324,6 +331,7 @@ static void queue_records(struct node *n, const struct raft_update *u)
         log_batch_record(&n->state.replica->records, &r);
         n->state.replica->records_last = e->index;
     }
+    store_space_count_follower_batch(n, n->state.replica->records.len - start);
 }
 
 /* A member that restarts without a leader applies its log only up to the last commit record. Every
@@ -351,6 +359,7 @@ void proposer_on_commit_timer(void *context)
     if (!needs_commit_record(n))
         return;
     n->state.replica->stored_commit = r.index;
+    store_space_count_follower_batch(n, 0);
     log_batch_record(&n->state.replica->records, &r);
     node_request_loop_iteration(n);
 }
@@ -621,6 +630,7 @@ static void disk_run(struct job *job)
                             d->spare, &d->spare_used);
     d->took_us = loop_clock_us() - start_us;
     d->next_segment_bytes = storage_next_segment_bytes(d->node->state.replica->storage);
+    d->unused_segment_bytes = storage_unused_segment_bytes(d->node->state.replica->storage);
 }
 
 static void disk_done(struct job *job)
@@ -629,6 +639,7 @@ static void disk_done(struct job *job)
     struct node *n = d->node;
     n->state.replica->disk_busy = false;
     n->state.replica->next_segment_bytes = d->next_segment_bytes;
+    n->state.replica->space.unused_segment_bytes = d->unused_segment_bytes;
     if (d->spare_used)
         n->state.replica->spare = 0;
     n->state.replica->space.log_blocked = d->err == ERR_DISK_FULL;

@@ -47,7 +47,7 @@ struct disk_job {
     struct node *node;
     struct buf records;
     uint64_t last, spare;
-    uint32_t next_segment_bytes;
+    uint32_t next_segment_bytes, unused_segment_bytes;
     uint64_t number;          /* number of the newest Raft update in the batch */
     bool spare_used, waiting; /* waiting: the disk was full, so the batch must be retried */
     /* True if the batch that found the disk full may be retried. Each disk space check sets it. */
@@ -111,6 +111,9 @@ struct space {
     /* The store's smallest size since it became full. Growth beyond this size counts against the
      * reserve for emergency writes. */
     int64_t floor_bytes;
+    uint32_t unused_segment_bytes; /* of the newest log segment, after the last append */
+    /* An estimate of the log space that each follower has used since quorum_low was set. */
+    int64_t follower_log_bytes;
 };
 
 /* Another member's last report of its wall clock and its fitness to lead (its reply to
@@ -321,6 +324,13 @@ struct request_reserve store_space_get_write_priority_when_full(struct node *n,
                                                                 const struct request *r);
 /* Returns ERR_NOSPACE if this member has too little space for the write. */
 enum err store_space_admit_write(struct node *n, const struct request *r) MUST_CHECK;
+/* Returns the preallocated log space that commands could still use if no more can be allocated. */
+int64_t store_space_log_bytes_left(const struct node *n);
+/* Returns ERR_NOSPACE if disks are full, and the pending commands leave less log space than the
+ * priority of `r` requires. Call it after appending the command of `r`. */
+enum err store_space_admit_to_log(struct node *n, const struct request *r) MUST_CHECK;
+/* Counts one batch of log records that the followers will write too. */
+void store_space_count_follower_batch(struct node *n, size_t bytes);
 /* Counts a write against the space reserve if it uses the reserve. Call it after the write is
  * proposed. */
 void store_space_track_use_of_emergency_space(struct node *n, const struct request *r);

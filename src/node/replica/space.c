@@ -68,20 +68,6 @@ static bool needs_reserve(const struct node *n, int64_t cost)
     return store_space_is_exhausted(n) || exceeds_backend_quota(n, cost);
 }
 
-/* Returns how many bytes to deduct from the space reserve for a write of size `cost`.
- *
- * If a disk is nearly full, the reserve has to fit into preallocated log space. Even a tiny write
- * may occupy a whole log block, so one block is added. The reserve is sized for half a log segment;
- * if less than that is preallocated, the result is scaled up in proportion. */
-static int64_t charge_of(const struct node *n, int64_t cost)
-{
-    const struct replica *r = n->state.replica;
-    if (!space_of(n)->disk_low && !space_of(n)->quorum_low)
-        return cost;
-    int64_t times = r->segment_bytes / 2 / r->spare_bytes;
-    return (cost + LOG_BLOCK) * (times > 1 ? times : 1);
-}
-
 struct request_reserve store_space_get_write_priority_when_full(struct node *n,
                                                                 const struct request *r)
 {
@@ -91,7 +77,7 @@ struct request_reserve store_space_get_write_priority_when_full(struct node *n,
 
 static bool fits_reserve(struct node *n, const struct request *r, int64_t cost)
 {
-    return space_of(n)->reserve_used_bytes + charge_of(n, cost) <=
+    return space_of(n)->reserve_used_bytes + cost <=
            emergency_space_limit_for_write_priority(
                store_space_get_write_priority_when_full(n, r).class);
 }
@@ -114,8 +100,8 @@ enum err store_space_admit_write(struct node *n, const struct request *r)
     return replica_refuses_writes_for_lack_of_space(n) ? ERR_NOSPACE : ERR_OK;
 }
 
-/* Adds back to the emergency reserve the space that deletes and compaction have freed in the store.
- * Nothing is added while the disk is full, because neither of them frees log space. */
+/* Adds back to the emergency reserve the space that deletes and compaction have freed in the
+ * store. */
 static void refill_reserve(struct node *n)
 {
     struct space *s = space_of(n);
@@ -123,7 +109,7 @@ static void refill_reserve(struct node *n)
     if (!s->was_needed || used < s->floor_bytes)
         s->floor_bytes = used;
     s->was_needed = needs_reserve(n, 1);
-    if (!s->disk_low && !s->quorum_low && s->reserve_used_bytes > used - s->floor_bytes)
+    if (s->reserve_used_bytes > used - s->floor_bytes)
         s->reserve_used_bytes = used - s->floor_bytes;
 }
 
@@ -137,7 +123,46 @@ void store_space_track_use_of_emergency_space(struct node *n, const struct reque
      * leave this write uncounted. */
     if (!space_of(n)->was_needed)
         refill_reserve(n);
-    space_of(n)->reserve_used_bytes += charge_of(n, cost);
+    space_of(n)->reserve_used_bytes += cost;
+}
+
+/* ---- the preallocated log ----
+ *
+ * A member has about one unused segment, or more, when its disk becomes full. It measures what is
+ * left of its own log, so a restart or an election does not renew that allowance. Followers do not
+ * report what is left of theirs, so a leader that needs full followers counts what it sends. */
+
+void store_space_count_follower_batch(struct node *n, size_t bytes)
+{
+    if (space_of(n)->quorum_low)
+        space_of(n)->follower_log_bytes += (int64_t)bytes + LOG_BLOCK;
+}
+
+int64_t store_space_log_bytes_left(const struct node *n)
+{
+    const struct replica *r = n->state.replica;
+    const struct space *s = &r->space;
+    size_t writing = r->disk_busy || r->disk_job.waiting ? r->disk_job.records.len : 0;
+    int64_t left = (int64_t)s->unused_segment_bytes + (r->spare ? r->spare_bytes : 0) -
+                   (int64_t)(writing + r->records.len);
+    int64_t of_followers = (int64_t)r->segment_bytes - s->follower_log_bytes;
+    if (s->quorum_low && (!s->disk_low || of_followers < left))
+        left = of_followers;
+    left -= (int64_t)r->commands.len;
+    return left > 0 ? left : 0;
+}
+
+enum err store_space_admit_to_log(struct node *n, const struct request *r)
+{
+    if (!space_of(n)->disk_low && !space_of(n)->quorum_low)
+        return ERR_OK;
+    /* The leader checks a follower's commands. A member without a leader might become it. */
+    if ((replica_leader_id(n) && !replica_is_leader(n)) || transfer_is_loading_snapshot(n))
+        return ERR_OK;
+    enum reserve_class class = store_space_get_write_priority_when_full(n, r).class;
+    int64_t kept = (int64_t)n->state.replica->spare_bytes / LOG_PRIORITY_PARTS *
+                   reserve_log_priority(&n->machine, r, class, &n->turn);
+    return store_space_log_bytes_left(n) >= kept ? ERR_OK : ERR_NOSPACE;
 }
 
 /* ---- measuring ---- */
@@ -177,6 +202,8 @@ void store_space_update_usage(struct node *n, bool segment_alloc_failed)
     s->disk_low = s->log_blocked || segment_alloc_failed ||
                   free_bytes < (uint64_t)DISK_RESERVE_BYTES * (s->disk_low ? 2 : 1);
     s->quorum_low = replica_is_leader(n) && replica_full_disks_prevent_quorum(n);
+    if (!s->quorum_low)
+        s->follower_log_bytes = 0;
     if (!transfer_is_loading_snapshot(n))
         refill_reserve(n);
     bool full = replica_is_out_of_disk_or_memory(n) || s->quorum_low;

@@ -561,8 +561,9 @@ void upkeep_open(struct node *n)
     struct replica *r = n->state.replica;
     r->next_segment_bytes = storage_next_segment_bytes(r->storage);
     r->spare = storage_leftover_spare_segment(r->storage);
-    r->spare_bytes =
-        r->spare ? storage_leftover_spare_bytes(r->storage) : r->next_segment_bytes / 2;
+    r->spare_bytes = r->spare ? storage_leftover_spare_bytes(r->storage)
+                              : storage_newest_segment_bytes(r->storage);
+    r->space.unused_segment_bytes = storage_unused_segment_bytes(r->storage);
     u->spares_made = r->spare;
     init_timer(n, &n->state.replica->lease_timer, leasing_on_timer, -1);
     init_timer(n, &n->state.replica->raft_timer, proposer_on_raft_timer, -1);

@@ -287,7 +287,7 @@ static bool pause_for(struct replication_receiver *in, enum alarm_kind trouble, 
 static bool has_space(const struct replication *r)
 {
     const struct intakes *all = &r->intakes;
-    if (!replica_is_out_of_disk_or_memory(r->n))
+    if (!replica_refuses_writes_for_lack_of_space(r->n))
         return true;
     for (size_t i = 0; i < all->all.n && all->reserve_used_bytes < RESERVE_BYTES; i++)
         if (all->all.items[i]->emergency > all->all.items[i]->logged)
@@ -382,7 +382,7 @@ static bool propose_next(struct replication *r, struct replication_receiver *in)
     int64_t delay_ms = loop_wall_ms(r->n->loop) - region_hlc_ms(rec.hlc);
     histogram_add(&r->n->metrics.region_delay_seconds, delay_ms > 0 ? delay_ms * 1000 : 0);
     r->intakes.logged_bytes += c.bytes.len;
-    if (replica_is_out_of_disk_or_memory(r->n))
+    if (replica_refuses_writes_for_lack_of_space(r->n))
         r->intakes.reserve_used_bytes += c.bytes.len + RECORD_OVERHEAD_BYTES;
     CHECK(in->logged < in->received);
     in->head = in->queue.len - rest.len;
@@ -430,7 +430,7 @@ static bool propose_queued(struct replication *r, struct replication_receiver *i
 void replication_receivers_propose_records(struct replication *r)
 {
     struct intakes *all = &r->intakes;
-    bool full = replica_is_out_of_disk_or_memory(r->n);
+    bool full = replica_refuses_writes_for_lack_of_space(r->n);
     if (!full)
         all->reserve_used_bytes = 0;
     for (size_t i = 0; full && i < all->all.n; i++)
