@@ -94,6 +94,25 @@ bool replica_is_stalled(const struct node *n)
     return n->state.replica->age.stalled && is_behind(n);
 }
 
+/* Detects a leader whose followers answer but store nothing. It is reported as stalled, but keeps
+ * serving its state, because it may be the last member that serves any. */
+static void check_commit_progress(struct node *n, int64_t now_ms)
+{
+    struct replica *r = n->state.replica;
+    struct age *a = &r->age;
+    uint64_t commit = r->update.commit_index;
+    bool was = a->cannot_commit;
+    if (!replica_is_leader(n) || commit >= raft_last_index(r->raft))
+        a->stuck_ms = 0;
+    else if (!a->stuck_ms || commit != a->stuck_index)
+        a->stuck_ms = now_ms;
+    a->stuck_index = commit;
+    a->cannot_commit = a->stuck_ms && now_ms - a->stuck_ms >= STALLED * stall_unit_ms(n);
+    if (a->cannot_commit && !was)
+        slog(SLOG_WARN, "this leader cannot commit its log; check the disks of all members",
+             "commit_index=%llu", (unsigned long long)commit);
+}
+
 /* Updates whether this member is stalled, which means that it cannot keep up with the leader's log.
  * A member without a leader never counts as stalled. It keeps serving its state, because the other
  * members might have nothing newer. */
@@ -102,6 +121,7 @@ void replica_check_for_stall(struct node *n)
     struct age *a = &n->state.replica->age;
     int64_t now = loop_lasting_ms(), unit = stall_unit_ms(n);
     bool was = a->stalled;
+    check_commit_progress(n, now);
     replica_recompute_staleness(n);
     if (!is_behind(n) || (was ? cluster_is_leaderless(n) : !replica_leader_id(n))) {
         a->behind_ms = 0;

@@ -184,7 +184,8 @@ static void serve_batch(struct node *n, struct read_batch b)
         const struct reader *r = &b.readers.items[i];
         n->metrics.slow_reads += !r->lease && now - r->since_ms > SLOW_READ_MS;
         if (r->lease)
-            leasing_process_renewal(n, (struct renewal){ r->waiter, r->peer, r->id, r->lease });
+            leasing_process_renewal(
+                n, (struct renewal){ r->waiter, r->peer, r->id, r->lease, r->since_ms });
         else
             waiter_deliver_read_index(r->waiter, ERR_OK);
     }
@@ -566,15 +567,16 @@ void forward_on_peer_lost(struct node *n, uint64_t peer)
     cas_scheduler_drop_writes_of_lost_peer(n, peer);
 }
 
-/* Takes the readers that began to wait before before_ms out of the batches that have no read index
- * yet, and queues them again. The other readers of these batches keep waiting for the reply. */
+/* Takes the readers that began to wait before before_ms out of their batches, and queues them
+ * again. The other readers keep waiting. Having a read index does not guarantee an answer: a new
+ * leader's read index is its first entry, which it may be unable to commit. */
 static void requeue_overdue_readers(struct node *n, int64_t before_ms)
 {
     struct forward *f = &n->state.replica->forward;
     for (size_t k = f->batches.n; k-- > 0;) {
         struct read_batch *b = &f->batches.items[k];
         size_t kept = 0;
-        if (b->known)
+        if (b->known && !b->here && replica_is_stalled(n)) /* left to fail_stalled_reads */
             continue;
         for (size_t i = 0; i < b->readers.n; i++) {
             struct reader r = b->readers.items[i];

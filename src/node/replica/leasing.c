@@ -128,6 +128,10 @@ static bool try_renew(struct node *n, struct renewal r, enum err *e, int64_t *tt
     case LEASE_EXPIRING:
         break;
     }
+    if (loop_now_ms(n->loop) - r.since_ms > REQUEST_TIMEOUT_MS) {
+        *e = ERR_TIMEOUT;
+        return true;
+    }
     VEC_PUSH(&n->state.replica->renewals, &n->alloc, r);
     return false;
 }
@@ -147,7 +151,8 @@ void leasing_process_renewal(struct node *n, struct renewal r)
 void leasing_renew_lease(struct node *n, struct waiter *t, int64_t lease)
 {
     t->waiting++;
-    leasing_process_renewal(n, (struct renewal){ .waiter = t, .lease = lease });
+    leasing_process_renewal(
+        n, (struct renewal){ .waiter = t, .lease = lease, .since_ms = loop_now_ms(n->loop) });
 }
 
 void leasing_retry_renewals(struct node *n)

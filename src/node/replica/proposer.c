@@ -766,6 +766,7 @@ void proposer_expire_requests(struct node *n)
     }
     large_delete_send_timeout_error_if_overdue(n, before);
     forward_expire_requests(n);
+    n->state.replica->renewals_due = true; /* the retry fails those that are overdue */
 }
 
 /* ---- reads ---- */

@@ -304,7 +304,7 @@ static void measure(struct node *n, struct gauges *g)
     g->nospace = store_space_is_exhausted(n) || replica_is_out_of_disk_or_memory(n);
     g->reserve_used_bytes = (double)n->state.replica->space.reserve_used_bytes;
     g->log_bytes_left = (double)store_space_log_bytes_left(n);
-    g->stalled = replica_is_stalled(n);
+    g->stalled = replica_is_stalled(n) || n->state.replica->age.cannot_commit;
     g->lag_entries = (double)replica_count_unapplied_entries(n);
     g->clock_suspect = member_health_clock_is_suspect(n);
     g->disk_free_bytes = (double)storage_available_disk_bytes(n->state.replica->storage);

@@ -39,7 +39,7 @@ bool replica_is_overloaded(struct node *n, bool urgent);
 struct renewal {
     struct waiter *waiter;
     uint64_t peer, id;
-    int64_t lease;
+    int64_t lease, since_ms;
 };
 
 struct disk_job {
@@ -93,6 +93,10 @@ struct age {
     int64_t turn_ms, now_ms;
     int64_t behind_ms;       /* since when this follower has been behind; 0 if it is not */
     bool stalled;
+    /* On a leader with uncommitted entries: its commit index, and since when that is unchanged. */
+    uint64_t stuck_index;
+    int64_t stuck_ms;
+    bool cannot_commit;
 };
 
 struct space {
