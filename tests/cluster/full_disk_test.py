@@ -140,6 +140,9 @@ class FullDisks(unittest.TestCase):
         await_metric([leader, *followers], "confman_nospace", 1)
         for m in (leader, *followers):
             self.assertEqual(ask(m, "PUT", "/v1/keys/k", b"v").status, 507)
+            self.assertEqual(ask(m, "GET", "/health").json["reason"], "ALARM NOSPACE")
+            await_event(lambda m=m: ask(m, "PUT", "/v1/config/a?dry_run=true",
+                                        dict(value=1)).status == 507, "a dry run is refused")
         resize(leader, FULL)
         time.sleep(4)  # nothing must happen; a handover would take two seconds
         self.assertNotIn("another member is to lead", leader.log())
@@ -213,9 +216,26 @@ class FullDisks(unittest.TestCase):
             self.assertIn("unhealthy cluster", done.stderr)
         self.assertIn("(%s) is stalled" % full.name, done.stderr)
         self.assertLess(ask(leader, "PUT", "/v1/keys/k", b"v").status, 300)
+
+    def a_heartbeat_needs_no_disk(self, full, instance):
+        full.fill_disk()
+        self.assertEqual(ask(full, "POST", "/v1/heartbeat", dict(instance_id=instance)).status, 204)
+        full.free_disk()
+
+    def the_leader_cannot_commit(self, full):
+        leader = self.cluster.leader()
+        other = next(m for m in self.cluster.members.values() if m not in (leader, full))
+        ask(leader, "POST", "/v3/lease/grant", dict(ID=1, TTL=3))
         other.kill()
         await_metric([leader], "confman_nospace", 1)
-        other.start()
+        answer = ask(leader, "POST", "/v1/register", dict(service="late", port=80))
+        self.assertLess(answer.status, 300, answer.body)
+        await_metric([leader], "confman_stalled", 1)  # The lease's expiry is not committed.
+        self.assertIn(b"timed out", ask(leader, "POST", "/v3/lease/keepalive", dict(ID=1)).body)
+        self.assertEqual(evaluate(leader).status, 200)
+        other.start().wait_ready()
+        await_event(lambda: b'"port"' in ask(other, "GET", "/v1/services/late").body,
+                    "the provisional registration is committed")
 
     def repeat_until_refused(self, member, path, bodies):
         for body in bodies:
@@ -264,6 +284,24 @@ class FullDisks(unittest.TestCase):
         self.switch_off(leader, "checkout")
 
     @isolated
+    def test_reads_time_out_at_a_new_leader_that_cannot_commit(self):
+        self.start()
+        leader, (full, other) = self.cluster.leader(), self.cluster.followers()
+        await_event(lambda: shutil.disk_usage(full.data).used >= 128 << 20, "the log is allocated")
+        resize(full, FULL)
+        full.fill_disk()
+        for _ in range(135):
+            ask(leader, "PUT", "/v1/keys/k", bytes(1000000))
+        for m in (other, full, leader):
+            m.kill()
+        # The full member has space for its vote, but not for the next entry.
+        for m in (full, leader):
+            m.start()
+        await_metric([self.cluster.leader()], "confman_nospace", 1)
+        self.assertEqual(ask(leader, "GET", "/v1/config?consistency=linearizable").status, 504)
+        await_metric([leader], "confman_stalled", 1)
+
+    @isolated
     def test_the_audit_log_keeps_only_whole_lines(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4k", "tmpfs", folder], check=True)
@@ -280,11 +318,14 @@ class FullDisks(unittest.TestCase):
     def test_full_disks(self):
         self.start()
         full = self.cluster.leader()
+        instance = ask(full, "POST", "/v1/register", dict(service="web", port=80, ttl_s=600))
         self.all_disks_are_full()
         self.the_leader_hands_over(full)
         self.the_follower_stalls(full)
         self.the_command_line_knows_of_the_stall(full)
         self.changes_that_need_the_stalled_member_are_refused(full)
+        self.a_heartbeat_needs_no_disk(full, instance.json["instance_id"])
+        self.the_leader_cannot_commit(full)
         resize(full, ROOMY)
         await_event(full.ready, "the member is ready again")
         await_event(lambda: b"DISABLED" in evaluate(full).body, "it serves the flag as disabled")

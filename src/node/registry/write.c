@@ -30,6 +30,9 @@ struct registry_work {
     /* True if a heartbeat is writing only the check's new output. The heartbeat succeeds even if
      * that write fails. */
     bool output_only;
+    /* True if a provisional heartbeat reports "passing" for a check that is passing already. It
+     * succeeds even if the journal cannot be stored, as it does if the journal is too full. */
+    bool repeats_passing;
     /* True if the write may still take effect even if the client gets an error. Either it was
      * proposed to Raft and not rejected, or it is in this member's journal of writes to commit
      * later. */
@@ -140,7 +143,7 @@ static void stored(struct journal_wait *wait, enum err e)
     struct metrics *m = &w->call->node->metrics;
     m->provisional_writes += e == ERR_OK;
     m->provisional_refused += e != ERR_OK;
-    finish(w, e);
+    finish(w, w->repeats_passing ? ERR_OK : e);
 }
 
 /* Makes a write wait until provisional writes are merged, because the journal is full or the write
@@ -257,6 +260,8 @@ static void run_provisional(struct call_request *request)
         finish(w, e);
         return;
     }
+    w->repeats_passing =
+        !t.n_ops && w->ask.op == CATALOG_CHECK_UPDATE && w->ask.status == CATALOG_PASSING;
     e = t.n_ops ? check_provisional(w, &t) : ERR_OK;
     if (e == ERR_OK)
         e = authorize_instance(w);
@@ -331,6 +336,12 @@ static bool must_be_provisional(const struct registry_work *w)
              provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask)));
 }
 
+static bool found_no_quorum(const struct node *n, enum err e)
+{
+    return e == ERR_NO_LEADER || e == ERR_TIMEOUT || e == ERR_LEADER_FAILED ||
+           e == ERR_LEADER_CHANGED || (e == ERR_NOSPACE && replica_lacks_quorum_with_space(n));
+}
+
 static void refused(struct call_request *request, enum err e)
 {
     struct registry_work *w = request->context;
@@ -338,8 +349,7 @@ static void refused(struct call_request *request, enum err e)
         w->may_take_effect = false;
     if (w->output_only)
         finish(w, ERR_OK);
-    else if (may_be_provisional(w) && (e == ERR_NO_LEADER || e == ERR_TIMEOUT ||
-                                       e == ERR_LEADER_FAILED || e == ERR_LEADER_CHANGED))
+    else if (may_be_provisional(w) && found_no_quorum(w->call->node, e))
         accept_provisionally(w);
     else
         finish(w, e);

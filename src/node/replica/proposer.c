@@ -198,13 +198,22 @@ enum err replica_propose_txn(struct node *n, const struct txn *t)
     return e == ERR_OK ? replica_propose(n, &r, NULL, 0) : e;
 }
 
+/* True if this member would forward the write, and the leader would refuse it for full disks. */
+static bool leader_lacks_space_for(struct node *n, const struct request *r)
+{
+    uint64_t leader = replica_leader_id(n);
+    return leader && !replica_is_leader(n) && request_cost(r) &&
+           (replica_member_has_full_disk(n, leader) || replica_full_disks_prevent_quorum(n)) &&
+           !store_space_get_write_priority_when_full(n, r).class;
+}
+
 enum err replica_dry_run(struct node *n, const struct request *r)
 {
     struct request classified = with_reserve_class(n, r);
     r = &classified;
     enum err e = check_admission(n, r, true);
     if (e == ERR_OK)
-        e = store_space_admit_to_log(n, r);
+        e = leader_lacks_space_for(n, r) ? ERR_NOSPACE : store_space_admit_to_log(n, r);
     if (e == ERR_OK)
         e = request_barred(&n->machine.alarms, r);
     return e == ERR_OK ? machine_would(&n->machine, r, &n->turn) : e;

@@ -226,6 +226,8 @@ bool replica_is_out_of_disk_or_memory(const struct node *n);
 /* True if this member refuses ordinary writes for lack of space. A follower with a full disk still
  * forwards writes for as long as it can keep up with the log. */
 bool replica_refuses_writes_for_lack_of_space(const struct node *n);
+/* True if the full disks of other members are the only reason why ordinary writes are refused. */
+bool replica_lacks_quorum_with_space(const struct node *n);
 /* True if the write fits neither within --quota-backend-bytes nor in the reserve that a full store
  * keeps for emergency writes. */
 bool replica_is_over_quota(struct node *n, const struct request *r);

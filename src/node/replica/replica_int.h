@@ -350,7 +350,8 @@ bool member_health_is_fit_to_lead(const struct node *n);
 /* Returns why member `id` is less fit to lead than this member, such as "its disk is full", or NULL
  * if it is not. An unfit member would give up the leadership again at once. */
 const char *replica_explain_why_member_cannot_lead(const struct node *n, uint64_t id);
-/* True if so many other voters have full disks that the rest cannot form a quorum. */
+bool replica_member_has_full_disk(const struct node *n, uint64_t id);
+/* True if so many voting followers have full disks that the rest cannot form a quorum. */
 bool replica_full_disks_prevent_quorum(const struct node *n);
 
 /* ---- apply.c ---- */

@@ -61,6 +61,13 @@ bool store_space_is_exhausted(const struct node *n)
            alarm_any(&n->machine.alarms, ALARM_NOSPACE) || exceeds_backend_quota(n, 1);
 }
 
+bool replica_lacks_quorum_with_space(const struct node *n)
+{
+    return (space_of(n)->quorum_low || replica_full_disks_prevent_quorum(n)) &&
+           !replica_is_out_of_disk_or_memory(n) && !alarm_any(&n->machine.alarms, ALARM_NOSPACE) &&
+           !exceeds_backend_quota(n, 1);
+}
+
 /* ---- the reserve ---- */
 
 static bool needs_reserve(const struct node *n, int64_t cost)

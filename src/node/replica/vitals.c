@@ -147,15 +147,21 @@ bool replica_member_is_stalled(const struct node *n, uint64_t id)
     return id == n->header.member_id ? replica_is_stalled(n) : v && v->fitness == UNFIT_STALLED;
 }
 
+bool replica_member_has_full_disk(const struct node *n, uint64_t id)
+{
+    const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
+    return id == n->header.member_id ? n->state.replica->space.disk_low : v && v->disk_low;
+}
+
 bool replica_full_disks_prevent_quorum(const struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
     size_t voters = 0, low = 0, down = 0;
     for (const struct member *m = c->members; m < c->members + c->n; m++) {
-        const struct member_vitals *v = answer_of(n, m->id, FITNESS_VALID_MS);
-        voters += (m->votes & RAFT_VOTER) != 0;
-        low += is_other_voter(n, m) && v && v->disk_low;
-        down += is_other_voter(n, m) && !(v && v->disk_low) && !peers_connected(n, m->id);
+        bool votes = m->votes & RAFT_VOTER, full = replica_member_has_full_disk(n, m->id);
+        voters += votes;
+        low += votes && full && m->id != replica_leader_id(n);
+        down += is_other_voter(n, m) && !full && !peers_connected(n, m->id);
     }
     return low && voters - low - down <= voters / 2;
 }
