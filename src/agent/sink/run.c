@@ -194,14 +194,17 @@ static void set_state(struct runner *r, const char *state, const char *error)
 }
 
 /* Writes the sink's status key. A server that is out of space may reject the write; the sink
- * continues anyway, because catching up lets the server compact its history. */
+ * continues anyway, because catching up lets the server compact its history. Only the first of
+ * several failures in a row is logged. */
 static void report(struct runner *r, bool now)
 {
     if (!r->session.holds || !r->unreported ||
         (!now && loop_lasting_ms() - r->reported_ms < REPORT_MS))
         return;
     r->reported_ms = loop_lasting_ms();
-    r->unreported = sink_session_write_status(&r->session) != EXIT_DONE;
+    bool muted = cli_mute_errors(cli_errors_are_muted() || r->report_failed);
+    r->unreported = r->report_failed = sink_session_write_status(&r->session) != EXIT_DONE;
+    cli_mute_errors(muted);
 }
 
 static void note_position(struct runner *r, bool at_cursor)

@@ -43,7 +43,7 @@ struct runner {
     /* `permitted` is set once the server has allowed the sink to read changes. `started` is set
      * once the sink has written to the target or found it up to date. */
     bool permitted, started;
-    bool resync, waiting, unsaved, unreported;
+    bool resync, waiting, unsaved, unreported, report_failed;
     int64_t stop_ms, saved_ms, reported_ms, failing_ms, delay_ms;
     struct sink_schedule checks, comparisons;
     /* Set while the target is compared with the cluster again to confirm a repair. That comparison
