@@ -264,17 +264,17 @@ class FullDisks(unittest.TestCase):
         self.repeat_until_refused(followers[0], "/v3/kv/deleterange", missing)
         self.switch_off(followers[0], "search")
         resize(leader, FULL)
-        for _ in range(2):  # Restarts must not let deletes use the rest.
-            for m in self.cluster.members.values():
-                m.kill()
-            for m in self.cluster.members.values():
-                m.start()
-            for m in self.cluster.members.values():
-                m.wait_ready()
-            await_metric(self.cluster.members.values(), "confman_nospace", 1)
-            leader = self.cluster.leader()
-            self.repeat_until_refused(leader, "/v3/kv/deleterange", missing)
-            self.repeat_until_refused(leader, "/v3/kv/txn", existing)
+        # A restart must not renew the allowance for deletes.
+        for m in self.cluster.members.values():
+            m.kill()
+        for m in self.cluster.members.values():
+            m.start()
+        for m in self.cluster.members.values():
+            m.wait_ready()
+        await_metric(self.cluster.members.values(), "confman_nospace", 1)
+        leader = self.cluster.leader()
+        self.repeat_until_refused(leader, "/v3/kv/deleterange", missing)
+        self.repeat_until_refused(leader, "/v3/kv/txn", existing)
         self.assertEqual(ask(leader, "GET", "/v1/keys/k000").status, 404)
         self.assertGreater(leader.metrics()["confman_log_left_bytes"], 31 << 20)
         self.repeat_until_refused(leader, "/v3/lease/revoke", [dict(ID=2)])

@@ -157,6 +157,6 @@ class LogGrowth(unittest.TestCase):
                 if answer.status >= 300:
                     break
             self.assertEqual(answer.status, 507, answer.body)
-            self.assertTrue(100 < accepted < 1000, accepted)
+            self.assertTrue(100 < accepted < 2000, accepted)  # 7 of 9 MiB, at 4 KiB each
             answer = node.ask("PUT", "/v1/flags/checkout", dict(FLAG, state="DISABLED"))
             self.assertEqual(answer.status, 200, answer.body)

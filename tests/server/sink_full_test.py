@@ -37,3 +37,13 @@ def test_takeover(limit: str | None, tmp_path: Path) -> None:
                                        "--set", "timeout_s=1")
         if limit:
             cli(node, "lease", "grant", "10", status=1)
+        if limit == "--quota-backend-bytes":
+            def refusals() -> int:
+                page = Exchange(node.port, "GET", "/metrics", None, {}, SECONDS).read().body
+                return int(page.split(b"\nconfman_quota_refused_total ")[1].split()[0])
+
+            node.stop()
+            node.args[-1] = "4000000"  # Now even a small write exceeds the quota, and is counted.
+            node.start()
+            wait_until(lambda: refusals() > 3, SECONDS, "several status reports are refused")
+            assert node.log_tail().count("space exceeded") <= 2  # once after each restart
