@@ -56,6 +56,10 @@ void anti_entropy_back_up_copied_entry(struct region_state *s, uint32_t group,
         entry_is_in_vector(winner, &g->applied) || entry_is_in_vector(winner, &g->theirs) ||
         entry_is_in_vector(loser, &g->applied) || !entry_is_in_vector(loser, &g->theirs))
         return;
+    /* A source sends its own hidden entries last, so a newer entry may have been saved already. */
+    if (region_decode_hidden_entry(hidden_by(s, winner), &g->theirs, &kept) &&
+        region_entry_compare_write_order(s, loser, &kept) <= 0)
+        return;
     buf_reset(&s->scratch);
     if (region_find_backup_of_overwritten_entry(s, winner, &kept)) {
         if (region_entry_compare_write_order(s, loser, &kept) <= 0)

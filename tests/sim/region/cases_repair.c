@@ -591,6 +591,25 @@ static void second_source_has_a_hidden_entry(void)
     lose_first_source(C, "r/k");
 }
 
+/* C overwrites the entry of its unfinished comparison, but still sends the one that it hid. */
+static void second_source_has_an_outdated_hidden_entry(void)
+{
+    federate(4);
+    put(A, "r/k");
+    settle();
+    for (int i = A; i <= D; i++)
+        isolate(i);
+    put(C, "r/k");
+    run(10 * TICK_MS);
+    compare_until_shown(C, "r/k", put(A, "r/k"));
+    int write = put(C, "r/k");
+    run(10 * TICK_MS);
+    compare_until_shown(B, "r/k", put(A, "r/k"));
+    compare_with_second_source(write);
+    catch_up_from_lagging_source();
+    HOLDS(shown(B, "r/k") == write);
+}
+
 /* ---- restamping ---- */
 
 /* All clocks were a day ahead, so all regions have applied a stamp that a restamp cannot undo. */
@@ -894,6 +913,7 @@ const struct directed directed_repair[] = {
     CASE(second_source_sends_a_loser),
     CASE(second_source_sends_a_losing_deletion),
     CASE(second_source_has_a_hidden_entry),
+    CASE(second_source_has_an_outdated_hidden_entry),
     CASE(restamp_after_all_clocks_were_ahead),
     CASE(restamp_from_the_clock_after_all_were_ahead),
     CASE(restamp_keeps_later_writes),
