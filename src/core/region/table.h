@@ -314,6 +314,9 @@ struct region_home_status {
 };
 struct region_home_status regions_get_home_region_status(const struct regions *r,
                                                          const struct region_prefix_rule *rule);
+/* When a prefix is shared, one region (rule->founder) must send the keys that already exist under
+ * it to the other regions. True if that is this region, and it has not finished. */
+bool region_must_send_initial_sync(const struct regions *r, const struct region_prefix_rule *rule);
 
 /* ---- catching up ---- */
 

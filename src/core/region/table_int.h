@@ -183,9 +183,6 @@ bool region_change_only_grows_former_group_of_prefix(const struct region_table *
 /* True once the region that shared the rule's prefix has replicated all keys that it already had
  * there. */
 bool region_is_initial_sync_done(const struct regions *r, const struct region_prefix_rule *rule);
-/* When a prefix is shared, one region (rule->founder) must send the keys that already exist under
- * it to the other regions. True if that is this region, and it has not finished. */
-bool region_must_send_initial_sync(const struct regions *r, const struct region_prefix_rule *rule);
 void region_add_home_move_to_history(struct regions *r, struct span prefix,
                                      struct home_generation generation);
 /* Undoes the home region changes that the writer `writer_id` made after the given record number. */

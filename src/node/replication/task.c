@@ -38,8 +38,34 @@ void region_admin_task_propose_command(struct replication *r, struct region_admi
 
 /* ---- draining, rejoining, clocks ---- */
 
+/* Returns a prefix whose existing keys this region is still sending, or an empty span. */
+static struct span find_prefix_being_sent(const struct replication *r)
+{
+    const struct region_table *t = region_active_table(r);
+    for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
+        if (region_must_send_initial_sync(r->n->machine.regions, rule))
+            return rule->prefix;
+    return SPAN_NONE;
+}
+
+/* A drained region still writes records for earlier data, while it sends a prefix or changes its
+ * writer id. Only the records after those may be ignored as changes of its service catalog. */
 static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 {
+    const struct regions *regions = r->n->machine.regions;
+    bool publishes = regions_local_drain_mode(regions) == REGION_DRAIN_EXCEPT_CATALOG;
+    uint64_t origin = regions_local_writer_id(regions);
+    struct span sending = find_prefix_being_sent(r);
+    if (!publishes || sending.len || regions_get_reason_for_new_writer_id(regions)) {
+        t->drained_at.origin = 0;
+    } else if (t->drained_at.origin != origin) {
+        t->drained_at.origin = origin;
+        t->drained_at.number = region_last_applied(r, RESERVED_KEYS_GROUP, origin);
+    }
+    if (sending.len) {
+        EXPLAIN(t, "this region is still sending the keys of %.*s", SPAN_ARG(sending));
+        return;
+    }
     for (size_t i = 0; i < r->remotes.n; i++) {
         uint64_t missing =
             remote_region_count_unacked_before_drain(r, r->remotes.items[i]->name, t->drained_at);
@@ -51,14 +77,11 @@ static void drain_wait(struct replication *r, struct region_admin_task_run *t)
     }
     if (region_is_home_of_any_prefix(r))
         EXPLAIN(t, "this region is still a home: move it with confman region home PREFIX REGION");
+    else if (!publishes && r->n->machine.level >= MACHINE_LEVEL_DRAINS &&
+             regions_proposed_table(regions))
+        EXPLAIN(t, "this region does not publish its services, because a change of the regions is "
+                   "pending. Run the command again when that has finished or is withdrawn");
     region_admin_task_finish(t, ERR_OK);
-}
-
-static void drain_note_last_record(struct replication *r, struct region_admin_task_run *t)
-{
-    t->drained_at.origin = regions_local_writer_id(r->n->machine.regions);
-    t->drained_at.number = region_last_applied(r, RESERVED_KEYS_GROUP, t->drained_at.origin);
-    region_admin_task_set_step(r, t, drain_wait);
 }
 
 static void drain_begin(struct replication *r, struct region_admin_task_run *t)
@@ -69,7 +92,7 @@ static void drain_begin(struct replication *r, struct region_admin_task_run *t)
     if (region_admin_task_fail_if_data_would_be_lost(r, t, region_own_name(r)))
         return;
     t->proposed = region_propose_command(r, &c, &t->proposer.waiter);
-    region_admin_task_set_step(r, t, drain_note_last_record);
+    region_admin_task_set_step(r, t, drain_wait);
 }
 
 static const struct region_channel *find_split_channel(const struct replication *r,
@@ -115,14 +138,27 @@ static bool may_be_removed(const struct replication *r)
     return !heard && table->n_regions > 1;
 }
 
+/* Resumes writes, unless this region's removal is pending. That can complete at any moment, and
+ * writes that the other regions have not received by then are lost. */
+static void undo_drain(struct replication *r, struct region_admin_task_run *t)
+{
+    const struct region_table *next = regions_proposed_table(r->n->machine.regions);
+    if (next && region_find_index_by_name(next, region_own_name(r)) < 0) {
+        EXPLAIN(t, "the removal of this region is pending. First run: confman region withdraw");
+        region_admin_task_finish(t, ERR_REGION_PENDING);
+        return;
+    }
+    region_admin_task_propose_command(r, t, REGION_DO_DRAIN, false,
+                                      region_admin_task_await_change_in_all_regions);
+}
+
 static void rejoin_propose(struct replication *r, struct region_admin_task_run *t)
 {
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_REJOIN };
     if (regions_local_region_removal_reason(r->n->machine.regions))
         region_admin_task_set_step(r, t, region_admin_task_begin_table_change);
     else if (regions_local_region_is_drained(r->n->machine.regions))
-        region_admin_task_propose_command(r, t, REGION_DO_DRAIN, false,
-                                          region_admin_task_await_change_in_all_regions);
+        undo_drain(r, t);
     else if (is_being_removed(r))
         EXPLAIN(t, "a removal of this region is pending. Withdraw it, or run the command again "
                    "when it has finished");

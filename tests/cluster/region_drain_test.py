@@ -1,0 +1,42 @@
+"""Draining a region, and undoing that, while other changes are in progress."""
+import contextlib
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from lib.etcd_api import pb
+from lib.regions import PATIENCE, Federation, eventually
+
+pytestmark = pytest.mark.check
+
+
+def test_a_drain_waits_for_the_keys_of_a_newly_shared_prefix() -> None:
+    with Federation(eu=1, us=1) as federation, ThreadPoolExecutor() as pool:
+        eu, us = federation.join()
+        with contextlib.closing(us.door.api()) as api:
+            for first in range(0, 60000, 100):
+                api.Txn(pb.TxnRequest(success=[
+                    pb.RequestOp(request_put=pb.PutRequest(key=b"r/%d" % i, value=b"v"))
+                    for i in range(first, first + 100)]), timeout=PATIENCE)
+        sharing = pool.submit(us.cli, "region", "share", "r/", "replicated")
+        eventually(lambda: any(p["prefix"] == "r/" for p in us.get("regions")["prefixes"]))
+        us.cli("region", "drain", "us", "--force")
+        assert max(eu.get("regions")["groups"][0]["vector"].values()) >= 60000
+        sharing.result()
+
+
+def test_writes_do_not_resume_while_the_removal_is_pending() -> None:
+    with Federation(eu=1, us=1, ap=1) as federation:
+        eu, us, ap = federation.join()
+        eu.cli("region", "share", "r/", "replicated")
+        federation.settle()
+        eventually(lambda: ap.door.metrics()["confman_region_outbox_bytes"] == 0)
+        with federation.without(us):
+            assert "the change waits for us" in ap.cli("region", "remove", "ap", status=1)
+            assert "region withdraw" in ap.cli("region", "rejoin", status=1)
+            assert ap.ask("PUT", "keys/r/k", "lost").json["code"] == "region_drained"
+            assert "does not publish" in ap.cli("region", "drain", "ap")
+            ap.cli("region", "withdraw")
+            ap.cli("region", "rejoin")
+            ap.do("PUT", "keys/r/k", "kept")
+        us.sees("r/k", "kept")
