@@ -113,6 +113,25 @@ static uint64_t find_copier(const struct regions *r, const struct region_prefix_
     return 0;
 }
 
+bool region_key_awaits_comparison_after_sharing_change(const struct region_state *s,
+                                                       struct span key)
+{
+    const struct regions *r = s->table;
+    const struct region_prefix_rule *rule = s->hides_copied_entries && state_table(s)->cut
+                                                ? region_find_prefix_rule_for_key(r, key)
+                                                : NULL;
+    if (!rule || !rule->since || !region_is_catching_up(s, rule->group))
+        return false;
+    const struct prefix_home *h = region_find_home_of_prefix(r, rule->prefix);
+    for (size_t i = 0; i < r->turns.n; i++) {
+        const struct home_generation *t = &r->turns.items[i];
+        if (&r->homes.items[t->home] == h && t->turn == 0 &&
+            t->number <= version_vector_get(&s->groups[rule->group].applied, t->origin))
+            return false;
+    }
+    return find_copier(r, rule) != 0;
+}
+
 bool region_prefix_data_may_be_from_backup(const struct region_state *s,
                                            const struct region_prefix_rule *rule)
 {

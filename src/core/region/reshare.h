@@ -22,6 +22,11 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
 {
     return s->denylist_rules;
 }
+/* True if the key's prefix was sent again after a change of its rule, and this region knows that
+ * only from an unfinished comparison. It may then still lack the key. Always false below cluster
+ * version 29. */
+bool region_key_awaits_comparison_after_sharing_change(const struct region_state *s,
+                                                       struct span key);
 /* True if the write `loser`, which lost to `winner`, need not be stored as a conflict. That
  * requires two things. It only sent an existing value again after its prefix's sharing rule
  * changed. And the other regions already have that value or a newer one. */

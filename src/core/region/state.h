@@ -145,7 +145,8 @@ void region_enable_skipping_past_deletions(struct region_state *s, bool enabled)
  * paused. After a completed restamp, the comparison that follows does that. */
 void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool enabled);
 /* If anti-entropy delivers an entry that loses to one from an unfinished run, the loser is saved,
- * so that it can be restored if the winner is discarded (hidden.c). */
+ * so that it can be restored if the winner is discarded (hidden.c). Also enables
+ * region_key_awaits_comparison_after_sharing_change. */
 void region_enable_hiding_copied_entries(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty

@@ -1,6 +1,7 @@
 /* Evaluates writes to CRDT keys. The value of such a put is an operation, such as {"add": 1}. It is
  * evaluated before the transaction runs and replaced by the merged value, so that permissions,
  * quotas, compares and watches work as for any put. */
+#include "core/region/reshare.h"
 #include "core/region/typed.h"
 #include "wire/jdoc/jdoc.h"
 
@@ -227,6 +228,9 @@ enum err region_rewrite_crdt_put_as_merged_value(struct region_state *s, struct 
 {
     if (!region_get_crdt_type_of_key(s->table, put->key))
         return ERR_OK;
+    /* The write would replace this region's own earlier component, such as its counter total. */
+    if (region_key_awaits_comparison_after_sharing_change(s, put->key))
+        return ERR_REGION_JOINING;
     struct crdt *t = crdt_load_state_of_key(s, put->key, arena);
     enum err err = put->ignore_value ? ERR_REGION_TYPE : plan_parts(s, t, put->value);
     if (err)

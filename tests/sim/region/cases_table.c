@@ -521,6 +521,31 @@ static void added_region_awaits_the_founder(void)
     add_to_list(true);
 }
 
+/* C returns to the list, and gets its own earlier total of the counter from a slow comparison. */
+static void counter_awaits_its_copy(void)
+{
+    begin(3, "abc");
+    count(C);
+    finish();
+    HOLDS(!relist(A, "n/", REGION_REPLICATED, "ab", true));
+    finish();
+    world.links[A][C].slow = world.links[B][C].slow = true;
+    HOLDS(!relist(A, "n/", REGION_REPLICATED, "", true));
+    UNTIL(holds(C, "n/"));
+    isolate(C);
+    run(1000);
+    site_empty_outbox(A);
+    site_empty_outbox(B);
+    heal();
+    world.links[A][C].delay_ms = world.links[B][C].delay_ms = 500;
+    UNTIL(regions_get_home_region_status(site_table(C), rule(C, "n/")).open);
+    count(C);
+    check_copies();
+    int before = counter(C);
+    count(C);
+    HOLDS(counter(C) == before + 1);
+}
+
 /* n/ is the last prefix of the group that m/ has left. */
 static void added_to_the_old_group_during_a_copy(void)
 {
@@ -796,6 +821,7 @@ const struct directed directed_table[] = { CASE(list_changes),
                                            CASE(old_region_keeps_its_keys_during_a_copy),
                                            CASE(unsent_copies_after_a_second_change),
                                            CASE(last_copy),
+                                           CASE(counter_awaits_its_copy),
                                            CASE(new_region_during_a_copy),
                                            CASE(added_to_the_old_group_during_a_copy),
                                            CASE(last_region_changes_a_list),
