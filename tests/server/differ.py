@@ -311,6 +311,9 @@ class Driver:
         del self.watchers[place]
 
     def watch_progress(self, unused):
+        # The watcher starts at revision 2, and gets no progress before it (etcd #20221, after 3.4).
+        if self.ops.revision < 2:
+            return
         self.barrier()
         stream = self.streams[0]
         request = pb.WatchRequest(progress_request=pb.WatchProgressRequest())
