@@ -203,6 +203,7 @@ class Ops:
             keys, ops = set(), []
             for _ in range(self.random.randrange(3)):
                 put = self.put()
+                put.prev_kv = False     # Here etcd 3.4 does not require the permission to read.
                 if put.key not in keys and self.random.random() < 0.5:
                     keys.add(put.key)
                     ops.append(pb.RequestOp(request_put=put))
