@@ -11,7 +11,7 @@ import pytest
 
 from lib.isolated import isolated
 from lib.node import Node, confman_bin, confman_only, free_port, wait_until
-from lib.protocols import Exchange
+from lib.protocols import Exchange, b64
 
 MIB, SECONDS = 1 << 20, 60
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
@@ -136,6 +136,21 @@ class LogGrowth(unittest.TestCase):
             subprocess.run(["mount", "-o", "remount,size=%d" % size, disk], check=True)
             wait_until(lambda: node.put("k", 1) == 507, SECONDS, "the disk is full")
             self.delete_and_recover(node)
+
+    @pytest.mark.check
+    @isolated
+    def test_deletes_continue_while_the_old_log_can_be_freed(self):
+        node, disk = self.node_on_small_disk("600m")
+        node.args += ["--hold-level", "13"]  # for segments of the full size
+        missing = dict(key=b64("x" * MIB))
+        with node:
+            node.await_sizes(64, 64)
+            subprocess.run(["mount", "-o", "remount,size=135m", disk], check=True)
+            wait_until(lambda: node.put("k", 1) == 507, SECONDS, "the disk is full")
+            for _ in range(135):
+                wait_until(lambda: node.ask("POST", "/v3/kv/deleterange", missing).status == 200,
+                           SECONDS, "the delete is accepted")
+            self.assertEqual(node.put("k", 1), 507)
 
     @pytest.mark.check
     @isolated

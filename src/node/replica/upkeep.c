@@ -518,6 +518,16 @@ void upkeep_tick(struct node *n)
     peers_record_round_trips(n);
 }
 
+/* A missing spare is allocated even if that leaves the disk full, because only preallocated log
+ * counts for deletes and emergency writes (space.c). While the log is blocked, the disk thread
+ * needs that space itself. A spare that is too small gives its space back when it is replaced. */
+static bool should_retry_spare(const struct replica *r, uint64_t free_bytes)
+{
+    if (!r->spare && !r->space.log_blocked)
+        return free_bytes > (uint64_t)wanted_spare_bytes(r) + SPACE_CHECK_BYTES;
+    return free_bytes + (r->spare ? r->spare_bytes : 0) > room_for_spare(wanted_spare_bytes(r));
+}
+
 static void on_space_timer(void *context)
 {
     struct node *n = context;
@@ -525,9 +535,7 @@ static void on_space_timer(void *context)
     const struct replica *r = n->state.replica;
     uint64_t free_bytes = storage_available_disk_bytes(r->storage);
     uint64_t needed_bytes = room_for_spare(wanted_spare_bytes(r));
-    /* A spare that is too small gives its space back when it is replaced. */
-    if (u->spare_failed && !u->writer_busy && !u->save &&
-        free_bytes + (r->spare ? r->spare_bytes : 0) > needed_bytes)
+    if (u->spare_failed && !u->writer_busy && !u->save && should_retry_spare(r, free_bytes))
         u->spare_failed = false; /* the next iteration retries */
     u->reclaim_due = free_bytes <= needed_bytes || u->lacked_space;
     u->credentials_due =
