@@ -1,4 +1,5 @@
 """Members of a cluster whose disks or stores fill up."""
+import glob
 import json
 import os
 import shutil
@@ -20,6 +21,7 @@ from lib.protocols import Exchange, b64
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
 ROOMY, FULL = "size=600m", "size=135m"  # a log segment and its spare take 128 MiB
 SECONDS = 60
+MISSING = dict(key=b64("x" * 1000000))
 
 
 def ask(member, method, path, body=None):
@@ -32,6 +34,10 @@ def evaluate(member):
 
 def resize(member, size):
     subprocess.run(["mount", "-o", "remount," + size, member.folder + "/disk"], check=True)
+
+
+def spares(member):
+    return glob.glob(member.data + "/spare-*")
 
 
 def await_event(condition, what):
@@ -253,7 +259,9 @@ class FullDisks(unittest.TestCase):
             ask(leader, "PUT", "/v1/keys/" + key, b"v")
         ask(leader, "POST", "/v3/lease/grant", dict(ID=1, TTL=600))
         ask(leader, "POST", "/v3/auth/role/add", dict(name="r"))
-        missing = [dict(key=b64(padding))] * 150
+        for _ in range(10):  # A checkpoint must not fit, or it would free the old log.
+            ask(leader, "PUT", "/v1/keys/large", os.urandom(1 << 20))
+        missing = [MISSING] * 150
         existing = (dict(success=[dict(request_delete_range=dict(
             key=b64(key), range_end=b64(key + padding)))]) for key in keys)
         await_event(lambda: all(shutil.disk_usage(m.data).used >= 128 << 20
@@ -261,12 +269,16 @@ class FullDisks(unittest.TestCase):
         for m in followers:
             resize(m, FULL)
         await_metric([leader], "confman_nospace", 1)
-        self.repeat_until_refused(followers[0], "/v3/kv/deleterange", missing)
+        await_event(lambda: ask(followers[0], "POST", "/v3/kv/deleterange", MISSING).status != 200
+                    and not any(map(spares, followers)), "the followers run short of log")
         self.switch_off(followers[0], "search")
-        resize(leader, FULL)
+        await_event(lambda: spares(leader), "the leader has a new spare")
         # A restart must not renew the allowance for deletes.
         for m in self.cluster.members.values():
             m.kill()
+        for path in spares(leader):
+            os.remove(path)
+        resize(leader, "size=%d" % (shutil.disk_usage(leader.data).used + (1 << 20)))
         for m in self.cluster.members.values():
             m.start()
         for m in self.cluster.members.values():
@@ -281,6 +293,20 @@ class FullDisks(unittest.TestCase):
         for path, body in (("lease/revoke", dict(ID=1)), ("kv/compaction", dict(revision=9)),
                            ("auth/role/delete", dict(role="r"))):
             self.assertEqual(ask(leader, "POST", "/v3/" + path, body).status, 200, path)
+        self.switch_off(leader, "checkout")
+
+    @isolated
+    def test_followers_that_free_their_old_log_keep_accepting_deletes(self):
+        self.start()
+        leader, followers = self.cluster.leader(), self.cluster.followers()
+        await_event(lambda: all(map(spares, followers)), "the logs are allocated")
+        for m in followers:
+            resize(m, FULL)
+        await_metric([leader], "confman_nospace", 1)
+        for _ in range(110):
+            wait_until(lambda: ask(leader, "POST", "/v3/kv/deleterange", MISSING).status == 200,
+                       SECONDS, "the delete is accepted")
+        self.assertEqual(ask(leader, "PUT", "/v1/keys/k", b"v").status, 507)
         self.switch_off(leader, "checkout")
 
     @isolated

@@ -116,7 +116,7 @@ struct space {
      * reserve for emergency writes. */
     int64_t floor_bytes;
     uint32_t unused_segment_bytes; /* of the newest log segment, after the last append */
-    /* An estimate of the log space that each follower has used since quorum_low was set. */
+    /* An estimate of the log space that each follower has used while quorum_low was set. */
     int64_t follower_log_bytes;
 };
 
@@ -125,6 +125,7 @@ struct space {
 struct member_vitals {
     uint64_t id;
     int64_t at_ms, clock_base_ms;
+    int64_t log_bytes_at; /* follower_log_bytes when it last reported a spare segment */
     uint8_t fitness;
     bool disk_low;
 };
@@ -353,6 +354,8 @@ const char *replica_explain_why_member_cannot_lead(const struct node *n, uint64_
 bool replica_member_has_full_disk(const struct node *n, uint64_t id);
 /* True if so many voting followers have full disks that the rest cannot form a quorum. */
 bool replica_full_disks_prevent_quorum(const struct node *n);
+/* On the leader: estimates how much log a quorum can still store, ignoring the leader's disk. */
+int64_t member_health_quorum_log_bytes_left(const struct node *n);
 
 /* ---- apply.c ---- */
 

@@ -136,8 +136,9 @@ void store_space_track_use_of_emergency_space(struct node *n, const struct reque
 /* ---- the preallocated log ----
  *
  * A member has about one unused segment, or more, when its disk becomes full. It measures what is
- * left of its own log, so a restart or an election does not renew that allowance. Followers do not
- * report what is left of theirs, so a leader that needs full followers counts what it sends. */
+ * left of its own log, so a restart or an election does not renew that allowance. Followers report
+ * only whether they have a spare segment, so a leader that needs full followers counts what it has
+ * sent since they last had one. */
 
 void store_space_count_follower_batch(struct node *n, size_t bytes)
 {
@@ -152,7 +153,7 @@ int64_t store_space_log_bytes_left(const struct node *n)
     size_t writing = r->disk_busy || r->disk_job.waiting ? r->disk_job.records.len : 0;
     int64_t left = (int64_t)s->unused_segment_bytes + (r->spare ? r->spare_bytes : 0) -
                    (int64_t)(writing + r->records.len);
-    int64_t of_followers = (int64_t)r->segment_bytes - s->follower_log_bytes;
+    int64_t of_followers = member_health_quorum_log_bytes_left(n);
     if (s->quorum_low && (!s->disk_low || of_followers < left))
         left = of_followers;
     left -= (int64_t)r->commands.len;
@@ -209,8 +210,6 @@ void store_space_update_usage(struct node *n, bool segment_alloc_failed)
     s->disk_low = s->log_blocked || segment_alloc_failed ||
                   free_bytes < (uint64_t)DISK_RESERVE_BYTES * (s->disk_low ? 2 : 1);
     s->quorum_low = replica_is_leader(n) && replica_full_disks_prevent_quorum(n);
-    if (!s->quorum_low)
-        s->follower_log_bytes = 0;
     if (!transfer_is_loading_snapshot(n))
         refill_reserve(n);
     bool full = replica_is_out_of_disk_or_memory(n) || s->quorum_low;

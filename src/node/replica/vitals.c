@@ -13,7 +13,7 @@ enum {
 };
 
 /* How suitable a member is as the leader, from best to worst. The numbers are part of the peer
- * protocol. */
+ * protocol. A member with a full disk is UNFIT_DISK_LOW while it has a spare segment. */
 enum fitness { FIT, UNFIT_CLOCK, UNFIT_STORE, UNFIT_DISK_LOW, UNFIT_DISK_FULL, UNFIT_STALLED };
 
 static struct vitals *vitals_of(const struct node *n)
@@ -130,7 +130,7 @@ static enum fitness own_fitness(const struct node *n)
     if (replica_is_stalled(n))
         return UNFIT_STALLED;
     if (s->disk_low)
-        return s->log_blocked ? UNFIT_DISK_FULL : UNFIT_DISK_LOW;
+        return s->log_blocked || !n->state.replica->spare ? UNFIT_DISK_FULL : UNFIT_DISK_LOW;
     if (s->store_full)
         return UNFIT_STORE;
     return member_health_clock_is_suspect(n) ? UNFIT_CLOCK : FIT;
@@ -166,9 +166,35 @@ bool replica_full_disks_prevent_quorum(const struct node *n)
     return low && voters - low - down <= voters / 2;
 }
 
+static int64_t estimate_log_bytes_left(const struct node *n, const struct member *m)
+{
+    const struct replica *r = n->state.replica;
+    const struct member_vitals *v = answer_of(n, m->id, FITNESS_VALID_MS);
+    if (v && v->disk_low)
+        return (int64_t)r->segment_bytes - (r->space.follower_log_bytes - v->log_bytes_at);
+    return m->id == n->header.member_id || peers_connected(n, m->id) ? r->segment_bytes : 0;
+}
+
+int64_t member_health_quorum_log_bytes_left(const struct node *n)
+{
+    const struct cluster *c = &n->state.replica->cluster;
+    int64_t sorted[RAFT_MEMBERS_MAX] = { 0 }; /* in descending order */
+    size_t voters = 0;
+    for (const struct member *m = c->members; m < c->members + c->n; m++) {
+        if (!(m->votes & RAFT_VOTER))
+            continue;
+        int64_t left = estimate_log_bytes_left(n, m);
+        size_t i = voters++;
+        for (; i > 0 && sorted[i - 1] < left; i--)
+            sorted[i] = sorted[i - 1];
+        sorted[i] = left;
+    }
+    return sorted[voters / 2];
+}
+
 /* Returns how suitable a member is as the leader (enum fitness). A member of an older release
- * reports nothing and counts as UNFIT_DISK_LOW. It is thus chosen only if the current leader cannot
- * write its log at all. */
+ * reports nothing and counts as UNFIT_DISK_LOW. It is thus chosen only if the current leader is
+ * running out of log. */
 static unsigned fitness_of(const struct node *n, uint64_t id)
 {
     const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
@@ -277,10 +303,13 @@ static void record(struct node *n, uint64_t from, const struct peer_vitals *f)
     uint64_t round_trip_ms = (uint64_t)now_ms - f->asked_ms;
     if (round_trip_ms > ROUND_TRIP_MS_MAX || f->wall_ms < 0 || f->wall_ms > INT64_MAX / 4)
         return;
-    *slot_of(n, from) = (struct member_vitals){
+    struct member_vitals *v = slot_of(n, from);
+    bool renewed = v->id != from || !f->disk_low || f->fitness == UNFIT_DISK_LOW;
+    *v = (struct member_vitals){
         .id = from,
         .at_ms = now_ms,
         .clock_base_ms = f->wall_ms - (now_ms - (int64_t)round_trip_ms / 2),
+        .log_bytes_at = renewed ? n->state.replica->space.follower_log_bytes : v->log_bytes_at,
         .fitness = f->fitness,
         .disk_low = f->disk_low,
     };
