@@ -146,6 +146,7 @@ class FullDisks(unittest.TestCase):
         await_metric([leader, *followers], "confman_nospace", 1)
         for m in (leader, *followers):
             self.assertEqual(ask(m, "PUT", "/v1/keys/k", b"v").status, 507)
+            self.assertEqual(ask(m, "POST", "/v1/register", dict(service="a", port=80)).status, 507)
             self.assertEqual(ask(m, "GET", "/health").json["reason"], "ALARM NOSPACE")
             await_event(lambda m=m: ask(m, "PUT", "/v1/config/a?dry_run=true",
                                         dict(value=1)).status == 507, "a dry run is refused")

@@ -336,10 +336,13 @@ static bool must_be_provisional(const struct registry_work *w)
              provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask)));
 }
 
+/* Full members that still commit are a quorum. A provisional write would then wait indefinitely,
+ * and hold back the instance's health changes, which such a quorum accepts. */
 static bool found_no_quorum(const struct node *n, enum err e)
 {
     return e == ERR_NO_LEADER || e == ERR_TIMEOUT || e == ERR_LEADER_FAILED ||
-           e == ERR_LEADER_CHANGED || (e == ERR_NOSPACE && replica_lacks_quorum_with_space(n));
+           e == ERR_LEADER_CHANGED ||
+           (e == ERR_NOSPACE && replica_lacks_quorum_with_space(n) && replica_quorum_is_stalled(n));
 }
 
 static void refused(struct call_request *request, enum err e)

@@ -228,6 +228,8 @@ bool replica_is_out_of_disk_or_memory(const struct node *n);
 bool replica_refuses_writes_for_lack_of_space(const struct node *n);
 /* True if the full disks of other members are the only reason why ordinary writes are refused. */
 bool replica_lacks_quorum_with_space(const struct node *n);
+/* True if nothing can be committed, because too many voters are down or do not store entries. */
+bool replica_quorum_is_stalled(const struct node *n);
 /* True if the write fits neither within --quota-backend-bytes nor in the reserve that a full store
  * keeps for emergency writes. */
 bool replica_is_over_quota(struct node *n, const struct request *r);

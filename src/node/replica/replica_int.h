@@ -91,7 +91,7 @@ struct age {
     /* `now_ms` caches loop_lasting_ms(). It is read again when the event loop's time differs from
      * `turn_ms`. */
     int64_t turn_ms, now_ms;
-    int64_t behind_ms;       /* since when this follower has been behind; 0 if it is not */
+    int64_t behind_ms; /* since when this follower has been behind; 0 if it is not */
     bool stalled;
     /* On a leader with uncommitted entries: its commit index, and since when that is unchanged. */
     uint64_t stuck_index;
@@ -215,7 +215,7 @@ struct replica {
     uint32_t next_segment_bytes; /* from storage_next_segment_bytes */
     /* The index of the last auth change or login in the log that was read at startup. */
     uint64_t auth_index;
-    uint64_t auth_change_index;  /* like auth_index, but ignoring logins */
+    uint64_t auth_change_index; /* like auth_index, but ignoring logins */
     /* True if authentication is enabled after applying the checkpoint and log found at startup. */
     bool auth_asked;
     uint64_t ready_index;    /* see replica_last_index_at_startup */
@@ -307,7 +307,7 @@ void staleness_tracker_update_last_caught_up_time(struct staleness_tracker *t,
 void replica_recompute_staleness(struct node *n);
 /* On a follower: requests a read index if none was requested recently. */
 void replica_request_periodic_read_index(struct node *n);
-void replica_check_for_stall(struct node *n);  /* called every second */
+void replica_check_for_stall(struct node *n); /* called every second */
 
 /* ---- space.c ---- */
 

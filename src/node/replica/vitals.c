@@ -166,6 +166,19 @@ bool replica_full_disks_prevent_quorum(const struct node *n)
     return low && voters - low - down <= voters / 2;
 }
 
+bool replica_quorum_is_stalled(const struct node *n)
+{
+    const struct cluster *c = &n->state.replica->cluster;
+    size_t voters = 0, working = 0;
+    for (const struct member *m = c->members; m < c->members + c->n; m++) {
+        bool votes = m->votes & RAFT_VOTER;
+        bool down = is_other_voter(n, m) && !peers_connected(n, m->id);
+        voters += votes;
+        working += votes && !down && !replica_member_is_stalled(n, m->id);
+    }
+    return working <= voters / 2 || n->state.replica->age.cannot_commit;
+}
+
 static int64_t estimate_log_bytes_left(const struct node *n, const struct member *m)
 {
     const struct replica *r = n->state.replica;
