@@ -214,6 +214,10 @@ static void run(uint64_t seed, bool traces)
         programs_look(step);
     }
     over = true;
+    struct host *gone = &hosts[world_below(MEMBERS)];
+    host_kill(gone, false);
+    programs_check_takeover();
+    come_back(gone, 0);
     programs_end();
     world_run(world_us + 10 * SECOND);
     for (int i = LIVING; i < INSTANCES; i++)

@@ -150,6 +150,18 @@ void programs_look(int step)
         look_at(&hosts[k], disturbed);
 }
 
+void programs_check_takeover(void)
+{
+    enum { WAIT_S = 90 };
+    for (int i = 0; i < PROGRAMS; i++)
+        if (!dead_us[i])
+            die(i);
+    world_run(world_us + WAIT_S * SECOND);
+    if (!leader())
+        violated("the remaining members have no leader");
+    look_at(leader(), false);
+}
+
 void programs_end(void)
 {
     mend();
