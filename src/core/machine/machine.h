@@ -108,6 +108,8 @@ enum {
     MACHINE_LEVEL_CANCELS = 28, /* see region_enable_revoking_after_canceled_restamp */
     MACHINE_LEVEL_DRAINS = 29,  /* a drained region can publish its services */
     MACHINE_LEVEL_HIDDEN = 29,  /* see region_enable_hiding_copied_entries */
+    /* See region_enable_crdt_puts_awaiting_copy. */
+    MACHINE_LEVEL_CRDT_COPIES = 29,
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

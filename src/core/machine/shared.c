@@ -90,6 +90,7 @@ void machine_enable_supported_replication_features(struct machine *m)
     region_enable_skipping_past_deletions(m->region, m->level >= MACHINE_LEVEL_PAST_DELETIONS);
     region_enable_revoking_after_canceled_restamp(m->region, m->level >= MACHINE_LEVEL_CANCELS);
     region_enable_hiding_copied_entries(m->region, m->level >= MACHINE_LEVEL_HIDDEN);
+    region_enable_crdt_puts_awaiting_copy(m->region, m->level >= MACHINE_LEVEL_CRDT_COPIES);
 }
 
 enum err machine_validate_request_for_replicated_keys(struct machine *m, struct request *r,

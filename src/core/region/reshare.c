@@ -117,7 +117,7 @@ bool region_key_awaits_comparison_after_sharing_change(const struct region_state
                                                        struct span key)
 {
     const struct regions *r = s->table;
-    const struct region_prefix_rule *rule = s->hides_copied_entries && state_table(s)->cut
+    const struct region_prefix_rule *rule = s->crdt_puts_await_copy && state_table(s)->cut
                                                 ? region_find_prefix_rule_for_key(r, key)
                                                 : NULL;
     if (!rule || !rule->since || !region_is_catching_up(s, rule->group))

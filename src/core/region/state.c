@@ -144,6 +144,11 @@ void region_enable_hiding_copied_entries(struct region_state *s, bool enabled)
     s->hides_copied_entries = enabled;
 }
 
+void region_enable_crdt_puts_awaiting_copy(struct region_state *s, bool enabled)
+{
+    s->crdt_puts_await_copy = enabled;
+}
+
 void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool enabled)
 {
     s->revokes_after_cancel = enabled;

@@ -145,9 +145,11 @@ void region_enable_skipping_past_deletions(struct region_state *s, bool enabled)
  * paused. After a completed restamp, the comparison that follows does that. */
 void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool enabled);
 /* If anti-entropy delivers an entry that loses to one from an unfinished run, the loser is saved,
- * so that it can be restored if the winner is discarded (hidden.c). Also enables
- * region_key_awaits_comparison_after_sharing_change. */
+ * so that it can be restored if the winner is discarded (hidden.c). */
 void region_enable_hiding_copied_entries(struct region_state *s, bool enabled);
+/* After a prefix's list of regions changes, a put of a CRDT key is refused until the comparison
+ * that copies the prefix has finished. */
+void region_enable_crdt_puts_awaiting_copy(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
  * span. The caller cannot find this out from the stored users, because the user may have been

@@ -173,6 +173,7 @@ struct region_state {
     bool skips_past_deletions;
     bool revokes_after_cancel; /* see region_enable_revoking_after_canceled_restamp */
     bool hides_copied_entries; /* see region_enable_hiding_copied_entries */
+    bool crdt_puts_await_copy; /* see region_enable_crdt_puts_awaiting_copy */
     struct arena out;
     struct buf scratch;
     VEC(struct region_applied_record) written;
