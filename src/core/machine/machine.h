@@ -110,6 +110,7 @@ enum {
     MACHINE_LEVEL_HIDDEN = 29,  /* see region_enable_hiding_copied_entries */
     /* See region_enable_crdt_puts_awaiting_copy. */
     MACHINE_LEVEL_CRDT_COPIES = 29,
+    MACHINE_LEVEL_HOME_UNDO = 29, /* see region_enable_keeping_superseded_home_moves */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

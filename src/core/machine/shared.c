@@ -91,6 +91,7 @@ void machine_enable_supported_replication_features(struct machine *m)
     region_enable_revoking_after_canceled_restamp(m->region, m->level >= MACHINE_LEVEL_CANCELS);
     region_enable_hiding_copied_entries(m->region, m->level >= MACHINE_LEVEL_HIDDEN);
     region_enable_crdt_puts_awaiting_copy(m->region, m->level >= MACHINE_LEVEL_CRDT_COPIES);
+    region_enable_keeping_superseded_home_moves(m->region, m->level >= MACHINE_LEVEL_HOME_UNDO);
 }
 
 enum err machine_validate_request_for_replicated_keys(struct machine *m, struct request *r,

@@ -149,6 +149,11 @@ void region_enable_crdt_puts_awaiting_copy(struct region_state *s, bool enabled)
     s->crdt_puts_await_copy = enabled;
 }
 
+void region_enable_keeping_superseded_home_moves(struct region_state *s, bool enabled)
+{
+    s->table->keeps_superseded = enabled;
+}
+
 void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool enabled)
 {
     s->revokes_after_cancel = enabled;
@@ -294,6 +299,7 @@ void region_advance_fully_replicated_positions(struct region_state *s, uint32_t 
         if (row)
             region_drop_log_checksums_up_to_record(s, row, dot.number);
     }
+    region_prune_superseded_home_moves(s->table, group, &g->stable);
     g->unswept = true;
 }
 

@@ -150,6 +150,9 @@ void region_enable_hiding_copied_entries(struct region_state *s, bool enabled);
 /* After a prefix's list of regions changes, a put of a CRDT key is refused until the comparison
  * that copies the prefix has finished. */
 void region_enable_crdt_puts_awaiting_copy(struct region_state *s, bool enabled);
+/* A move of a home region that loses to another is saved until all regions have the winner. It
+ * takes effect again if the winner's record is discarded (table_home.c). */
+void region_enable_keeping_superseded_home_moves(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
  * span. The caller cannot find this out from the stored users, because the user may have been

@@ -2,7 +2,11 @@
  * home region (REGION_OP_HAND and REGION_OP_HOME).
  *
  * Such an operation holds the prefix, the new home region, and a generation number that increases
- * with each move. The operation with the highest generation wins, and timestamps break ties. */
+ * with each move. The operation with the highest generation wins, and timestamps break ties.
+ *
+ * The winner's record can be discarded until all regions have it, for example if its writer is
+ * expelled. No record would deliver the moves that it superseded again, so they are kept until
+ * then. A comparison copies them too, because it adopts a version vector that covers them. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 #include "core/keys/keys.h"
@@ -235,14 +239,72 @@ void region_add_home_move_to_history(struct regions *r, struct span prefix,
     VEC_PUSH(&r->turns, r->alloc, generation);
 }
 
+static int move_compare(const struct prefix_home *a, const struct prefix_home *b)
+{
+    if (a->turn != b->turn)
+        return a->turn < b->turn ? -1 : 1;
+    return mark_compare(&a->mark, &b->mark);
+}
+
+static void keep_superseded(struct regions *r, const struct prefix_home *move)
+{
+    if (!r->keeps_superseded || !move->region.len)
+        return;
+    for (size_t i = 0; i < r->superseded.n; i++)
+        if (r->superseded.items[i].prefix == move->prefix &&
+            !move_compare(&r->superseded.items[i], move))
+            return;
+    VEC_PUSH(&r->superseded, r->alloc, *move);
+}
+
+static void drop_superseded(struct regions *r, const struct prefix_home *h)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < r->superseded.n; i++)
+        if (r->superseded.items[i].prefix != h->prefix)
+            r->superseded.items[kept++] = r->superseded.items[i];
+    r->superseded.n = kept;
+}
+
+/* Replaces `h` with the newest move that it superseded, or clears it if there is none. */
+static void restore_superseded(struct regions *r, struct prefix_home *h)
+{
+    struct prefix_home *newest = NULL;
+    for (size_t i = 0; i < r->superseded.n; i++) {
+        struct prefix_home *move = &r->superseded.items[i];
+        if (move->prefix == h->prefix && (!newest || move_compare(move, newest) > 0))
+            newest = move;
+    }
+    if (!newest) {
+        *h = (struct prefix_home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
+        return;
+    }
+    *h = *newest;
+    *newest = r->superseded.items[--r->superseded.n];
+}
+
+void region_prune_superseded_home_moves(struct regions *r, uint32_t group,
+                                        const struct version_vector *stable)
+{
+    for (size_t i = 0; i < r->homes.n && r->superseded.n; i++) {
+        const struct prefix_home *h = &r->homes.items[i];
+        if (h->mark.number <= version_vector_get(stable, h->mark.origin) &&
+            region_prefix_is_in_replication_group(r, h, group))
+            drop_superseded(r, h);
+    }
+}
+
 void region_update_prefix_home_if_newer(struct regions *r, struct span prefix,
                                         const struct prefix_home *home)
 {
     struct prefix_home *h = region_find_or_add_home_of_prefix(r, prefix), next = *home;
-    if (next.turn < h->turn || (next.turn == h->turn && mark_compare(&next.mark, &h->mark) <= 0))
-        return;
+    int order = move_compare(&next, h);
     next.prefix = h->prefix;
     next.prefix_len = h->prefix_len;
+    if (order)
+        keep_superseded(r, order > 0 ? h : &next);
+    if (order <= 0)
+        return;
     *h = next;
     r->version++;
 }
@@ -254,16 +316,25 @@ bool region_prefix_is_in_replication_group(const struct regions *r, const struct
     return !group || (rule && rule->group == group);
 }
 
+static bool is_after_record(const struct regions *r, const struct prefix_home *move, uint32_t group,
+                            uint64_t writer_id, uint64_t record_number)
+{
+    return move->mark.origin == writer_id && move->mark.number > record_number &&
+           region_prefix_is_in_replication_group(r, move, group);
+}
+
 void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t writer_id,
                                          uint64_t record_number)
 {
     size_t kept = 0;
-    for (size_t i = 0; i < r->homes.n; i++) {
-        struct prefix_home *h = &r->homes.items[i];
-        if (h->mark.origin == writer_id && h->mark.number > record_number &&
-            region_prefix_is_in_replication_group(r, h, group))
-            *h = (struct prefix_home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
-    }
+    for (size_t i = 0; i < r->superseded.n; i++)
+        if (!is_after_record(r, &r->superseded.items[i], group, writer_id, record_number))
+            r->superseded.items[kept++] = r->superseded.items[i];
+    r->superseded.n = kept;
+    for (size_t i = 0; i < r->homes.n; i++)
+        if (is_after_record(r, &r->homes.items[i], group, writer_id, record_number))
+            restore_superseded(r, &r->homes.items[i]);
+    kept = 0;
     for (size_t i = 0; i < r->turns.n; i++) {
         struct home_generation t = r->turns.items[i];
         if (t.origin != writer_id || t.number <= record_number ||
@@ -282,6 +353,7 @@ void region_clear_home_regions_of_changed_prefixes(struct regions *r, const stru
         size_t kept = 0;
         if (was && rule && was->since == rule->since)
             continue;
+        drop_superseded(r, h);
         *h = (struct prefix_home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
         for (size_t j = 0; j < r->turns.n; j++)
             if (r->turns.items[j].home != i)

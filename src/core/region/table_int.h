@@ -1,5 +1,6 @@
 /* table_int: the state behind table.h. */
 #pragma once
+#include "core/region/region.h"
 #include "core/region/table.h"
 #include "base/take.h"
 #include "base/vec.h"
@@ -118,6 +119,9 @@ struct regions {
     VEC(uint32_t) joining; /* replication groups whose data this region has yet to catch up on */
     VEC(struct prefix_home) homes;
     VEC(struct home_generation) turns;
+    /* The moves that lost to those in `homes`. Each borrows its `prefix` pointer from there. */
+    VEC(struct prefix_home) superseded;
+    bool keeps_superseded; /* see region_enable_keeping_superseded_home_moves; not saved */
 };
 
 /* Looks up an error by its text code, because error numbers can differ between releases. */
@@ -188,6 +192,9 @@ void region_add_home_move_to_history(struct regions *r, struct span prefix,
 /* Undoes the home region changes that the writer `writer_id` made after the given record number. */
 void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t writer_id,
                                          uint64_t record_number);
+/* Drops the superseded moves of the group's prefixes whose current move is covered by `stable`. */
+void region_prune_superseded_home_moves(struct regions *r, uint32_t group,
+                                        const struct version_vector *stable);
 /* Forgets the home region, and its past moves, of each key prefix that the new region table `t`
  * stops sharing or shares under a different rule. */
 void region_clear_home_regions_of_changed_prefixes(struct regions *r, const struct region_table *t);

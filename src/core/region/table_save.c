@@ -18,12 +18,14 @@ static void save_table(struct buf *out, const struct region_owned_table *c)
     buf_close(&bytes);
 }
 
-/* Encodes two lists: the current home region of each prefix, then the history of which region
- * became its home when. A byte 1 precedes each item, and a byte 0 ends each list. */
+/* Encodes two lists: the current and the superseded moves of each prefix's home region, then the
+ * history of which region became its home when. A byte 1 precedes each item, and a byte 0 ends each
+ * list. Older releases ignore superseded moves, because they keep only the newest. */
 void region_encode_home_region_assignments(const struct regions *r, uint32_t group, struct buf *out)
 {
-    for (size_t i = 0; i < r->homes.n; i++) {
-        const struct prefix_home *h = &r->homes.items[i];
+    for (size_t i = 0; i < r->homes.n + r->superseded.n; i++) {
+        const struct prefix_home *h =
+            i < r->homes.n ? &r->homes.items[i] : &r->superseded.items[i - r->homes.n];
         if (!region_prefix_is_in_replication_group(r, h, group))
             continue;
         buf_u8(out, 1);
@@ -222,7 +224,9 @@ static bool load_status(struct regions *r, struct span *s)
         in.bad = in.bad || report.place >= r->next.table.n_regions;
         VEC_PUSH(&r->reports, r->alloc, report);
     }
+    r->keeps_superseded = true; /* keep what was saved; the cluster version is applied later */
     region_decode_and_merge_home_region_assignments(r, &in);
+    r->keeps_superseded = false;
     r->version = version;
     *s = in.rest;
     return !in.bad;

@@ -55,6 +55,7 @@ void regions_close(struct regions *r)
         mem_free(r->alloc, r->homes.items[i].prefix, r->homes.items[i].prefix_len);
     VEC_CLOSE(&r->homes, r->alloc);
     VEC_CLOSE(&r->turns, r->alloc);
+    VEC_CLOSE(&r->superseded, r->alloc);
     VEC_CLOSE(&r->joining, r->alloc);
     VEC_CLOSE(&r->lasts, r->alloc);
     mem_free(r->alloc, r, sizeof(*r));

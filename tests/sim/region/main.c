@@ -76,6 +76,7 @@ int main(int argc, char **argv)
     attempt_cases(directed_repair, only);
     attempt_cases(directed_homes, only);
     attempt_cases(directed_parents, only);
+    attempt_cases(directed_discards, only);
     if (failed) /* a directed case is the better place to start */
         seeds = 0;
     for (uint64_t seed = first; seed < first + seeds && failed < FAILURES_MAX; seed++)

@@ -253,7 +253,7 @@ struct directed {
     }
 extern const struct directed directed[], directed_quorum[]; /* each ends with a NULL name */
 extern const struct directed directed_repair[];
-extern const struct directed directed_homes[], directed_parents[];
+extern const struct directed directed_homes[], directed_parents[], directed_discards[];
 bool random_run(uint64_t seed); /* true: it took a repair to end equal */
 
 /* ---- cases_table.c ---- */

@@ -1,0 +1,97 @@
+/* Directed cases for the records that are discarded when region C is expelled. */
+#include "core/region/state_int.h"
+#include "sim.h"
+
+static void expel_c(void)
+{
+    world.branched = true;
+    HOLDS(!change(A, (struct region_change){ .kind = REGION_CHANGE_EXPEL, .name = site_name(C) }));
+    UNTIL(!regions_proposed_table(site_table(A)));
+}
+
+/* ---- moves of a home ---- */
+
+static bool home_is(int i, int home)
+{
+    const struct region_prefix_rule *rule =
+        region_find_prefix_rule_for_key(site_table(i), SPAN("h/"));
+    return span_equal(regions_get_home_region_status(site_table(i), rule).region, site_name(home));
+}
+
+/* Region i learns of C's takeover from a comparison that never finishes. */
+static void copy_takeover(int i)
+{
+    site_empty_outbox(C);
+    mend(C, i);
+    world.links[C][i].delay_ms = 500;
+    UNTIL(home_is(i, C));
+    isolate(C);
+    site_restart(i);
+}
+
+static void settle_at_home(int home)
+{
+    settle();
+    for (int i = A; i <= C; i++)
+        HOLDS(home_is(i, home) && !site_table(i)->superseded.n);
+    int write = put(home, "h/k");
+    settle();
+    HOLDS(shown(A, "h/k") == write);
+}
+
+static void discarded_takeover_restores_the_handover(void)
+{
+    federate(3);
+    settle();
+    world.links[C][A].slow = world.links[C][B].slow = true;
+    HOLDS(!move_home(A, "h/", C));
+    UNTIL(home_is(C, C));
+    isolate(C);
+    copy_takeover(A);
+    copy_takeover(B);
+    expel_c();
+    settle_at_home(C);
+}
+
+static void discarded_takeover_restores_a_stable_home(void)
+{
+    federate(3);
+    HOLDS(!move_home(A, "h/", B));
+    settle();
+    put(B, "h/k");
+    settle();
+    isolate(C);
+    HOLDS(!move_home(C, "h/", C));
+    copy_takeover(A);
+    copy_takeover(B);
+    expel_c();
+    settle_at_home(B);
+}
+
+/* B's move reaches A after C's, to which it loses. */
+static void discarded_takeover_restores_a_late_loser(void)
+{
+    federate(3);
+    settle();
+    isolate(B);
+    isolate(C);
+    HOLDS(!move_home(B, "h/", B));
+    run(10 * TICK_MS);
+    HOLDS(!move_home(C, "h/", C));
+    copy_takeover(A);
+    site_empty_outbox(B);
+    copy_takeover(B);
+    mend(A, B);
+    UNTIL(version_vector_dominates(region_applied_version_vector(site_state(A), 1),
+                                   region_applied_version_vector(site_state(B), 1)));
+    expel_c();
+    HOLDS(home_is(A, B));
+    settle_at_home(B);
+}
+
+const struct directed directed_discards[] = {
+    CASE(discarded_takeover_restores_the_handover),
+    CASE(discarded_takeover_restores_a_stable_home),
+    CASE(discarded_takeover_restores_a_late_loser),
+    { NULL, NULL },
+};
