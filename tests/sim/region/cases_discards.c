@@ -89,9 +89,52 @@ static void discarded_takeover_restores_a_late_loser(void)
     settle_at_home(B);
 }
 
+/* ---- deletions ---- */
+
+/* C deletes only its own discarded value, and rejoins while the key is deleted in A. B then writes
+ * the key, unaware of both deletions. The conflict is with A's deletion. */
+static void discarded_deletion_repeats_a_shared_one(void)
+{
+    federate(3);
+    put(A, "r/k");
+    settle();
+    world.links[A][B].slow = world.links[C][B].slow = true;
+    int shared = put(A, "-r/k");
+    UNTIL(shown(C, "r/k") < 0);
+    isolate(C);
+    put(C, "r/k");
+    int repeated = put(C, "-r/k");
+    expel_c();
+    mend(A, C);
+    mend(B, C);
+    world.links[C][B].slow = true;
+    UNTIL(!site_in(C, 1));
+    UNTIL(site_in(C, 1) && !region_is_catching_up(site_state(C), 1));
+    HOLDS(shown(B, "r/k") >= 0 && shown(C, "r/k") < 0);
+    int later = put(B, "r/k");
+    settle();
+    HOLDS(shown(C, "r/k") == later && !has_conflict(C, repeated, NULL));
+    HOLDS(has_conflict(A, shared, "concurrent") && has_conflict(C, shared, "concurrent"));
+}
+
+static void discarded_deletion_of_a_shared_value(void)
+{
+    federate(3);
+    put(A, "r/k");
+    settle();
+    isolate(C);
+    put(C, "r/k");
+    int deletion = put(C, "-r/k");
+    expel_c();
+    settle();
+    HOLDS(has_conflict(C, deletion, "expelled"));
+}
+
 const struct directed directed_discards[] = {
     CASE(discarded_takeover_restores_the_handover),
     CASE(discarded_takeover_restores_a_stable_home),
     CASE(discarded_takeover_restores_a_late_loser),
+    CASE(discarded_deletion_repeats_a_shared_one),
+    CASE(discarded_deletion_of_a_shared_value),
     { NULL, NULL },
 };

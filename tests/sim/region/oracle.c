@@ -390,20 +390,48 @@ void settle(void)
     MUST(at_rest(), "P2, P8, P16");
 }
 
+static bool is_discarded(const struct write *w)
+{
+    for (int i = 0; i < world.n_sites; i++)
+        if (site_in(i, w->group) &&
+            version_vector_get(region_applied_version_vector(site_state(i), w->group), w->origin) >=
+                w->number)
+            return false;
+    return true;
+}
+
+/* True if a discarded deletion removed only discarded values, because the greatest surviving write
+ * that it had seen is a deletion too. That one must be listed as a conflict in its place. */
+static bool repeats_listed_deletion(const struct write *deletion, int key,
+                                    const struct write_set *conflicts)
+{
+    const struct write *best = NULL;
+    for (const struct write *w = world.writes; w < deletion; w++)
+        if (op_on(w, key) >= 0 && set_has(&deletion->saw, (int)(w - world.writes)) &&
+            !is_discarded(w) && (!best || write_greater(w, best)))
+            best = w;
+    return is_discarded(deletion) && best && best->deletes[op_on(best, key)] &&
+           set_has(&conflicts[key], (int)(best - world.writes));
+}
+
 /* True if a deletion's record was discarded with its expelled region, and a later write of the key
  * had seen no live value from before the deletion. The other regions then had nothing to delete. */
 static bool deleted_nothing_shared(const struct write *deletion, const struct write *later, int key)
 {
-    for (int i = 0; i < world.n_sites; i++)
-        if (site_in(i, deletion->group) &&
-            version_vector_get(region_applied_version_vector(site_state(i), deletion->group),
-                               deletion->origin) >= deletion->number)
-            return false;
+    if (!is_discarded(deletion))
+        return false;
     bool live = false;
     for (const struct write *w = world.writes; w < deletion; w++)
         if (op_on(w, key) >= 0 && set_has(&later->saw, (int)(w - world.writes)))
             live = !w->deletes[op_on(w, key)];
     return !live;
+}
+
+static bool is_listed(int index, int op, const struct write_set *conflicts)
+{
+    const struct write *w = &world.writes[index];
+    return set_has(&conflicts[w->keys[op]], index) ||
+           (w->deletes[op] && repeats_listed_deletion(w, w->keys[op], conflicts));
 }
 
 static bool accounted_for(int index, int op, const struct write_set *conflicts)
@@ -425,7 +453,7 @@ static bool accounted_for(int index, int op, const struct write_set *conflicts)
         if (agrees || follows || (at >= 0 && set_has(&other->saw, index)))
             return true;
     }
-    if (!anybody || w->lost || set_has(&conflicts[key], index))
+    if (!anybody || w->lost || is_listed(index, op, conflicts))
         return true;
     trace("w%d on %s has vanished", index, world.keys[key]);
     return false;
