@@ -32,7 +32,8 @@ def test_writes_do_not_resume_while_the_removal_is_pending() -> None:
         federation.settle()
         eventually(lambda: ap.door.metrics()["confman_region_outbox_bytes"] == 0)
         with federation.without(us):
-            assert "the change waits for us" in ap.cli("region", "remove", "ap", status=1)
+            # Without --force, the removal is not proposed once us is known to be unreachable.
+            assert "waits for us" in ap.cli("region", "remove", "ap", "--force", status=1)
             assert "region withdraw" in ap.cli("region", "rejoin", status=1)
             assert ap.ask("PUT", "keys/r/k", "lost").json["code"] == "region_drained"
             assert "does not publish" in ap.cli("region", "drain", "ap")
