@@ -83,6 +83,7 @@ void sync_peers_close(struct region_sync *sync)
         for (struct peer_group *g = p->groups; g <= p->groups + REGION_GROUPS_MAX; g++) {
             buf_close(&g->waiting);
             version_vector_close(&g->counted, sync->alloc);
+            version_vector_close(&g->first, sync->alloc);
             version_vector_close(&g->wrote, sync->alloc);
         }
         arena_close(&p->arena);
@@ -245,6 +246,10 @@ static void receive_group_heads(struct region_sync *y, struct sync_peer *p, stru
     in->bad =
         in->bad || !group || g->told || !replication_positions_decode(bytes, &p->arena, &g->heads);
     g->told = !in->bad;
+    if (g->told && g->first_epoch != g->heads.epoch) {
+        g->first_epoch = g->heads.epoch;
+        version_vector_copy(&g->first, y->alloc, &g->heads.applied);
+    }
     if (!shares_group(y, p, group))
         return;
     uint64_t fork = sync_find_writer_whose_log_diverged(y, group, &g->heads);

@@ -89,6 +89,20 @@ static bool is_outdated_source(const struct region_sync *y, const struct peer_gr
     return false;
 }
 
+bool sync_covers_writes_before_table(const struct region_sync *sync, uint32_t group,
+                                     const struct version_vector *v)
+{
+    const struct region_table *t = state_table(*sync->state);
+    for (size_t i = 0; i < sync->peers.n; i++) {
+        const struct sync_peer *p = sync->peers.items[i];
+        const struct peer_group *g = &p->groups[group];
+        if (region_is_in_replication_group(t, name_of(&p->name), group) &&
+            (g->first_epoch != t->epoch || !version_vector_dominates(v, &g->first)))
+            return false;
+    }
+    return true;
+}
+
 /* Scores a peer as a source for the missing records. Higher is better; 0 means do not use it. */
 static int source_score(const struct region_sync *y, const struct peer_group *g, uint32_t group)
 {
@@ -97,6 +111,10 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
     if (regions_local_region_is_joining_group(s->table, group)) {
         bool outdated = is_outdated_source(y, g, group);
         if (outdated && y->now_ms - y->needy_ms[group] < NEWER_SOURCE_WAIT_MS)
+            return 0;
+        /* With a lagging source, all our discarded deletions would become conflicts. */
+        if (!waited && s->groups[group].voids &&
+            !sync_covers_writes_before_table(y, group, &g->heads.applied))
             return 0;
         /* Prefer to copy from a region that has every replicated write that we have. This matters
          * if we have discarded some writes (`voids`). We must then get back the values that they

@@ -373,6 +373,25 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
+/* Call before `theirs` replaces our entry. A discarded deletion normally needs no conflict if the
+ * source has no value either. But a lagging source may lack a third region's earlier write, which
+ * would bring the key back unreported. */
+static void keep_discarded_deletion(struct region_sync *y, const struct region_entry *theirs)
+{
+    const struct region_state *s = *y->state;
+    struct comparison *c = y->comparison;
+    if (!c->voids || c->repair || theirs->there == THERE_VALUE)
+        return;
+    struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
+    if (here.there != THERE_DELETED || here.fate != FATE_REVIEW ||
+        !writer_ids_are_of_same_region(here.origin, s->table->origin) ||
+        sync_covers_writes_before_table(y, c->group, &c->theirs) ||
+        !conflict_encode_entry(s, c->group, &here, theirs, sync_get_scratch_buffer(y)))
+        return;
+    c->entries++;
+    propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
+}
+
 /* True if `theirs`, an entry that anti-entropy received from another region, is older than our
  * entry for the same key, although that region has applied the replication record that wrote
  * ours. */
@@ -412,6 +431,7 @@ static enum progress step_receive_entries(struct region_sync *y, struct comparis
         if (c->voids && !c->repair)
             restore_hidden_winner(y, &e);
         keep_unverified_entry(y, &e);
+        keep_discarded_deletion(y, &e);
         c->entries++;
         if (c->repair)
             propose(y, REGION_DO_REPAIR, c->pin->epoch, bytes);
@@ -493,6 +513,7 @@ static bool visit_prune(void *context, const struct region_entry *e)
         goes = region_find_replicated_entry_by_key(s, e->space, e->key).fate != FATE_VALID;
     if (goes) {
         struct region_entry next = replacement_entry(y, e);
+        keep_discarded_deletion(y, &next);
         region_entry_encode(&next, sync_get_scratch_buffer(y));
         c->entries++;
         /* The region that we are copying from lacks our value. Either it deleted the value, or it

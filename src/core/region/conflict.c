@@ -80,8 +80,8 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
  * replaced it. For example, both wrote the same value, or `lost` is a revocation that is enforced
  * separately (revocation.c). The result depends on the cluster version, because older releases do
  * store these conflicts and all members must agree. */
-static bool takes_effect(const struct region_state *s, uint32_t group,
-                         const struct region_entry *lost, const struct region_entry *won)
+static bool takes_effect(const struct region_state *s, const struct region_entry *lost,
+                         const struct region_entry *won, bool may_be_undone)
 {
     if (region_conflict_loser_is_resent_duplicate(s, lost, won))
         return true;
@@ -94,8 +94,8 @@ static bool takes_effect(const struct region_state *s, uint32_t group,
     if (revocations_cover_all_of_losing_secret_write(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
-        return (won->there != THERE_VALUE && !deletion_may_be_undone(s, group, lost)) ||
-               entry_is_marker(lost) || region_deletion_overrides_concurrent_writes(s, lost) ||
+        return (won->there != THERE_VALUE && !may_be_undone) || entry_is_marker(lost) ||
+               region_deletion_overrides_concurrent_writes(s, lost) ||
                revocation_cascade_will_delete_conflict_winner(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
@@ -228,7 +228,7 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         erase_from_earlier_conflicts(s, lost);
     if (nothing_lost(lost, won) ||
         (!revoked_key && keyring_preserve_keys_of_losing_write(s, lost, won)) ||
-        takes_effect(s, group, lost, won) ||
+        takes_effect(s, lost, won, deletion_may_be_undone(s, group, lost)) ||
         (lost->space == REGION_PART &&
          !crdt_format_losing_update_for_conflict_list(s, &write, won, may_exist)))
         return;
@@ -258,12 +258,14 @@ bool conflict_encode_entry(const struct region_state *s, uint32_t group,
                            struct buf *out)
 {
     struct arena arena;
+    bool discarded = loser->fate == FATE_REVIEW && loser->there == THERE_DELETED;
+    const char *why = discarded ? "expelled" : "repair";
     if (loser->space == REGION_PART || nothing_lost(loser, winner) ||
-        takes_effect(s, group, loser, winner))
+        takes_effect(s, loser, winner, discarded || deletion_may_be_undone(s, group, loser)))
         return false;
     arena_open_small(&arena, s->alloc);
     struct region_entry conflict =
-        make_conflict(s, group, loser, loser, winner, winner->origin, "repair", &arena);
+        make_conflict(s, group, loser, loser, winner, winner->origin, why, &arena);
     bool fits = conflict.value.len <= REGION_OPS_BYTES_MAX;
     if (fits)
         region_entry_encode(&conflict, out);

@@ -418,7 +418,8 @@ void conflict_add(struct region_state *s, uint32_t group, const struct region_en
                   const struct region_entry *winner, const char *why);
 /* Appends to `out` the payload of a REGION_DO_ENTRY log command that stores the conflict between
  * the writes `loser` and `winner`. Returns false if no data is lost, if `loser` is a region's
- * contribution to a CRDT value, or if the conflict is too large. */
+ * contribution to a CRDT value, or if the conflict is too large. A discarded deletion counts as
+ * lost even if `winner` has no value. */
 bool conflict_encode_entry(const struct region_state *s, uint32_t group,
                            const struct region_entry *loser, const struct region_entry *winner,
                            struct buf *out);

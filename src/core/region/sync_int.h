@@ -59,6 +59,9 @@ struct peer_group {
     struct buf waiting;
     struct version_vector counted;
     uint64_t counted_epoch;
+    /* What the peer had applied at its first heartbeat with version `first_epoch` of the table. */
+    struct version_vector first;
+    uint64_t first_epoch;
     /* The number of the last replication record that the peer region reports having written, for
      * each id that it has written under. */
     struct version_vector wrote;
@@ -311,3 +314,8 @@ static inline bool comparison_uses_hash_for(const struct region_entry *e)
 {
     return e->there == THERE_VALUE && !e->fate;
 }
+
+/* True if `v` certainly covers all that the group's other regions had applied when the current
+ * region table took effect. */
+bool sync_covers_writes_before_table(const struct region_sync *sync, uint32_t group,
+                                     const struct version_vector *v);

@@ -130,11 +130,50 @@ static void discarded_deletion_of_a_shared_value(void)
     HOLDS(has_conflict(C, deletion, "expelled"));
 }
 
+/* B's write is older than C's deletion, but reaches A and C only after C has rejoined from A. */
+static void rejoin_from_lagging_source(bool has_tombstone)
+{
+    federate(3);
+    settle();
+    isolate(C);
+    if (has_tombstone) {
+        put(A, "r/k");
+        put(A, "-r/k");
+    }
+    run(1000);
+    world.links[B][A].slow = true;
+    int earlier = put(B, "r/k");
+    put(C, "r/k");
+    int deletion = put(C, "-r/k");
+    expel_c();
+    mend(A, C);
+    mend(B, C);
+    UNTIL(!site_in(C, 1));
+    UNTIL(site_in(C, 1));
+    isolate(B);
+    UNTIL(!region_is_catching_up(site_state(C), 1));
+    HOLDS(shown(C, "r/k") < 0);
+    settle();
+    HOLDS(shown(C, "r/k") == earlier && has_conflict(C, deletion, "expelled"));
+}
+
+static void discarded_deletion_and_a_lagging_source(void)
+{
+    rejoin_from_lagging_source(false);
+}
+
+static void discarded_deletion_and_an_outdated_tombstone(void)
+{
+    rejoin_from_lagging_source(true);
+}
+
 const struct directed directed_discards[] = {
     CASE(discarded_takeover_restores_the_handover),
     CASE(discarded_takeover_restores_a_stable_home),
     CASE(discarded_takeover_restores_a_late_loser),
     CASE(discarded_deletion_repeats_a_shared_one),
     CASE(discarded_deletion_of_a_shared_value),
+    CASE(discarded_deletion_and_a_lagging_source),
+    CASE(discarded_deletion_and_an_outdated_tombstone),
     { NULL, NULL },
 };

@@ -427,13 +427,6 @@ static bool deleted_nothing_shared(const struct write *deletion, const struct wr
     return !live;
 }
 
-static bool is_listed(int index, int op, const struct write_set *conflicts)
-{
-    const struct write *w = &world.writes[index];
-    return set_has(&conflicts[w->keys[op]], index) ||
-           (w->deletes[op] && repeats_listed_deletion(w, w->keys[op], conflicts));
-}
-
 static bool accounted_for(int index, int op, const struct write_set *conflicts)
 {
     const struct write *w = &world.writes[index];
@@ -449,11 +442,12 @@ static bool accounted_for(int index, int op, const struct write_set *conflicts)
         bool agrees = at >= 0 && w->deletes[op] && other->deletes[at] &&
                       !set_has(&w->saw, (int)(other - world.writes));
         bool follows = at >= 0 && w->deletes[op] && other > w &&
-                       (w->forgotten || deleted_nothing_shared(w, other, key));
+                       (w->forgotten || deleted_nothing_shared(w, other, key) ||
+                        repeats_listed_deletion(w, key, conflicts));
         if (agrees || follows || (at >= 0 && set_has(&other->saw, index)))
             return true;
     }
-    if (!anybody || w->lost || is_listed(index, op, conflicts))
+    if (!anybody || w->lost || set_has(&conflicts[key], index))
         return true;
     trace("w%d on %s has vanished", index, world.keys[key]);
     return false;
