@@ -171,8 +171,10 @@ static void recover(enum disaster disaster, int victim)
             world.sites[i].skew_ms = 0;
             respond(disaster, victim, i);
         }
-        /* A restamp is cancelled if the region could not catch up. */
-        if (disaster == RESTAMP && round == 50 && stamps_are_ahead(victim))
+        /* A restamp is cancelled if the region could not catch up. Repeat it when it has. */
+        if (disaster == RESTAMP && round >= 50 && stamps_are_ahead(victim) &&
+            !region_is_catching_up(site_state(victim), 1) &&
+            !regions_get_reason_for_new_writer_id(site_table(victim)))
             site_command(victim, (struct region_command){ .kind = REGION_DO_RESTAMP });
         run(1000);
     }
