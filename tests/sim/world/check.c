@@ -127,6 +127,8 @@ void check_turn(struct host *h)
     check_no_lost_wakeup(h);
     if (h->wiped && h->node->state.replica->update.role == RAFT_LEADER)
         violated("%s lost its disk, and leads as the member that it was", h->name);
+    if (h->wiped && h->node->state.replica->update.leader)
+        violated("%s lost its disk, and follows a leader as the member that it was", h->name);
     for (size_t i = 0; i < leases.n; i++) {
         struct lease *l = &leases.items[i];
         bool known = lease_known(h->node->machine.lease, l->id);
