@@ -248,6 +248,61 @@ def new_request(curve=ec.SECP256R1):
 
 
 @confman_only
+class EarlyConnections(unittest.TestCase):
+    """A restarted member accepts connections before its log has replayed the creation of the CA.
+    Deleting and restoring the CA's record gives the same order without a race."""
+
+    def test_clients_reconnect_to_show_their_certificate(self):
+        for threads in "0", "2":
+            with self.subTest(threads=threads):
+                node = Node(tls=True)
+                self.addCleanup(node.close)
+                node.args = seal_options(node.folder) + ["--network-threads", threads]
+                self.check(node.start())
+
+    def check(self, node):
+        def status(link, method="GET", path="/v1/services/web", body=None, **headers):
+            link.request(method, path, body, headers)
+            with link.getresponse() as answer:
+                answer.read()
+                return answer.status
+
+        def grpc_status():
+            return channel.unary_unary("/etcdserverpb.KV/Range").future(
+                field(1, "private"), timeout=PATIENCE).code().name
+        root, folder = Api(node), pathlib.Path(node.folder, "web")
+        root.enable_auth()
+        root.post("/v1/mesh/init")
+        root.post("/v1/mesh/admit", service="web")
+        root.cli("service", "certificate", "--service=web", "--once", "--dir", folder, check=True)
+        chain, key = folder / "now/identity.pem", folder / "now/identity.key"
+        [ca] = root.post("/v3/kv/deleterange", prev_kv=True,
+                         key=base64.b64encode(b"confman/mesh/root").decode())["prev_kvs"]
+        web, operator, person = Api(node, None, (chain, key)).connect(), root.connect(), \
+            root.connect()
+        for link in web, operator, person:
+            self.addCleanup(link.close)
+            self.assertEqual(status(link), 401)
+        channel = self.enterContext(grpc.secure_channel(node.endpoint, grpc.ssl_channel_credentials(
+            pathlib.Path(node.cert).read_bytes(), key.read_bytes(), chain.read_bytes())))
+        self.assertEqual(grpc_status(), "INVALID_ARGUMENT")
+        context, session = web.sock.context, web.sock.session
+        root.post("/v3/kv/put", key=ca["key"], value=ca["value"])
+
+        self.assertEqual(status(web), 503)
+        self.assertIsNone(web.sock)
+        web.sock = context.wrap_socket(socket.create_connection(("127.0.0.1", node.port), PATIENCE),
+                                       server_hostname="127.0.0.1", session=session)
+        self.assertEqual(status(web), 200)
+        self.assertEqual(grpc_status(), "UNAVAILABLE")
+        wait_until(lambda: grpc_status() == "PERMISSION_DENIED", PATIENCE, "gRPC has a user")
+        self.assertEqual(status(operator, Authorization="Bearer " + root.token), 200)
+        self.assertIsNotNone(operator.sock)
+        self.assertEqual(status(person, "POST", "/v3/auth/authenticate",
+                                json.dumps(dict(name="root", password="secret"))), 200)
+
+
+@confman_only
 class Authority(unittest.TestCase):
     @classmethod
     def setUpClass(cls):

@@ -52,8 +52,13 @@ void tls_request_mesh_client_cert(struct tls_context *c, SSL *ssl)
     for (int i = 0; i < sk_X509_NAME_num(own); i++)
         CHECK(sk_X509_NAME_push(names, X509_NAME_dup(sk_X509_NAME_value(own, i))) > 0);
     SSL_set_client_CA_list(ssl, names);
-    if (!c->o.ca_file)
-        SSL_set_verify(ssl, SSL_VERIFY_PEER, NULL);
+    if (c->o.ca_file)
+        return;
+    SSL_set_verify(ssl, SSL_VERIFY_PEER, NULL);
+    /* A session whose handshake did not ask for a certificate must not be resumed, because its
+     * client would stay anonymous. */
+    static const unsigned char context[] = "mesh";
+    CHECK(SSL_set_session_id_context(ssl, context, sizeof(context)) == 1);
 }
 
 void tls_context_set_mesh_roots(struct tls_context *c, struct span roots)

@@ -407,7 +407,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
             net_stream_write(call->stream, a->body, true);
         return;
     }
-    bool keep = c->net.keep_alive && !call->node->state.stopping;
+    bool keep = c->net.keep_alive && !c->from.must_reconnect && !call->node->state.stopping;
     if (a->deferred)
         net_send_deferred_http1_response(&c->net, a->status, headers + 1, n, a->deferred, keep);
     else

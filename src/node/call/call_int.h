@@ -49,6 +49,7 @@ struct share {
 struct serve {
     struct share share;
     struct tls_context *tls;
+    bool has_mesh_ca; /* new TLS handshakes ask for a mesh certificate */
     VEC(struct listener *) listeners;
     int refusals_told; /* TLS failures since the last tick */
     int64_t refusals_untold;

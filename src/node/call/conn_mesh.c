@@ -23,12 +23,15 @@ static void close_if_revoked(struct conn *c)
 
 void listen_set_mesh_ca_roots(struct node *n, struct span roots)
 {
+    bool is_first = roots.len && !n->state.serve->has_mesh_ca;
+    n->state.serve->has_mesh_ca = roots.len > 0;
     if (n->state.serve->tls)
         tls_context_set_mesh_roots(n->state.serve->tls, roots);
     /* Schedule each connection's mesh certificate to be verified against the new roots. The
      * connections are spaced 10 ms apart, because verifying a signature is slow. */
     int64_t at_ms = loop_wall_ms(n->loop);
     for (struct conn *c = n->state.serve->conns; c; c = c->next) {
+        c->from.predates_mesh_ca |= is_first;
         close_if_revoked(c);
         /* Mark the connection, so that its mesh certificate is verified at once if a request
          * arrives before the scheduled time. */
@@ -70,8 +73,11 @@ int64_t conn_get_client_cert_expiry_ms(struct node *n, struct span der)
 
 void conn_recheck_mesh_certs(struct node *n)
 {
-    for (struct conn *c = n->state.serve->conns; c; c = c->next)
+    for (struct conn *c = n->state.serve->conns; c; c = c->next) {
+        if (c->from.must_reconnect)
+            net_send_goaway(&c->net);
         if (c->from.mesh && loop_wall_ms(n->loop) >= c->mesh_until_ms &&
             !verify_mesh_certificate(c))
             net_abort_conn(&c->net);
+    }
 }

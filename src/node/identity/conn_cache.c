@@ -42,3 +42,14 @@ bool login_authenticate_from_conn_cache(struct call *call, struct span credentia
     call->caller.signing_key = p->signing_key;
     return true;
 }
+
+enum err login_check_anonymous_request(struct call *call, const struct request *r)
+{
+    struct origin *from = call->from;
+    if (!from->predates_mesh_ca || !from->tls || from->certificate.len ||
+        r->type == REQUEST_AUTHENTICATE || r->type == REQUEST_HEALTH)
+        return ERR_OK;
+    from->must_reconnect = true;
+    /* A Vault request looks anonymous here even if it has a token, which is checked later. */
+    return call_vault(call) ? ERR_OK : ERR_UNHEALTHY;
+}

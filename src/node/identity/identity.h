@@ -74,6 +74,9 @@ struct origin {
     bool mesh;
     bool mesh_changed; /* the mesh CA has changed since the certificate was verified */
     bool mesh_revoked; /* the certificate was revoked, and the connection is about to close */
+    /* The connection was accepted before this member loaded the mesh CA that it now has. */
+    bool predates_mesh_ca;
+    bool must_reconnect; /* the connection closes once its open requests have finished */
     struct buf mesh_serial;
     struct buf author; /* common name of the client certificate */
     /* The client certificate: PEM if it is a mesh certificate, otherwise DER. */

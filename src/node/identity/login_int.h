@@ -167,3 +167,9 @@ bool login_find_cookie(const struct http_request *head, const char *name, struct
 void login_on_code_exchanged(struct call *call, struct span token);
 /* Authenticates the call again, after it has waited for this member or for an OIDC issuer. */
 void login_retry_authentication(struct call *call);
+
+/* ---- conn_cache.c: anonymous requests ---- */
+
+/* Returns ERR_UNHEALTHY, and makes the client reconnect, if the request may be anonymous only
+ * because the TLS handshake did not ask for a mesh certificate. */
+enum err login_check_anonymous_request(struct call *call, const struct request *r);

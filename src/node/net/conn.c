@@ -137,6 +137,16 @@ void net_close_after_flush(struct net_conn *c)
     }
 }
 
+void net_send_goaway(struct net_conn *c)
+{
+    if (c->transport && c->transport->h2) {
+        h2_goaway(c->transport->h2);
+        transport_mark_dirty(c->transport);
+    } else if (!c->transport && c->thread) {
+        net_thread_add_command(c, ORDER_GOAWAY);
+    }
+}
+
 void net_abort_conn(struct net_conn *c)
 {
     c->dropped = true;

@@ -130,6 +130,8 @@ static void run_conn_command(const struct net_batch *b, const struct record *r)
         transport_mark_dirty(c->transport);
     } else if (r->kind == ORDER_CHECK_STALL) {
         net_conn_check_stall(c, (enum net_eviction)r->number);
+    } else if (r->kind == ORDER_GOAWAY) {
+        net_send_goaway(c);
     } else if (r->kind == ORDER_HANG_UP) {
         net_close_after_flush(c);
     } else {

@@ -64,6 +64,7 @@ enum order_kind {
     ORDER_AWAIT_DRAIN,
     ORDER_CHECK_STALL, /* for a connection or a stream; the record's `number` is `evict` */
     ORDER_SECRET,
+    ORDER_GOAWAY,
     ORDER_HANG_UP,
     ORDER_DROP,
     ORDER_RELEASE,
