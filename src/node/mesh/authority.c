@@ -71,15 +71,25 @@ enum err mesh_decrypt_private_key(struct node *n, struct span certificate,
     return crypt_key(n, false, certificate, encrypted_key, arena, key);
 }
 
+enum err mesh_sign_crl(struct node *n, struct ca_signer *s, struct ca_serial_list serials,
+                       int64_t number, struct arena *wiped)
+{
+    struct span key;
+    enum err e = mesh_decrypt_private_key(n, s->issuer, s->issuer_key, wiped, &key);
+    if (e != ERR_OK)
+        return e;
+    struct span list = x509_create_crl(s->issuer, key, serials.items, serials.n, number, wiped);
+    if (!list.len)
+        return ERR_INTERNAL;
+    s->revocations = list;
+    return ERR_OK;
+}
+
 static enum err sign_revocations(struct ca_change *x, struct ca_signer *s)
 {
-    const struct ca_state *a = &x->authority;
-    struct span key;
-    enum err e = mesh_decrypt_private_key(x->node, s->issuer, s->issuer_key, x->arena, &key);
-    if (e == ERR_OK)
-        s->revocations =
-            x509_create_crl(s->issuer, key, a->revoked, a->n_revoked, a->version + 1, x->arena);
-    return e == ERR_OK && !s->revocations.len ? ERR_INTERNAL : e;
+    struct ca_state *a = &x->authority;
+    struct ca_serial_list serials = { .items = a->revoked, .n = a->n_revoked };
+    return mesh_sign_crl(x->node, s, serials, a->version + 1, x->arena);
 }
 
 static struct x509_cert_spec order_for(struct node *n, struct span domain, struct span key,

@@ -99,7 +99,7 @@ enum err mesh_get_trust_bundle(struct mesh_call *c)
     jsonw_put_number(&c->w, "now_s", mesh_now_s(c->node));
     if (m->trust.version > c->ask->version) {
         jsonw_put_text(&c->w, "roots", m->trust.roots);
-        jsonw_put_text(&c->w, "crl", m->trust.revocations);
+        jsonw_put_text(&c->w, "crl", mesh_get_current_crls(c->node, &c->arena));
     }
     return ERR_OK;
 }

@@ -43,6 +43,7 @@ struct mesh {
     struct ca_region_records regions; /* in-memory copy of each region's CA record */
     uint64_t table;                   /* hash of the region names */
     struct ca_trust_bundle trust;
+    bool crls_are_current; /* mesh_get_current_crls has updated trust.revocations */
     struct arena memory;
     int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* next due time of each periodic task */
 
@@ -128,6 +129,9 @@ void mesh_write_ca_status(struct mesh_call *c);
 /* Decrypts the stored private key that belongs to a certificate. */
 enum err mesh_decrypt_private_key(struct node *n, struct span certificate,
                                   struct span encrypted_key, struct arena *arena, struct span *key);
+/* Replaces s->revocations with a list of these serial numbers. An error leaves it unchanged. */
+enum err mesh_sign_crl(struct node *n, struct ca_signer *s, struct ca_serial_list serials,
+                       int64_t number, struct arena *wiped);
 /* Generates an intermediate CA certificate and its private key in *signer. `region` names the
  * region that will use it, or is empty if all regions share it. It is signed with `root_key`, or
  * with the stored root key if that is empty. Returns ERR_BAD_REQUEST if `root_key` does not match
@@ -145,6 +149,8 @@ enum err mesh_revoke_certificate(struct mesh_call *c);
 
 void mesh_load_regional_issuers(struct node *n); /* called by mesh_load_ca */
 void mesh_ensure_regional_issuer(struct node *n);
+/* Returns the revocation lists of all trusted issuers. `wiped` receives private keys. */
+struct span mesh_get_current_crls(struct node *n, struct arena *wiped);
 void mesh_write_regional_ca_status(struct mesh_call *c);
 /* Handles `confman mesh revoke --local` and `confman mesh renew --local`. */
 enum err mesh_handle_regional_ca_revoke_or_renew(struct mesh_call *c);

@@ -60,6 +60,7 @@ void mesh_load_regional_issuers(struct node *n)
     struct mesh *m = n->state.mesh;
     const struct region_table *t = table_of(n);
     m->table = table_hash(n);
+    m->crls_are_current = !t;
     m->regions =
         (struct ca_region_records){ .items = ARENA_ARRAY(&m->memory, struct ca_region_record,
                                                          t ? t->n_regions + 1 : 1) };
@@ -71,6 +72,55 @@ void mesh_load_regional_issuers(struct node *n)
         if (!span_equal(t->regions[i].name, self))
             load_one(n, t->regions[i].name);
     ca_add_regional_issuers_to_trust_bundle(&m->authority, &m->regions, &m->memory, &m->trust);
+}
+
+/* ---- revocation lists ---- */
+
+/* Replaces the record's revocation lists, unless they hold exactly these serial numbers. */
+static enum err sign_lists(struct node *n, struct ca_region_record *r,
+                           struct ca_serial_list serials, struct arena *wiped)
+{
+    for (struct ca_regional_issuer *i = r->issuers; i < r->issuers + r->n_issuers; i++) {
+        if (i->revocations.len && serials.mark == r->serials_mark)
+            continue;
+        struct ca_signer s = { .issuer = i->certificate, .issuer_key = i->key };
+        enum err e = mesh_sign_crl(n, &s, serials, r->version + 1, wiped);
+        if (e != ERR_OK)
+            return e;
+        i->revocations = s.revocations;
+    }
+    r->serials_mark = serials.mark;
+    return ERR_OK;
+}
+
+/* A region's stored lists lack recent revocations while it is unreachable, and just after it has
+ * rejoined. All regions can decrypt its keys, so this member signs replacements and keeps them in
+ * memory. A sealed member returns the stored lists, because sidecars would refuse all certificates
+ * of an issuer without a list. */
+struct span mesh_get_current_crls(struct node *n, struct arena *wiped)
+{
+    struct mesh *m = n->state.mesh;
+    if (m->crls_are_current)
+        return m->trust.revocations;
+    struct ca_serial_list serials = ca_list_revoked_serials(&m->authority, &m->regions, wiped);
+    struct ca_region_records all = { ARENA_ARRAY(wiped, struct ca_region_record, m->regions.n),
+                                     m->regions.n };
+    struct ca_trust_bundle trust;
+    bool complete = true;
+    for (size_t i = 0; i < all.n; i++) {
+        all.items[i] = m->regions.items[i];
+        complete &= sign_lists(n, &all.items[i], serials, wiped) == ERR_OK;
+    }
+    /* The shared issuers' lists lack the revocations that the home region has yet to adopt. */
+    struct ca_state ca = m->authority;
+    for (size_t i = 0; serials.n > ca.n_revoked && i < ca_signer_count(&ca); i++)
+        complete &= mesh_sign_crl(n, &ca.signers[i], serials, ca.version + 1, wiped) == ERR_OK;
+    ca_build_trust_bundle(&ca, wiped, &trust);
+    ca_add_regional_issuers_to_trust_bundle(&m->authority, &all, wiped, &trust);
+    if (complete)
+        m->trust.revocations = arena_copy(&m->memory, trust.revocations);
+    m->crls_are_current = complete;
+    return trust.revocations;
 }
 
 /* ---- this region's record ---- */
@@ -121,27 +171,6 @@ static enum err make_issuers(struct region_update *u, struct span root_key, size
     return ERR_OK;
 }
 
-static enum err sign_lists(struct region_update *u)
-{
-    struct ca_region_record *own = u->all.items;
-    struct ca_serial_list serials =
-        ca_list_revoked_serials(&u->node->state.mesh->authority, &u->all, u->arena);
-    for (struct ca_regional_issuer *i = own->issuers; i < own->issuers + own->n_issuers; i++) {
-        struct span key;
-        if (i->revocations.len && serials.mark == own->serials_mark)
-            continue;
-        enum err e = mesh_decrypt_private_key(u->node, i->certificate, i->key, u->arena, &key);
-        if (e != ERR_OK)
-            return e;
-        i->revocations = x509_create_crl(i->certificate, key, serials.items, serials.n,
-                                         own->version + 1, u->arena);
-        if (!i->revocations.len)
-            return ERR_INTERNAL;
-    }
-    own->serials_mark = serials.mark;
-    return ERR_OK;
-}
-
 /* Finishes an update of this region's mesh CA record. Signs the certificate revocation lists, and
  * adds a put of the record to u->txn if it has changed. */
 static enum err update_end(struct region_update *u)
@@ -152,7 +181,8 @@ static enum err update_end(struct region_update *u)
     struct span key = key_of(n, own->name);
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
     struct buf b;
-    enum err e = sign_lists(u);
+    enum err e =
+        sign_lists(n, own, ca_list_revoked_serials(&m->authority, &u->all, u->arena), u->arena);
     if (e != ERR_OK)
         return e;
     if (ca_update_local_region_rotation_state(&m->authority, &u->all, mesh_now_s(n)) &&
@@ -222,6 +252,8 @@ enum err mesh_handle_regional_ca_revoke_or_renew(struct mesh_call *c)
     struct ca_region_record *own = update_begin(&u, n, &c->arena);
     if (c->ask->verb == MESH_RENEW)
         e = renew(c, &u);
+    else if (regions_local_region_is_drained(n->machine.regions))
+        e = ERR_REGION_DRAINED;
     else if (!ca_revoke_serial_in_region(own, c->ask->serial))
         e = http_refuse(
             &c->detail, ERR_MESH_STATE,
