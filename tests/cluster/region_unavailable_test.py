@@ -31,9 +31,9 @@ def enable_auth(region):
     region.headers["authorization"] = ROOT
 
 
-def watch(test, region, key, range_end=b""):
+def watch(test, region, key, range_end=b"", start=0):
     api = test.enterContext(contextlib.closing(region.door.api()))
-    create = pb.WatchCreateRequest(key=key, range_end=range_end)
+    create = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=start)
     return api.Watch(iter([pb.WatchRequest(create_request=create)]), timeout=PATIENCE)
 
 
@@ -101,6 +101,47 @@ class Leaving(unittest.TestCase):
         eventually(lambda: "second" in library.ask("cget", "k"))
         us.do("GET", "changes")
         xds(self, us).fetch(CLUSTERS)
+
+    def test_a_resume_from_before_a_rejoin_is_compacted(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.join()
+        eu.cli("region", "share", "r/", "replicated")
+        eventually(lambda: eu.ask("PUT", "keys/r/k", "v").status == 200)
+        eu.do("PUT", "config/k", dict(value=1))
+        both.settle()
+        before = us.get("config")["revision"]
+        us.do("PUT", "keys/local", "v")
+        eu.cli("region", "remove", "us")
+        eventually(lambda: us.count("confman/failover/rejoin"))
+        removed = next(watch(self, us, b"local")).header.revision
+        us.cli("region", "rejoin")
+        both.settle()
+        us.door.stop()
+        us.door.start()
+        both.ready()
+        after = us.get("config")["revision"]
+        us.do("PUT", "config/k", dict(value="second"))
+
+        def resumed(revision, *keys):
+            stream = watch(self, us, *keys, start=revision + 1)
+            self.assertTrue(next(stream).created)
+            return next(stream)
+
+        def first_events(revision):
+            for path in ("watch?prefix=&revision=%d", "subscribe?prefix=&revision=us:%d"):
+                yield next(e for e in iter(events(self, us, path % revision).next, None)
+                           if e.get("event") not in (None, "welcome", "subscribed"))
+
+        for revision in (before, removed):
+            self.assertEqual([e["event"] for e in first_events(revision)], ["compacted"] * 2)
+            for keys in ([b"confman/config/default/k"], [b"r/", b"r0"], [b"\0", b"\0"]):
+                answer = resumed(revision, *keys)
+                self.assertTrue(answer.canceled and not answer.events, answer)
+                self.assertTrue(removed < answer.compact_revision <= after, answer)
+        self.assertEqual(resumed(before, b"l", b"m").events[0].kv.value, b"v")
+        self.assertTrue(resumed(answer.compact_revision - 1, b"confman/config/default/k").events)
+        for event in first_events(after):
+            self.assertIn("second", event["data"])
 
     def test_revoked_access_stays_revoked(self):
         issuer = self.enterContext(contextlib.closing(Issuer()))

@@ -485,6 +485,24 @@ static void revoke_vault_tokens(struct apply *a)
     }
 }
 
+/* True if the command, should it succeed, deletes this region's copy of the shared keys or
+ * completes the copy that replaces it. */
+static bool replaces_shared_keys(const struct machine *m, const struct region_command *c)
+{
+    if (m->level < MACHINE_LEVEL_PURGES)
+        return false;
+    return c->kind == REGION_DO_PURGE ||
+           (c->kind == REGION_DO_JOINED && !region_applied_version_vector(m->region, c->group)->n &&
+            kv_get(m->kv, MACHINE_REJOIN_KEY, 0));
+}
+
+static void put_rejoin_key(struct apply *a)
+{
+    struct kv_put_result result;
+    enum err e = kv_put(a->machine->kv, &(struct kv_put){ .key = MACHINE_REJOIN_KEY }, &result);
+    CHECK(e == ERR_OK);
+}
+
 static enum err apply_region(struct apply *a)
 {
     machine_open_region_replication_state(a->machine);
@@ -507,14 +525,18 @@ static enum err apply_region(struct apply *a)
                                                a->machine->level >= MACHINE_LEVEL_CONFLICTS);
     region_enable_data_loss_recovery_features(a->machine->region,
                                               a->machine->level >= MACHINE_LEVEL_RECOVERY);
+    bool replaces = replaces_shared_keys(a->machine, &a->request->region);
     struct region_command_result done = region_execute_command(
         a->machine->region, &a->request->region, a->command->now_ms, a->arena);
     bool joined = may_join && regions_current_table(a->machine->regions);
-    if (joined && !done.began)
+    bool replaced = replaces && done.err == ERR_OK;
+    if ((joined || replaced) && !done.began)
         begin(a);
     if (joined)
         revoke_vault_tokens(a);
-    if (joined || done.began)
+    if (replaced)
+        put_rejoin_key(a);
+    if (joined || replaced || done.began)
         end(a);
     a->reply->outcome = done.outcome;
     return done.err;

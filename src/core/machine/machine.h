@@ -106,6 +106,7 @@ enum {
     /* See region_enable_skipping_past_deletions. */
     MACHINE_LEVEL_PAST_DELETIONS = 28,
     MACHINE_LEVEL_CANCELS = 28, /* see region_enable_revoking_after_canceled_restamp */
+    MACHINE_LEVEL_PURGES = 29,  /* see MACHINE_REJOIN_KEY */
     MACHINE_LEVEL_DRAINS = 29,  /* a drained region can publish its services */
     MACHINE_LEVEL_HIDDEN = 29,  /* see region_enable_hiding_copied_entries */
     /* See region_enable_crdt_puts_awaiting_copy. */
@@ -113,6 +114,11 @@ enum {
     MACHINE_LEVEL_HOME_UNDO = 29, /* see region_enable_keeping_superseded_home_moves */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
+
+/* An empty local key. It is written when a removed region deletes its copy of the shared keys, and
+ * from then on whenever the region has received a new copy. Before its revision, the history of
+ * shared keys has deletions and puts that no client made. */
+#define MACHINE_REJOIN_KEY SPAN("confman/failover/rejoin")
 
 struct machine {
     struct kv *kv;

@@ -1,11 +1,43 @@
 /* Serves lagging watchers from history, within a time budget per event loop iteration. */
 #include "node/streams/catch_up.h"
+#include "core/keys/keys.h"
+#include "core/region/table.h"
 #include "node/host/host.h"
 
 enum {
     CATCH_UP_US = 2000,      /* time budget per loop iteration */
     EXAMINED_PER_PASS = 256, /* waiting watchers examined per pass */
 };
+
+static bool starts_in_range(struct span prefix, struct span key, struct span end)
+{
+    return span_compare(key, prefix) < 0 &&
+           (span_equal(end, SPAN("\0")) || span_compare(prefix, end) < 0);
+}
+
+static bool watches_shared_keys(const struct regions *regions, const struct watcher *w)
+{
+    const struct region_table *t = regions_current_table(regions);
+    struct span key, end;
+    watch_range(w, &key, &end);
+    for (size_t i = 0; t && i < t->n_rules; i++)
+        if (starts_in_range(t->rules[i].prefix, key, end))
+            return true;
+    for (size_t i = 0; keys_is_reserved(key) && i < KEYS_COUNT; i++)
+        if (keys_rows[i].region != KEYS_REGION_LOCAL &&
+            starts_in_range(keys_rows[i].prefix, key, end))
+            return true;
+    return region_get_key_placement(regions, key).kind != REGION_LOCAL;
+}
+
+int64_t catch_up_missed_rejoin_revision(const struct node *n, const struct watcher *w)
+{
+    const struct machine *m = &n->machine;
+    const struct kv_version *v = m->regions ? kv_get(m->kv, MACHINE_REJOIN_KEY, 0) : NULL;
+    return v && w->next_revision < v->mod_revision && watches_shared_keys(m->regions, w)
+               ? v->mod_revision
+               : 0;
+}
 
 /* Sends a watcher of a single key its missed events. Unlike range watchers, it does not share a
  * history read. */
@@ -38,7 +70,16 @@ static bool resume_waiting(struct node *n, struct watcher_catch_up *c)
         if (!w)
             return false;
         c->idle++;
-        if (!c->has_room(w) || (watch_is_range(w) && !watch_resume_catch_up(c->hub, w)))
+        if (!c->has_room(w))
+            continue;
+        if (catch_up_missed_rejoin_revision(n, w)) {
+            c->idle = 0;
+            c->lost(n, w);
+            c->told(n);
+            arena_reset(&n->apply);
+            continue;
+        }
+        if (watch_is_range(w) && !watch_resume_catch_up(c->hub, w))
             continue;
         c->idle = 0;
         if (watch_is_range(w))

@@ -25,6 +25,10 @@ struct watcher_catch_up {
     void (*told)(struct node *n);
 };
 
+/* Returns the revision of MACHINE_REJOIN_KEY if the watcher needs history of shared keys from
+ * before it, and otherwise 0. That history counts as compacted. */
+int64_t catch_up_missed_rejoin_revision(const struct node *n, const struct watcher *w);
+
 /* Sends history to lagging watchers until the time budget is used up. Returns true if more work is
  * ready. */
 bool catch_up_lagging_watchers_step(struct node *n, struct watcher_catch_up *c);
