@@ -86,6 +86,9 @@ class Leaving(unittest.TestCase):
         self.assert_canceled(watch(self, us, b"confman/config/", b"confman/config0"))
         self.assertEqual(events(self, us, "subscribe?flags=").answer.status, 421)
         self.assertEqual(vault(us, "secret/data/db", "GET").status, 421)
+        for path in ("health/service/s", "catalog/services", "catalog/nodes", "kv/k"):
+            answer = request(us.consul, "GET", f"/v1/{path}?dc=eu")
+            self.assertEqual((answer.status, answer.body), (500, b"No path to datacenter"))
         # A sink would empty its target, and a proxy would drop its rules for callers.
         self.assertEqual(us.ask("GET", "changes").status, 421)
         with self.assertRaisesRegex(grpc.RpcError, "does not share these keys"):

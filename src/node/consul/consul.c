@@ -330,6 +330,16 @@ static void wait_for_catalog(struct consul_query *q)
     consul_suspend_blocking_query(q, CONSUL_OF_NODES, SPAN_NONE, SPAN_NONE, CONSUL_UNREADY_STEP_MS);
 }
 
+static void refuse_datacenter(struct call *call, const char *text)
+{
+    struct http_answer a;
+    consul_build_text_response(500, span_text(text), &a);
+    http_answer_add_header(&a, "x-consul-index", SPAN("1"));
+    http_answer_add_header(&a, "x-consul-knownleader", SPAN("false"));
+    http_answer_add_header(&a, "x-consul-lastcontact", SPAN("0"));
+    consul_respond(call, &a);
+}
+
 static void look_at_catalog(struct consul_query *q)
 {
     const struct catalog *c = consul_get_catalog_for_query(q);
@@ -343,7 +353,10 @@ static void look_at_catalog(struct consul_query *q)
         q->unready_ms = 0;
         q->request.timed_out = false;
     }
-    if (!c)
+    /* A removed region has no copies of the other regions' catalogs, and will get none. */
+    if (is_remote(q) && regions_local_region_removal_reason(q->owner->node->machine.regions))
+        refuse_datacenter(q->owner, "No path to datacenter");
+    else if (!c)
         wait_for_catalog(q);
     else if (q->call.kind == CONSUL_STATE)
         read_catalog(q, c);
@@ -568,16 +581,6 @@ static bool passes_origin_check(const struct call *call)
 {
     return consul_of(call)->call.kind != CONSUL_WRITE || !span_is(call->http.method, "GET") ||
            gateway_same_place(&call->http, call->from->tls);
-}
-
-static void refuse_datacenter(struct call *call, const char *text)
-{
-    struct http_answer a;
-    consul_build_text_response(500, span_text(text), &a);
-    http_answer_add_header(&a, "x-consul-index", SPAN("1"));
-    http_answer_add_header(&a, "x-consul-knownleader", SPAN("false"));
-    http_answer_add_header(&a, "x-consul-lastcontact", SPAN("0"));
-    consul_respond(call, &a);
 }
 
 static void on_remote_response(struct call *call, enum err e, const struct http_answer *a)
