@@ -105,6 +105,27 @@ class Leaving(unittest.TestCase):
         us.do("GET", "changes")
         xds(self, us).fetch(CLUSTERS)
 
+    def test_nothing_is_derived_from_the_deleted_copy(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.join()
+        eu.cli("mesh", "init")
+        both.settle()
+        eu.cli("region", "remove", "us")
+        eventually(lambda: us.ask("GET", "mesh/trust").status != 200)
+        shared = ("mesh/explain?from=a&service=b", "mesh", "mesh/trust", "search",
+                  "can-i?verb=put&resource=a")
+        for path in shared:
+            self.assertEqual(us.ask("GET", path).status, 421, path)
+        for verb, body in dict(admit=dict(service="a"), certificate=dict(service="a", csr="x"),
+                               revoke=dict(serial="4" * 32, local=True)).items():
+            self.assertEqual(us.ask("POST", "mesh/" + verb, body).status, 421, verb)
+        for path in ("search?kind=service", "can-i?kind=key&verb=read&resource=a", "timeline"):
+            us.do("GET", path)
+        us.cli("region", "rejoin")
+        both.settle()
+        for path in shared:
+            us.do("GET", path)
+
     def test_a_resume_from_before_a_rejoin_is_compacted(self):
         both = self.enterContext(Federation(eu=1, us=1))
         eu, us = both.join()

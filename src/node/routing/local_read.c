@@ -5,7 +5,11 @@
  * Such a read waits until this region has applied everything that the session has seen, or is
  * rejected. Reads also wait or are rejected while a new region is still receiving its initial copy
  * of the data. */
+#include "api/rest/access/can_i.h"
+#include "api/rest/admin/search.h"
 #include "api/rest/push/push.h"
+#include "api/rest/service/mesh.h"
+#include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
 #include "wire/websocket/websocket.h"
 
@@ -190,6 +194,29 @@ static bool subscribes_by_query(const struct call *call)
            (m->topic == PUSH_OF_CONFIGS || m->topic == PUSH_OF_DRAFTS);
 }
 
+/* True if the response would be wrong without this region's copy of the shared keys. */
+static bool needs_copy(const struct call *call)
+{
+    const struct rest_call *c = call->rest;
+    if (c->route == ROUTE_SEARCH)
+        return c->search->first != SEARCH_SERVICE;
+    if (c->route == ROUTE_CAN_I)
+        return c->can_i->kind != CAN_I_SERVICE && c->can_i->kind != CAN_I_CONSUL &&
+               c->can_i->kind != CAN_I_KEY;
+    return c->route == ROUTE_MESH || c->route == ROUTE_MESH_EXPLAIN || subscribes_by_query(call);
+}
+
+/* True if a mesh request would be told to create a CA, because this region has deleted its copy. A
+ * region that was removed by force still has the CA. */
+static bool needs_deleted_mesh_ca(struct call *call)
+{
+    const struct mesh_rest_request *m = call->rest->mesh;
+    if (!m || !is_removed(call) || kv_get(call->node->machine.kv, keys_prefix(KEYS_MESH_ROOT), 0))
+        return false;
+    return m->verb == MESH_TRUST || m->verb == MESH_CERTIFICATE ||
+           ((m->verb == MESH_ADMIT || m->local) && routing_caller_is_authenticated(call));
+}
+
 static void resume_unchecked(struct routing_call_state *x)
 {
     x->local_read->go_on(x->call);
@@ -206,9 +233,11 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct c
     if (level == CONSISTENCY_GLOBAL ||
         (streams && (level == CONSISTENCY_HOME || call->from->relayed)))
         return false;
-    bool lacks_copy =
-        subscribes_by_query(call) && (awaits_copy(call, HOME_KEY) || is_removed(call));
-    lacks_copy |= route == ROUTE_MESH && awaits_copy(call, HOME_KEY);
+    if (needs_deleted_mesh_ca(call)) {
+        call_end(call, ERR_REGION_ABSENT);
+        return true;
+    }
+    bool lacks_copy = needs_copy(call) && (awaits_copy(call, HOME_KEY) || is_removed(call));
     bool checked = demands_consistency(call) && (route == ROUTE_SNAPSHOT || reads_own_keys(call));
     if (!(lacks_copy || checked) || !routing_caller_is_authenticated(call))
         return false;
