@@ -1,0 +1,27 @@
+"""A leader renews a lease only after a quorum has confirmed that it still leads."""
+import contextlib
+
+import grpc
+import pytest
+
+from lib.cluster import Cluster
+from lib.etcd_api import pb
+from lib.node import confman_only
+
+
+@confman_only
+@pytest.mark.check
+def test_a_leader_without_followers_renews_nothing() -> None:
+    with Cluster(3) as cluster, contextlib.closing(cluster.leader().api()) as api:
+        lease = api.LeaseGrant(pb.LeaseGrantRequest(TTL=600), timeout=60).ID
+
+        def renew() -> int:
+            requests = iter([pb.LeaseKeepAliveRequest(ID=lease)])
+            return next(api.LeaseKeepAlive(requests, timeout=60)).TTL
+
+        assert renew() == 600
+        for member in cluster.followers():
+            member.kill()
+        with pytest.raises(grpc.RpcError) as error:
+            renew()
+        assert error.value.code() == grpc.StatusCode.UNAVAILABLE
