@@ -2,6 +2,7 @@
 tests/mesh has the stories with Envoy."""
 import base64
 import concurrent.futures
+import http.client
 import json
 import os
 import pathlib
@@ -23,6 +24,7 @@ from lib.etcd_api import pb
 from lib.mesh_kit import (CLUSTERS, ENDPOINTS, LISTENERS, PATIENCE, ROUTES, Api, Stream, field,
                           seal_options, values)
 from lib.node import ROOT, Node, ServerTest, confman_only, free_port, wait_until
+from lib.protocols import add_listeners
 
 PEM = serialization.Encoding.PEM
 SUBSETS = dict(v1=dict(tag="v1"), v2=dict(tag="v2"))
@@ -259,6 +261,37 @@ class EarlyConnections(unittest.TestCase):
                 self.addCleanup(node.close)
                 node.args = seal_options(node.folder) + ["--network-threads", threads]
                 self.check(node.start())
+
+    def test_public_requests_are_answered(self):
+        def connect(api):
+            link = http.client.HTTPSConnection("127.0.0.1", node.ports[api], timeout=PATIENCE,
+                                               context=context)
+            self.addCleanup(link.close)
+            link.connect()
+            return link
+
+        def status(link, path, body):
+            link.request("POST" if body else "GET", path, body,
+                         {"Content-Type": "application/json"})
+            with link.getresponse() as answer:
+                return answer.status
+        node = Node(tls=True)
+        self.addCleanup(node.close)
+        node.args = seal_options(node.folder)
+        add_listeners(node)
+        root, context = Api(node.start()), ssl.create_default_context(cafile=node.cert)
+        root.enable_auth()
+        requests = [("rest", "/v1/seal/unseal", '{"share": "AAAA"}'), ("rest", "/v1/me", None),
+                    ("rest", "/v3/auth/status", "{}"), ("rest", "/v3/kv/range", '{"key": "YQ=="}'),
+                    ("consul", "/v1/status/leader", None), ("consul", "/v1/status/peers", None),
+                    ("consul", "/v1/status/leader?token=wrong", None),
+                    ("consul", "/v1/catalog/datacenters", None)]
+        early = [(connect(api), path, body) for api, path, body in requests]
+        filtered = connect("consul")
+        root.post("/v1/mesh/init")
+        self.assertEqual([status(*request) for request in early],
+                         [status(connect(api), path, body) for api, path, body in requests])
+        self.assertEqual(status(filtered, "/v1/catalog/services", None), 500)
 
     def check(self, node):
         def status(link, method="GET", path="/v1/services/web", body=None, **headers):

@@ -529,7 +529,14 @@ static void describe_lookup(struct consul_query *q)
     else
         q->resource =
             call_acl_resource_for_key(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
-    q->request.unmetered = servers || op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
+    bool status = op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
+    q->request.unmetered = servers || status;
+    /* These responses are the same for all callers, so an anonymous one need not reconnect first to
+     * show a mesh certificate. */
+    const struct call *call = q->owner;
+    q->request.credential_optional = (status || op == CONSUL_CATALOG_DATACENTERS) &&
+                                     call->from->predates_mesh_ca && !call->from->certificate.len &&
+                                     !call->caller.who && call->caller.err == ERR_OK;
 }
 
 /* Fills in q->request for a registration. Normally registry_submit_catalog_write authorizes and

@@ -47,9 +47,11 @@ enum err login_check_anonymous_request(struct call *call, const struct request *
 {
     struct origin *from = call->from;
     if (!from->predates_mesh_ca || !from->tls || from->certificate.len ||
-        r->type == REQUEST_AUTHENTICATE || r->type == REQUEST_HEALTH)
+        !call->caller.certificate || r->type == REQUEST_AUTHENTICATE || r->type == REQUEST_HEALTH)
         return ERR_OK;
     from->must_reconnect = true;
-    /* A Vault request looks anonymous here even if it has a token, which is checked later. */
-    return call_vault(call) ? ERR_OK : ERR_UNHEALTHY;
+    /* A Vault request looks anonymous here even if it has a token, which is checked later.
+     * REQUEST_AUTH_STATUS needs no login. It also stands for unsealing, and for /v1/me, whose 401
+     * makes the web UI show its sign-in dialog. */
+    return call_vault(call) || r->type == REQUEST_AUTH_STATUS ? ERR_OK : ERR_UNHEALTHY;
 }
