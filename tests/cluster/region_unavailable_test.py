@@ -167,6 +167,26 @@ class Leaving(unittest.TestCase):
         for event in first_events(after):
             self.assertIn("second", event["data"])
 
+    def test_a_prefix_received_after_a_rejoin_compacts_nothing(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.join()
+        eu.cli("region", "share", "r/", "replicated", "eu")
+        eventually(lambda: eu.ask("PUT", "keys/r/k", "v").status == 200)
+        both.settle()
+        eu.cli("region", "remove", "us")
+        eventually(lambda: us.count("confman/failover/rejoin"))
+        us.cli("region", "rejoin")
+        both.settle()
+        revision = us.get("config")["revision"]
+        eu.do("PUT", "config/k", dict(value=1))
+        both.settle()
+        eu.cli("region", "share", "r/", "replicated", "eu", "us")
+        eventually(lambda: us.ask("PUT", "keys/r/other", "v").status == 200)
+        stream = watch(self, us, b"confman/config/default/k", start=revision + 1)
+        self.assertTrue(next(stream).created)
+        answer = next(stream)
+        self.assertTrue(answer.events, answer)
+
     def test_revoked_access_stays_revoked(self):
         issuer = self.enterContext(contextlib.closing(Issuer()))
         self.enterContext(mock.patch.dict(os.environ, no_proxy="127.0.0.1"))

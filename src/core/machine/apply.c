@@ -491,15 +491,23 @@ static bool replaces_shared_keys(const struct machine *m, const struct region_co
 {
     if (m->level < MACHINE_LEVEL_PURGES)
         return false;
-    return c->kind == REGION_DO_PURGE ||
-           (c->kind == REGION_DO_JOINED && !region_applied_version_vector(m->region, c->group)->n &&
-            kv_get(m->kv, MACHINE_REJOIN_KEY, 0));
+    if (c->kind != REGION_DO_JOINED)
+        return c->kind == REGION_DO_PURGE;
+    const struct kv_version *v = kv_get(m->kv, MACHINE_REJOIN_KEY, 0);
+    return v && kv_value(v).len && !region_applied_version_vector(m->region, c->group)->n;
 }
 
+/* The key has a value only until the rejoin is complete, so that a prefix that the region receives
+ * later does not invalidate the history of all the others. */
 static void put_rejoin_key(struct apply *a)
 {
+    bool pending = a->request->region.kind == REGION_DO_PURGE;
+    for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
+        pending |= regions_local_region_is_joining_group(a->machine->regions, group);
+    struct kv_put put = { .key = MACHINE_REJOIN_KEY,
+                          .value = pending ? SPAN("pending") : SPAN_NONE };
     struct kv_put_result result;
-    enum err e = kv_put(a->machine->kv, &(struct kv_put){ .key = MACHINE_REJOIN_KEY }, &result);
+    enum err e = kv_put(a->machine->kv, &put, &result);
     CHECK(e == ERR_OK);
 }
 
