@@ -115,9 +115,9 @@ enum {
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 
-/* An empty local key. It is written when a removed region deletes its copy of the shared keys, and
- * from then on whenever the region has received a new copy. Before its revision, the history of
- * shared keys has deletions and puts that no client made. */
+/* A local key. It is written when a removed region deletes its copy of the shared keys, and again
+ * as the rejoin copies each group. Before its revision, the history of shared keys has deletions
+ * and puts that no client made. */
 #define MACHINE_REJOIN_KEY SPAN("confman/failover/rejoin")
 
 struct machine {
