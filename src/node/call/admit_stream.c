@@ -34,10 +34,11 @@ size_t admit_stream_queue_limit(const struct node *n)
                                                               : 1;
 }
 
-bool admit_stream_has_space(struct call *call)
+inline bool admit_stream_has_space(struct call *call)
 {
     size_t queued = call_queued_bytes(call), limit = admit_stream_queue_limit(call->node);
-    call->pushes = call->conn->pushes = true;
+    if (!call->pushes)
+        call->pushes = call->conn->pushes = true;
     if (!queued)
         call->queue_peak_bytes = call->undrained_s = 0;
     return queued < limit &&
@@ -58,11 +59,14 @@ bool admit_has_space_for_new_stream(const struct node *n)
 /* Leaves out the output of an HTTP/2 connection, which net_stream_unsent_bytes can include. */
 static size_t own_queued_bytes(const struct call *call)
 {
-    size_t shared = call->stream ? net_conn_unsent_bytes(&call->conn->net) : 0;
-    return call_queued_bytes(call) - (shared >= OUTPUT_BYTES ? shared : 0);
+    size_t queued = call_queued_bytes(call);
+    if (queued < OUTPUT_BYTES || !call->stream)
+        return queued;
+    size_t shared = net_conn_unsent_bytes(&call->conn->net);
+    return queued - (shared >= OUTPUT_BYTES ? shared : 0);
 }
 
-void admit_record_stream_queue(struct call *call)
+inline void admit_record_stream_queue(struct call *call)
 {
     size_t queued = own_queued_bytes(call);
     if (queued > call->queue_peak_bytes)
