@@ -199,7 +199,7 @@ void net_notify_when_output_drained(struct net_conn *c);
  * iteration, and its own buffers whenever they are released. */
 void net_conn_enable_buffer_wiping(struct net_conn *c);
 void net_close_after_flush(struct net_conn *c);
-/* Tells an HTTP/2 client to open further streams on a new connection. Open streams continue. Has no
+/* Sends GOAWAY, so that an HTTP/2 client reconnects for new requests. Open streams continue. Has no
  * effect on other protocols. */
 void net_send_goaway(struct net_conn *c);
 void net_abort_conn(struct net_conn *c); /* closes at once; no further request is delivered */
