@@ -18,9 +18,11 @@ void http_answer_set_body(struct http_answer *a, int status, const char *type, s
 
 struct jsonw *http_begin_json_response(struct arena *arena)
 {
+    enum { USUAL_BODY_BYTES = 256 };
     struct jsonw *w = ARENA_NEW(arena, struct jsonw);
     struct buf *body = ARENA_NEW(arena, struct buf);
     buf_open(body, arena->alloc);
+    buf_room(body, USUAL_BODY_BYTES);
     jsonw_open(w, body);
     jsonw_object(w);
     return w;

@@ -944,7 +944,7 @@ static void recheck_streams(struct node *n)
     l->look_us = start_us + (loop_clock_us() - start_us) * RECHECK_TIME_DIVISOR;
 }
 
-bool login_stream_must_pause(struct call *call, struct span user)
+inline bool login_stream_must_pause(struct call *call, struct span user)
 {
     return (call->node->state.identity->logins.look || mesh_cert_is_revoked(call)) &&
            (login_credential_is_revoked(call, user) || login_user_is_blocked(call->node, user));

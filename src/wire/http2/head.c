@@ -336,7 +336,7 @@ static enum err inflate_block(struct h2 *h, struct span block, struct head *head
     return ERR_OK;
 }
 
-static bool skip_int(struct span *in, unsigned bits, size_t *v)
+static inline bool skip_int(struct span *in, unsigned bits, size_t *v)
 {
     uint8_t first;
     uint64_t more;

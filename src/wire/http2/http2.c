@@ -160,8 +160,8 @@ struct buf *h2_write_begin(struct h2_stream *s)
 {
     enum { FIRST_WRITE_BYTES = 512 }; /* Most responses fit, so their queue is allocated once. */
     CHECK(s->has_body && !s->ended);
-    if (!s->queue.cap && !s->answered)
-        buf_grow(&s->queue, FIRST_WRITE_BYTES);
+    if (!s->queue.cap)
+        buf_grow(&s->queue, s->answered ? s->next_queue_bytes : FIRST_WRITE_BYTES);
     return &s->queue;
 }
 

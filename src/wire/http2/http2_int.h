@@ -71,6 +71,7 @@ struct h2_stream {
     bool reset;     /* broken off by either side: on_close is all that still comes */
     bool heard_enough;
     bool progressed; /* data has been sent since h2_stream_take_progress */
+    uint16_t next_queue_bytes; /* the size to allocate when an empty queue is written to */
     uint32_t close_code;
     int64_t window; /* what we may send; below 0 when the peer has made it smaller (6.9.2) */
     int64_t room;   /* what the peer may send */

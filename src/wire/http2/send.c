@@ -53,8 +53,10 @@ void put_settings(struct h2 *h)
 void put_headers(struct h2 *h, struct buf *out, uint32_t id, const struct http_header *headers,
                  size_t n, bool end)
 {
+    enum { USUAL_BLOCK_BYTES = 256 };
     size_t start = out->len;
     h->told = true;
+    buf_room(out, USUAL_BLOCK_BYTES);
     put_frame_head(out, 0, H2_HEADERS, END_HEADERS | (end ? END_STREAM : 0), id);
     head_put(&h->table, headers, n, out);
     size_t len = out->len - start - FRAME_HEAD;
@@ -160,9 +162,12 @@ void stream_ready(struct h2_stream *s)
 
 static void queue_sent(struct h2_stream *s, size_t n)
 {
+    enum { NEXT_QUEUE_MAX = 4096 };
     s->sent += n;
     s->progressed = true;
     if (s->sent == s->queue.len) {
+        /* The next burst is likely to be as large, and is then not copied while it grows. */
+        s->next_queue_bytes = s->sent < NEXT_QUEUE_MAX ? (uint16_t)s->sent : NEXT_QUEUE_MAX;
         buf_shrink(&s->queue, 0); /* an emptied queue keeps nothing: idle streams are many */
         s->sent = 0;
     } else if (s->sent > s->queue.len / 2) {

@@ -29,7 +29,6 @@ enum {
     FLAG_HISTORY_BYTES = 4 << 20,
 };
 
-enum { ANSWER_BYTES = 256 };    /* enough for most */
 enum { OFREP_NAME_MAX = 1000 }; /* of a flag that there cannot be */
 
 struct flag_call {
@@ -280,12 +279,13 @@ static enum err events(struct asking *a)
 static enum err ask(struct asking *a)
 {
     struct flag_call *f = a->flag;
-    struct span key = flagset_key(a->arena, f->environment, f->name), tag;
+    struct span key, tag;
     enum err e = ERR_OK;
     switch (f->ask) {
     case FLAG_PUT:
-        return put(a, key);
+        return put(a, flagset_key(a->arena, f->environment, f->name));
     case FLAG_DELETE:
+        key = flagset_key(a->arena, f->environment, f->name);
         return write_txn(a, (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = key } }, key);
     case OFREP_EVENTS:
         return events(a);
@@ -345,7 +345,8 @@ static void plan_one(struct rest_call *c, const struct kv *kv, struct arena *are
 {
     const struct flag_call *f = c->flag;
     size_t i = 0;
-    while (i < f->n_levels && !kv_get(kv, flagset_key(arena, f->levels[i], f->name), 0))
+    while (f->n_levels > 1 && i < f->n_levels &&
+           !kv_get(kv, flagset_key(arena, f->levels[i], f->name), 0))
         i++;
     i = i < f->n_levels ? i : 0;
     c->request.range = (struct kv_range){ .key = flagset_key(arena, f->levels[i], f->name) };
@@ -486,16 +487,9 @@ static void open_answering(struct answering *a)
     a->context.now_ms = a->call->now_ms;
 }
 
-static struct jsonw *open_body(struct arena *arena)
-{
-    struct jsonw *w = http_begin_json_response(arena);
-    buf_room(w->out, ANSWER_BYTES);
-    return w;
-}
-
 static void ofrep_missing(struct answering *a, struct http_answer *out)
 {
-    struct jsonw *w = open_body(a->arena);
+    struct jsonw *w = http_begin_json_response(a->arena);
     jsonw_put_text(w, "key", a->flag->name);
     jsonw_put_text(w, "errorCode", SPAN("FLAG_NOT_FOUND"));
     jsonw_put_string(w, "errorDetails", err_native_text(ERR_FLAG_NOT_FOUND));
@@ -512,7 +506,7 @@ bool flag_refusal(const struct flag_call *f, enum err e, const char *detail, str
         http_build_ofrep_error(e, detail, arena, out);
         return true;
     }
-    struct jsonw *w = open_body(arena);
+    struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_text_if_set(w, "key", f->name);
     jsonw_put_text(w, "errorCode",
                    e == ERR_BODY_NOT_JSON ? SPAN("PARSE_ERROR") : SPAN("INVALID_CONTEXT"));
@@ -562,7 +556,7 @@ static void one_answer(struct answering *a, const struct kv_range_result *r,
     }
     if (ofrep && flag_result_defer_encoding(a->call, a->flag->name, &result, out))
         return;
-    struct jsonw *w = open_body(a->arena);
+    struct jsonw *w = http_begin_json_response(a->arena);
     flag_result_write(w, a->flag->name, &result);
     if (!ofrep) {
         jsonw_put_text_if_set(w, "from", from_of(a, r->items[0]));
@@ -583,7 +577,7 @@ static void unsaved_answer(struct answering *a, struct http_answer *out)
     a->context.explain = &trace;
     open_answering(a);
     flagset_try(a->set, a->flag->name, a->flag->definition, &a->context, &result);
-    struct jsonw *w = open_body(a->arena);
+    struct jsonw *w = http_begin_json_response(a->arena);
     flag_result_write(w, a->flag->name, &result);
     trace_write(w, buf_all(&trace));
     buf_close(&trace);
@@ -802,7 +796,7 @@ static void definition_write(const struct answering *a, struct jsonw *w, const s
 static void item(struct answering *a, const struct kv_version *v, int status,
                  struct http_answer *out)
 {
-    struct jsonw *w = open_body(a->arena);
+    struct jsonw *w = http_begin_json_response(a->arena);
     definition_write(a, w, v);
     http_finish_json_response(w, status, a->arena, out);
     struct rollout_version_info mark =
@@ -817,7 +811,7 @@ static void history_answer(struct answering *a, struct http_answer *out)
     struct span key = flagset_key(a->arena, a->flag->environment, a->flag->name);
     size_t i = 0,
            n = kv_distinct_versions(a->kv, key, a->flag->revision, items, FLAG_HISTORY_MAX + 1);
-    struct jsonw *w = open_body(a->arena);
+    struct jsonw *w = http_begin_json_response(a->arena);
     jsonw_put_array(w, "items");
     for (; i < n && i < FLAG_HISTORY_MAX && w->out->len < FLAG_HISTORY_BYTES; i++) {
         struct span why = change_log_get_message(a->kv, items[i]);
@@ -856,7 +850,7 @@ static void overridden(struct answering *a, int64_t revision, struct http_answer
 {
     const struct kv_put *put = &a->call->request.txn.success[0].put;
     const struct kv_version *stored = kv_get(a->kv, put->key, 0);
-    struct jsonw *w = open_body(a->arena);
+    struct jsonw *w = http_begin_json_response(a->arena);
     jsonw_put_text(w, "name", a->flag->name);
     jsonw_put_number(w, "version", stored ? kv_version_counted_across_deletes(stored) : 0);
     jsonw_put_number(w, "revision", revision);
@@ -889,7 +883,7 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
         item(a, v, kv_is_creation(v) ? 201 : 200, out);
         return;
     }
-    struct jsonw *w = open_body(a->arena);
+    struct jsonw *w = http_begin_json_response(a->arena);
     jsonw_put_text(w, "name", a->flag->name);
     jsonw_put_number(w, "revision", revision);
     jsonw_put_bool(w, "deleted", true);
@@ -931,7 +925,7 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
     if (reply->type == REQUEST_TXN)
         for (n = 0; n < reply->txn.n_ops; n++)
             levels[n] = &reply->txn.ops[n].range;
-    struct jsonw *w = open_body(a->arena);
+    struct jsonw *w = http_begin_json_response(a->arena);
     jsonw_put_array(w, "flags");
     while ((v = next_flag(levels, at, n)) != NULL && told++ < FLAG_LIST_MAX && needed &&
            w->out->len < PAGE_BYTES) {
