@@ -34,10 +34,44 @@ def test_writes_do_not_resume_while_the_removal_is_pending() -> None:
         with federation.without(us):
             # Without --force, the removal is not proposed once us is known to be unreachable.
             assert "waits for us" in ap.cli("region", "remove", "ap", "--force", status=1)
-            assert "region withdraw" in ap.cli("region", "rejoin", status=1)
+            assert b"is pending" in ap.ask("POST", "regions:rejoin?wait_ms=200").body
             assert ap.ask("PUT", "keys/r/k", "lost").json["code"] == "region_drained"
             assert "does not publish" in ap.cli("region", "drain", "ap")
             ap.cli("region", "withdraw")
             ap.cli("region", "rejoin")
             ap.do("PUT", "keys/r/k", "kept")
         us.sees("r/k", "kept")
+
+
+@pytest.mark.parametrize("event", ["undone", "expelled"])
+def test_an_interrupted_drain_fails(event: str) -> None:
+    with Federation(eu=1, us=1) as federation, ThreadPoolExecutor() as pool:
+        eu, us = federation.join()
+        eu.cli("region", "share", "r/", "replicated")
+        eventually(lambda: us.ask("PUT", "keys/r/k", "v").status == 200)
+        federation.proxy.tell("cut", us.door.number, eu.door.number)
+        federation.proxy.tell("cut", eu.door.number, us.door.number)
+        us.do("PUT", "keys/r/k", "unconfirmed")
+        draining = pool.submit(us.cli, "region", "drain", "us", status=1)
+        eventually(lambda: us.ask("PUT", "keys/r/k", "v").json.get("code") == "region_drained")
+        if event == "undone":
+            us.cli("region", "rejoin")
+        else:
+            eu.cli("region", "remove", "us", "--force")
+        federation.proxy.tell("heal")
+        assert event in draining.result()
+
+
+def test_writes_do_not_resume_while_a_forced_removal_is_pending() -> None:
+    with Federation(eu=1, us=1, ap=1) as federation:
+        eu, us, ap = federation.join()
+        eu.cli("region", "share", "r/", "replicated")
+        eventually(lambda: ap.ask("PUT", "keys/r/k", "v").status == 200)
+        ap.cli("region", "drain", "ap")
+        with federation.without(us):
+            assert "waits for us" in eu.cli("region", "remove", "ap", "--force", status=1)
+            assert b"is pending" in ap.ask("POST", "regions:rejoin?wait_ms=200").body
+            assert ap.ask("PUT", "keys/r/k", "lost").json["code"] == "region_drained"
+            eu.cli("region", "withdraw")
+            ap.cli("region", "rejoin")
+            ap.do("PUT", "keys/r/k", "kept")

@@ -48,10 +48,29 @@ static struct span find_prefix_being_sent(const struct replication *r)
     return SPAN_NONE;
 }
 
+/* Fails a drain that can no longer succeed, and returns true if it did. An expelled region has a
+ * new writer id, so its discarded records would not count as unconfirmed. */
+static bool fail_interrupted_drain(struct replication *r, struct region_admin_task_run *t)
+{
+    const struct regions *regions = r->n->machine.regions;
+    enum writer_retirement_reason removal = regions_local_region_removal_reason(regions);
+    if (removal && removal != REGION_END_LEFT) {
+        EXPLAIN(t, "this region was expelled, so the others may lack its last writes. To recover "
+                   "them as conflicts, run here: confman region rejoin");
+        region_admin_task_finish(t, ERR_REGION_ABSENT);
+    } else if (!removal && !regions_local_region_is_drained(regions)) {
+        EXPLAIN(t, "the drain was undone by a rejoin, and this region accepts writes again");
+        region_admin_task_finish(t, ERR_REGION_NOTHING);
+    }
+    return !t->step;
+}
+
 /* A drained region still writes records for earlier data, while it sends a prefix or changes its
  * writer id. Only the records after those may be ignored as changes of its service catalog. */
 static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 {
+    if (fail_interrupted_drain(r, t))
+        return;
     const struct regions *regions = r->n->machine.regions;
     bool publishes = regions_local_drain_mode(regions) == REGION_DRAIN_EXCEPT_CATALOG;
     uint64_t origin = regions_local_writer_id(regions);
@@ -146,10 +165,12 @@ static void undo_drain(struct replication *r, struct region_admin_task_run *t)
     if (next && region_find_index_by_name(next, region_own_name(r)) < 0) {
         EXPLAIN(t, "the removal of this region is pending. First run: confman region withdraw");
         region_admin_task_finish(t, ERR_REGION_PENDING);
-        return;
+    } else if (is_being_removed(r)) {
+        EXPLAIN(t, "a removal of this region is pending. Withdraw it in the region that began it");
+    } else {
+        region_admin_task_propose_command(r, t, REGION_DO_DRAIN, false,
+                                          region_admin_task_await_change_in_all_regions);
     }
-    region_admin_task_propose_command(r, t, REGION_DO_DRAIN, false,
-                                      region_admin_task_await_change_in_all_regions);
 }
 
 static void rejoin_propose(struct replication *r, struct region_admin_task_run *t)
