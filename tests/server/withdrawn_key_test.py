@@ -6,6 +6,7 @@ import os
 import tempfile
 import time
 import unittest
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -120,8 +121,8 @@ class WithdrawnKey(unittest.TestCase):
         self.assertEqual(curl(self.node.url + ticket).status, 401)
         events.read()  # returns when the server closes the stream
 
-    @pytest.mark.check
-    def test_a_stream_outlasts_its_url_but_not_its_credential(self) -> None:
+    def start_with_clock(self, *args: str) -> Callable[[int], None]:
+        """Returns a function that sets the server's clock ahead by a number of days."""
         library, = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
         folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
 
@@ -134,7 +135,19 @@ class WithdrawnKey(unittest.TestCase):
                 os.environ, LD_PRELOAD=library, FAKETIME_DONT_FAKE_MONOTONIC="1",
                 FAKETIME_NO_CACHE="1", FAKETIME_TIMESTAMP_FILE=str(folder / "clock"),
                 ASAN_OPTIONS="verify_asan_link_order=0:" + os.getenv("ASAN_OPTIONS", "")):
-            self.start()
+            self.start(*args)
+        return set_clock
+
+    @pytest.mark.check
+    def test_a_stream_ends_with_a_url_that_records_no_credential(self) -> None:
+        set_clock = self.start_with_clock("--hold-level", "9")
+        events = self.open(self.ticket())
+        set_clock(3)
+        wait_until(lambda: not events.readline(), SECONDS, "the stream ends")
+
+    @pytest.mark.check
+    def test_a_stream_outlasts_its_url_but_not_its_credential(self) -> None:
+        set_clock = self.start_with_clock()
         short_lived = self.open(self.ticket())
         self.token = self.issuer.token(roles=["Admin"], exp=int(time.time()) + 5 * DAY)
         ticket = self.ticket()

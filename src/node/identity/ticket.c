@@ -112,7 +112,8 @@ static bool origin_is_valid(struct call *call, struct span user, struct span tex
 
 /* Verifies a ticket and returns its user, or an empty span if the ticket is invalid. An open stream
  * outlasts the ticket's own expiry: once a reconnection is refused, OpenFeature's web provider
- * stays STALE, and if it has a polling interval, it does not open another stream. */
+ * stays STALE, and if it has a polling interval, it does not open another stream. A ticket without
+ * an origin is the exception, because its stream would outlast the credential indefinitely. */
 static struct span verify_ticket(struct call *call, struct span ticket, struct span environment,
                                  bool opening)
 {
@@ -126,8 +127,8 @@ static struct span verify_ticket(struct call *call, struct span ticket, struct s
                 shown.len == MAC && sign(n, environment, text, mac) &&
                 CRYPTO_memcmp(mac, shown.data, MAC) == 0 &&
                 number_read(span_cut(&rest, '.'), &end_s) &&
-                (!opening || end_s > loop_wall_ms(n->loop) / 1000) &&
                 decode(&n->turn, span_cut(&rest, '.'), &user) && user.len <= PRINCIPAL_MAX &&
+                ((!opening && rest.len) || end_s > loop_wall_ms(n->loop) / 1000) &&
                 (!rest.len || origin_is_valid(call, user, rest, opening));
     return good ? user : SPAN_NONE;
 }
