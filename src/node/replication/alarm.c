@@ -168,7 +168,7 @@ static void check_remote(struct replication *r, struct remote_region *x)
         return;
     if (x->refusal && x->refusal != REGION_REFUSED_NOT_READY)
         region_alarms_raise(r, TROUBLE_REFUSED, x->name, "%s refuses this region (%s)", name,
-                            x->error);
+                            x->error[0] ? x->error : region_refusal_reason_to_text(x->refusal));
     else if (silent_ms > REGION_AWAY_MS && via)
         region_alarms_raise(r, TROUBLE_LINK, x->name,
                             "%s has been silent for %lld s (%s), but is reached through %s", name,
