@@ -329,6 +329,37 @@ class FullDisks(unittest.TestCase):
         await_metric([leader], "confman_stalled", 1)
 
     @isolated
+    def test_provisional_registrations_are_merged_despite_full_disks_and_a_quota(self):
+        self.start()
+        members = (alone, *others) = (self.cluster.leader(), *self.cluster.followers())
+        quota = ask(alone, "PUT", "/v1/quotas/prefix/confman/service/", dict(max_keys=1))
+        self.assertLess(quota.status, 300, quota.body)
+        await_event(lambda: all(shutil.disk_usage(m.data).used >= 128 << 20 for m in members),
+                    "the logs are allocated")
+        for m in members:
+            resize(m, FULL)
+        for m in others:
+            m.kill()
+        await_metric([alone], "etcd_server_has_leader", 0)
+
+        def register(service, ttl_s):
+            body = dict(service=service, port=80, ttl_s=ttl_s)
+            await_event(lambda: ask(alone, "POST", "/v1/register", body).status < 300,
+                        "the registration is accepted")
+
+        def passing(member, service):
+            return b'"port"' in ask(member, "GET", "/v1/services/" + service).body
+
+        register("lives", 600)
+        register("dies", 2)
+        self.assertTrue(passing(alone, "dies"))
+        for m in others:
+            m.start()
+        await_event(lambda: not passing(alone, "dies"), "the TTL expires")
+        await_event(lambda: all(passing(m, "lives") for m in members), "all list the other one")
+        self.assertEqual(ask(alone, "PUT", "/v1/keys/k", b"v").status, 507)
+
+    @isolated
     def test_the_audit_log_keeps_only_whole_lines(self):
         folder = self.enterContext(tempfile.TemporaryDirectory())
         subprocess.run(["mount", "-t", "tmpfs", "-o", "size=4k", "tmpfs", folder], check=True)

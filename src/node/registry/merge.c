@@ -4,6 +4,7 @@
  * fail are retried in the next round. */
 #include "base/check.h"
 #include "base/format.h"
+#include "core/reserve/reserve.h"
 #include "node/identity/identity.h"
 #include "node/registry/partition.h"
 
@@ -40,6 +41,16 @@ static void on_replied(struct waiter *t, const struct reply *reply)
     merging_of(n)->proposals--;
 }
 
+/* Lets a merge use the space reserve and exceed quotas. Its writes were acknowledged, and until
+ * they are committed their instance gets no health results and other members cannot deregister it.
+ * The lowest class leaves the rest of the reserve to health changes and emergency writes. */
+static struct request_reserve reserve_for_merge(struct node *n, const struct request *r)
+{
+    enum reserve_class class =
+        emergency_space_compute_write_priority(n->machine.kv, r, &n->turn).class;
+    return (struct request_reserve){ class ? class : RESERVE_LOGIN, true };
+}
+
 static void propose(struct node *n, const struct provisional_merge *m)
 {
     static const struct waiter_ops ops = { .replied = on_replied };
@@ -50,6 +61,9 @@ static void propose(struct node *n, const struct provisional_merge *m)
     *p = (struct merge_proposal){ { .ops = &ops }, n, m->newest, m->losers, m->group.len };
     memcpy(p->group, m->group.data, m->group.len);
     r.author = m->author.len ? m->author : r.author;
+    /* While nothing can commit, each retry would only use up log space. */
+    if (request_cost(&r) && !replica_quorum_is_stalled(n))
+        r.reserve = reserve_for_merge(n, &r);
     if (request_check(&r, &n->turn) == ERR_OK && replica_propose(n, &r, &p->waiter, 0) == ERR_OK)
         merging_of(n)->proposals++;
     else

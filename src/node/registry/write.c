@@ -336,8 +336,8 @@ static bool must_be_provisional(const struct registry_work *w)
              provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask)));
 }
 
-/* Full members that still commit are a quorum. A provisional write would then wait indefinitely,
- * and hold back the instance's health changes, which such a quorum accepts. */
+/* Full members that still commit are a quorum. Their refusal stands, because a provisional write
+ * would let every new registration use the space reserve. */
 static bool found_no_quorum(const struct node *n, enum err e)
 {
     return e == ERR_NO_LEADER || e == ERR_TIMEOUT || e == ERR_LEADER_FAILED ||
