@@ -101,8 +101,18 @@ class Reserve(CommandTest):
             self.assertTrue(self.ok("consul", "PUT", f"/v1/kv/lock{i}?acquire={session}").json)
         self.token = self.ok("vault", "POST", "/v1/auth/token/create",
                              dict(ttl="1h")).json["auth"]["client_token"]
+        self.ok("vault", "POST", "/v1/auth/approle/role/r", dict(token_policies="app"))
+        ids = [self.ok("vault", method, "/v1/auth/approle/role/r/" + path).json["data"]
+               for method, path in (("GET", "role-id"), ("POST", "secret-id"))]
+        self.role_token = self.ok("vault", "POST", "/v1/auth/approle/login", dict(
+            role_id=ids[0]["role_id"], secret_id=ids[1]["secret_id"])).json["auth"]["client_token"]
 
     def check_the_rest(self):
+        lookup = ("vault", "POST", "/v1/auth/token/lookup", dict(token=self.role_token))
+        self.ok(*lookup)
+        for method in ("approle", "userpass"):
+            self.ok("vault", "DELETE", "/v1/sys/auth/" + method)
+        self.assertEqual(self.ask(*lookup).status, 403)
         self.ok("rest", "POST", "/v1/drafts/%d:reject" % self.draft.json["id"], {})
         self.assertTrue(self.ok("consul", "PUT", "/v1/kv/lock0?release=" + self.sessions[0]).json)
         self.ok("consul", "PUT", "/v1/session/destroy/" + self.sessions[1])

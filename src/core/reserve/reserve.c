@@ -1,5 +1,6 @@
 /* The table of writes that a full store still accepts, using its reserve space. */
 #include "core/reserve/reserve.h"
+#include "core/bearer/bearer.h"
 #include "core/catalog/catalog.h"
 #include "core/config/config.h"
 #include "core/flagset/flagset.h"
@@ -33,6 +34,12 @@ static bool overwrites(const struct write *w)
 static bool changes_a_field(const struct write *w)
 {
     return w->old && w->put->value.len <= w->old->value_size + FIELD_BYTES;
+}
+
+/* True if the put revokes the tokens of a built-in Vault auth method that is being disabled. */
+static bool revokes_mount_tokens(const struct write *w)
+{
+    return span_starts(w->put->key, SPAN(BEARER_MOUNT_MARKERS));
 }
 
 static bool deregisters(const struct write *w)
@@ -232,6 +239,7 @@ static const struct rule {
     { KEYS_DRAFT, ends_rollout, RESERVE_EMERGENCY, true },
     { KEYS_DRAFT, rejects_draft, RESERVE_LOGIN, true },
     { KEYS_REVOKED, always, RESERVE_EMERGENCY, true },
+    { KEYS_VAULT, revokes_mount_tokens, RESERVE_EMERGENCY, true },
     { KEYS_ACCOUNT, changes_a_field, RESERVE_EMERGENCY, true },
     { KEYS_SECRET, changes_only_versions, RESERVE_EMERGENCY, true },
     { KEYS_SECRET, adds_no_version, RESERVE_EMERGENCY, false },
