@@ -229,6 +229,13 @@ class FullDisks(unittest.TestCase):
         self.assertEqual(ask(full, "POST", "/v1/heartbeat", dict(instance_id=instance)).status, 204)
         full.free_disk()
 
+    def a_restart_does_not_hide_the_stall(self, full):
+        full.kill()
+        full.args += ["--election-timeout-ms", "30000"]  # Other stalls take five of these.
+        full.start()
+        await_event(lambda: full.log().count("does not keep up") > 1, "it is stalled again")
+        self.assertEqual(evaluate(full).status, 503)
+
     def the_leader_cannot_commit(self, full):
         leader = self.cluster.leader()
         other = next(m for m in self.cluster.members.values() if m not in (leader, full))
@@ -309,6 +316,17 @@ class FullDisks(unittest.TestCase):
                        SECONDS, "the delete is accepted")
         self.assertEqual(ask(leader, "PUT", "/v1/keys/k", b"v").status, 507)
         self.switch_off(leader, "checkout")
+
+    @isolated
+    def test_a_full_follower_does_not_wait_to_catch_up(self):
+        self.start()
+        leader, (full, _) = self.cluster.leader(), self.cluster.followers()
+        await_event(lambda: shutil.disk_usage(full.data).used >= 128 << 20, "the log is allocated")
+        resize(full, FULL)
+        for _ in range(140):
+            ask(leader, "PUT", "/v1/keys/k", bytes(1000000))
+        await_metric([full], "confman_stalled", 1)
+        self.a_restart_does_not_hide_the_stall(full)
 
     @isolated
     def test_reads_time_out_at_a_new_leader_that_cannot_commit(self):

@@ -126,6 +126,9 @@ void replica_check_for_stall(struct node *n)
     if (!is_behind(n) || (was ? cluster_is_leaderless(n) : !replica_leader_id(n))) {
         a->behind_ms = 0;
         a->stalled = false;
+    } else if (!replica_has_caught_up_once(n) && n->state.replica->space.log_blocked) {
+        /* A member that has restarted on a full disk cannot use the time to catch up. */
+        a->stalled = true;
     } else if (!a->behind_ms) {
         a->behind_ms = now;
     } else if (now - a->behind_ms >= BEHIND * unit) {
