@@ -30,7 +30,7 @@ static const char *const hints[ERR_COUNT] = {
     [ERR_BAD_TRANSFEREE] = "`confman member list` shows the members",
     [ERR_CORRUPT_CLUSTER] = "`confman alarm list` names the member to replace",
     [ERR_NOSPACE] = ("`confman doctor` shows what is full. On a full disk, free space there; "
-                     "`confman compact REVISION` helps only a full store"),
+                     "`confman compact REVISION` helps a full store, and sometimes a full disk"),
     [ERR_REVISION_FUTURE] = "`confman status` shows the current revision",
     [ERR_LEASE_NOT_FOUND] = "`confman lease list` shows the leases; `confman lease grant` adds one",
     [ERR_QUOTA_EXCEEDED] = "`confman quota list` shows the quotas and their use",

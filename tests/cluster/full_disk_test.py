@@ -199,6 +199,8 @@ class FullDisks(unittest.TestCase):
         leader = self.cluster.leader()
         await_event(lambda: "state=stalled" in run(leader.endpoint, leader.folder, "status").stdout,
                     "status shows the stall")
+        self.assertIn("only writes sent to " + full.name,
+                      run(full.endpoint, leader.folder, "status").stderr)
         done = run(leader.endpoint, leader.folder, "member", "lead", full.name)
         self.assertIn("cannot lead, because it is stalled", done.stderr)
         for words in ("put", "k", "v"), ("flag", "get", "checkout"), ("config", "set", "a", "1"):

@@ -288,6 +288,9 @@ static void check_space(struct doctor_report *r, const struct doctor_member *m)
     static const char shrink[] = "Delete keys and compact, or raise --store-bytes-max or "
                                  "--quota-backend-bytes.";
     static const char free_disk[] = "Free space on the disk of its data directory, or enlarge it.";
+    static const char end_nospace[] =
+        "Free space on the disk of its data directory, or enlarge it. The member recovers when "
+        "100 MiB stay free; catching up can use more first.";
     const struct doctor_cluster *c = r->cluster;
     const struct peer_facts *f = &m->facts;
     double percent = 100 * (double)f->store_bytes / (double)f->store_bytes_max;
@@ -299,9 +302,13 @@ static void check_space(struct doctor_report *r, const struct doctor_member *m)
                 "%s has no space: its disk has %s free, and its store uses %s of %s", m->name,
                 format_size(r, f->disk_free_bytes), format_size(r, f->store_bytes),
                 format_size(r, f->store_bytes_max));
-        x->action = disk_low && percent < FULL_PERCENT ? free_disk : shrink;
-        if ((m == c->self && c->self_refuses_writes) || m->id == c->leader ||
-            v.reachable < v.needed + v.full)
+        x->action = disk_low && percent < FULL_PERCENT ? end_nospace : shrink;
+        bool everywhere = m->id == c->leader || v.reachable < v.needed + v.full;
+        bool here = m == c->self && c->self_refuses_writes;
+        if (here && !everywhere)
+            x->title =
+                arena_format(r->arena, "%s. This stops only writes sent to %s", x->title, m->name);
+        if (here || everywhere)
             block_writes(r, x);
         return;
     }
