@@ -24,12 +24,17 @@ SECONDS = 60
 MISSING = dict(key=b64("x" * 1000000))
 
 
-def ask(member, method, path, body=None):
-    return Exchange(member.port, method, path, body, {}, SECONDS).read()
+def ask(member, method, path, body=None, **headers):
+    return Exchange(member.port, method, path, body, headers, SECONDS).read()
 
 
-def evaluate(member):
-    return ask(member, "POST", "/ofrep/v1/evaluate/flags/checkout", dict(context={}))
+def evaluate(member, **headers):
+    return ask(member, "POST", "/ofrep/v1/evaluate/flags/checkout", dict(context={}), **headers)
+
+
+def login(member):
+    answer = ask(member, "POST", "/v1/login", dict(user="root", password="secret"))
+    return dict(Authorization="Bearer " + answer.json["token"])
 
 
 def resize(member, size):
@@ -236,7 +241,14 @@ class FullDisks(unittest.TestCase):
         full.args += ["--election-timeout-ms", "30000"]  # Other stalls take five of these.
         full.start()
         await_event(lambda: full.log().count("does not keep up") > 1, "it is stalled again")
-        self.assertEqual(evaluate(full).status, 503)
+        basic = "Basic " + b64("root:secret")
+        self.assertEqual(evaluate(full, Authorization=basic).status, 503)
+
+    def a_newer_token_is_refused_without_a_wait(self, full, headers):
+        request = Exchange(full.port, "GET", "/v1/services", None, headers, SECONDS)
+        ask(full, "GET", "/livez")
+        resize(full, ROOMY)  # A request that waited would now succeed.
+        self.assertEqual(request.read().status, 503)
 
     def the_leader_cannot_commit(self, full):
         leader = self.cluster.leader()
@@ -325,10 +337,14 @@ class FullDisks(unittest.TestCase):
         leader, (full, _) = self.cluster.leader(), self.cluster.followers()
         await_event(lambda: shutil.disk_usage(full.data).used >= 128 << 20, "the log is allocated")
         resize(full, FULL)
+        for words in ("user add root:secret", "user grant-role root root", "auth enable"):
+            self.cluster.etcdctl(*words.split())
+        headers = login(leader)
         for _ in range(140):
-            ask(leader, "PUT", "/v1/keys/k", bytes(1000000))
+            ask(leader, "PUT", "/v1/keys/k", bytes(1000000), **headers)
         await_metric([full], "confman_stalled", 1)
         self.a_restart_does_not_hide_the_stall(full)
+        self.a_newer_token_is_refused_without_a_wait(full, login(leader))
 
     @isolated
     def test_reads_time_out_at_a_new_leader_that_cannot_commit(self):

@@ -773,7 +773,9 @@ static bool still_waits(const struct call *call)
     bool there = c->for_keys ? !oidc_is_fetching_keys(call)
                  : c->fence  ? read_barrier_has_passed(n, c->fence)
                              : c->index <= n->machine.applied_index;
-    return !there && c->until_ms > loop_now_ms(n->loop);
+    /* A member that is stalled for lack of space would not catch up before the timeout. */
+    bool futile = !c->for_keys && replica_is_stalled(n) && replica_is_out_of_disk_or_memory(n);
+    return !there && !futile && c->until_ms > loop_now_ms(n->loop);
 }
 
 bool login_resume_waiting_calls(struct node *n)
