@@ -27,6 +27,7 @@
 #include "base/span.h"
 #include "base/tree.h"
 #include "core/kv/kv.h"
+#include "core/limit/limit.h"
 #include "core/txn/txn.h"
 
 /* The value that replaces a deregistered instance's record. */
@@ -313,6 +314,9 @@ int64_t catalog_instance_mod_revision(const struct catalog_instance *i);
 enum catalog_status catalog_instance_status(const struct catalog_instance *i);
 /* True if any key of the instance has an uncommitted value. */
 bool catalog_instance_has_uncommitted_writes(const struct catalog_instance *i);
+/* Returns ERR_QUOTA_EXCEEDED if `t` does not fit beside the stored and the uncommitted values. */
+enum err catalog_check_quotas(const struct catalog *c, const struct kv *kv, const struct txn *t,
+                              struct limit_table *limits) MUST_CHECK;
 bool catalog_instance_has_tag(const struct catalog_instance *i, struct span tag);
 uint16_t
 catalog_instance_weight(const struct catalog_instance *i); /* the weight for its current status */
@@ -413,7 +417,7 @@ struct catalog_check_timer {
     /* True if the probe is scheduled to be repeated early, because its last result has not been
      * stored yet. */
     bool soon;
-    bool busy;   /* set by the caller while a probe is in flight */
+    bool busy; /* set by the caller while a probe is in flight */
 };
 
 void catalog_set_clock(struct catalog *c, int64_t now_ms);

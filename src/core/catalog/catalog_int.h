@@ -119,6 +119,8 @@ struct catalog_overlay_entry {
     struct catalog_overlay_entry *next;
     struct kv_version *version; /* an empty value means that the key is deleted */
     int64_t late_ms;
+    /* What committing this value adds to the store, and the sum of that over the node's subtree. */
+    struct limit_usage growth, subtree_growth;
 };
 
 struct catalog_overlay {
@@ -168,7 +170,7 @@ struct catalog {
     /* Sequence number of the current batch of store changes. It is incremented whenever the list of
      * blocking queries to wake (`touched`) is cleared. */
     uint64_t turn;
-    struct buf at;      /* the next key to scan during a rebuild */
+    struct buf at; /* the next key to scan during a rebuild */
     bool ready, replays;
 };
 

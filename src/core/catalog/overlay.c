@@ -39,7 +39,25 @@ static int compare(const void *key, const struct tree_node *node)
     return span_compare(*(const struct span *)key, kv_key(s->version));
 }
 
-static const struct tree_type shadows = { .compare = compare };
+static struct limit_usage add_usage(struct limit_usage a, struct limit_usage b)
+{
+    return (struct limit_usage){ a.keys + b.keys, a.bytes + b.bytes };
+}
+
+static struct limit_usage subtree_growth(const struct tree_node *node)
+{
+    return node ? ((const struct catalog_overlay_entry *)node)->subtree_growth
+                : (struct limit_usage){ 0 };
+}
+
+static void sum_growth(struct tree_node *node)
+{
+    struct catalog_overlay_entry *s = (struct catalog_overlay_entry *)node;
+    s->subtree_growth = add_usage(
+        s->growth, add_usage(subtree_growth(node->child[0]), subtree_growth(node->child[1])));
+}
+
+static const struct tree_type shadows = { .compare = compare, .update = sum_growth };
 
 void catalog_overlay_open(struct catalog *c)
 {
@@ -81,6 +99,52 @@ bool catalog_instance_has_uncommitted_writes(const struct catalog_instance *i)
 {
     return kv_version_is_outside_store(i->record) || kv_version_is_outside_store(i->health) ||
            kv_version_is_outside_store(i->maintenance);
+}
+
+/* ---- quotas ---- */
+
+/* `old` is NULL for a new key, and `value` is empty for a deletion. */
+static struct limit_usage growth_of(struct span key, const struct kv_version *old,
+                                    struct span value)
+{
+    int64_t keys = (value.len > 0) - (old != NULL);
+    int64_t value_bytes = (int64_t)value.len - (old ? (int64_t)old->value_size : 0);
+    return (struct limit_usage){ keys, keys * (int64_t)key.len + value_bytes };
+}
+
+/* Sums over the keys that sort before `prefix`, and if `inclusive` those that begin with it. */
+static struct limit_usage growth_up_to(const struct catalog *c, struct span prefix, bool inclusive)
+{
+    struct limit_usage sum = { 0 };
+    for (const struct tree_node *node = c->overlay.shadows.root; node;) {
+        const struct catalog_overlay_entry *s = (const struct catalog_overlay_entry *)node;
+        struct span key = kv_key(s->version);
+        bool counts = span_starts(key, prefix) ? inclusive : span_compare(key, prefix) < 0;
+        if (counts)
+            sum = add_usage(sum, add_usage(s->growth, subtree_growth(node->child[0])));
+        node = node->child[counts];
+    }
+    return sum;
+}
+
+static struct limit_usage growth_of_prefix(const void *catalog, struct span prefix)
+{
+    struct limit_usage before = growth_up_to(catalog, prefix, false);
+    struct limit_usage through = growth_up_to(catalog, prefix, true);
+    return (struct limit_usage){ through.keys - before.keys, through.bytes - before.bytes };
+}
+
+enum err catalog_check_quotas(const struct catalog *c, const struct kv *kv, const struct txn *t,
+                              struct limit_table *limits)
+{
+    for (const struct kv_op *op = t->ops; op < t->ops + t->n_ops; op++) {
+        bool puts = op->type == KV_OP_PUT;
+        struct span key = puts ? op->put.key : op->del.key;
+        struct limit_usage more = growth_of(key, catalog_get_key_from_overlay_or_store(c, kv, key),
+                                            puts ? op->put.value : SPAN_NONE);
+        limit_plan(limits, key, more.keys, more.bytes);
+    }
+    return limit_admit_with_pending(limits, growth_of_prefix, c);
 }
 
 /* ---- tracking which responses include uncommitted values ---- */
@@ -290,8 +354,9 @@ struct catalog_overlay_entry *catalog_overlay_put_uncommitted_value(
     struct catalog *c, const struct catalog_write_context *context,
     struct catalog_overlay_entry **list, struct span key, struct span value)
 {
+    /* An existing entry is inserted again, which updates the sums above it. */
     struct catalog_overlay_entry *s =
-        (struct catalog_overlay_entry *)tree_find(&c->overlay.shadows, &key);
+        (struct catalog_overlay_entry *)tree_remove(&c->overlay.shadows, &key);
     const struct kv_version *stored = kv_get(context->kv, key, 0);
     int64_t next = kv_revision(context->kv) + 1;
     struct kv_version *v = kv_alloc_version_outside_store(
@@ -299,13 +364,13 @@ struct catalog_overlay_entry *catalog_overlay_put_uncommitted_value(
     mark(c, key, !s);
     if (s) {
         VEC_PUSH(&c->overlay.retired, c->alloc, s->version);
-        s->version = v;
-        return s;
+    } else {
+        s = mem_zero(c->alloc, sizeof(*s));
+        s->next = *list;
+        *list = s;
     }
-    s = mem_zero(c->alloc, sizeof(*s));
     s->version = v;
-    s->next = *list;
-    *list = s;
+    s->growth = growth_of(key, stored, value);
     tree_insert(&c->overlay.shadows, &key, &s->node);
     return s;
 }

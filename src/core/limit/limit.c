@@ -270,6 +270,19 @@ enum err limit_admit(struct limit_table *t)
     return admit(t, false);
 }
 
+enum err limit_admit_with_pending(struct limit_table *t, limit_pending *pending,
+                                  const void *context)
+{
+    for (size_t i = 0; i < t->planned.n; i++) {
+        struct entry *e = t->planned.items[i];
+        struct limit_usage more = pending(context, e->public.rule.name);
+        /* A plan that adds nothing is never refused. */
+        e->plan_keys += e->plan_keys > 0 ? more.keys : 0;
+        e->plan_bytes += e->plan_bytes > 0 ? more.bytes : 0;
+    }
+    return limit_admit(t);
+}
+
 enum err limit_admit_and_count(struct limit_table *t)
 {
     return admit(t, true);

@@ -77,6 +77,14 @@ void limit_change(struct limit_table *t, struct span key, int64_t keys, int64_t 
 void limit_plan(struct limit_table *t, struct span key, int64_t keys, int64_t bytes);
 enum err limit_admit(struct limit_table *t) MUST_CHECK;
 
+struct limit_usage {
+    int64_t keys, bytes;
+};
+/* Like limit_admit, but `pending` returns usage that is promised to a prefix and not stored yet. */
+typedef struct limit_usage limit_pending(const void *context, struct span prefix);
+enum err limit_admit_with_pending(struct limit_table *t, limit_pending *pending,
+                                  const void *context) MUST_CHECK;
+
 /* To predict a series of commands, copy the prefix limits and their counts. On the copy, use
  * limit_admit_and_count, which is like limit_admit but also adds the plan to the counts. */
 struct limit_table *limit_copy_prefixes(const struct limit_table *t, struct alloc *alloc);

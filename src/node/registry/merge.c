@@ -64,7 +64,10 @@ static void propose(struct node *n, const struct provisional_merge *m)
     /* While nothing can commit, each retry would only use up log space. */
     if (request_cost(&r) && !replica_quorum_is_stalled(n))
         r.reserve = reserve_for_merge(n, &r);
-    if (request_check(&r, &n->turn) == ERR_OK && replica_propose(n, &r, &p->waiter, 0) == ERR_OK)
+    /* Below MACHINE_LEVEL_RESERVE, a quota or an alarm refuses the merge only when it is applied.
+     * The dry run keeps those retries out of the log. */
+    if (request_check(&r, &n->turn) == ERR_OK && replica_dry_run(n, &r) == ERR_OK &&
+        replica_propose(n, &r, &p->waiter, 0) == ERR_OK)
         merging_of(n)->proposals++;
     else
         mem_free(&n->alloc, p, sizeof(*p) + p->size);

@@ -1,6 +1,7 @@
 /* Writes to the service registry. A transaction is built from this member's state, with compares
  * that fail if that state was stale. A write that finds no quorum in time is accepted provisionally
  * (partition.h). */
+#include "core/reserve/reserve.h"
 #include "node/identity/identity.h"
 #include "node/registry/partition.h"
 
@@ -221,7 +222,11 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
         e = call_authorize_kv_request(w->call, &r);
     if (e == ERR_OK)
         e = call_apply_rate_limits(w->request);
-    return e == ERR_OK ? machine_would(&n->machine, &r, &n->turn) : e;
+    if (e != ERR_OK || !limit_prefixes(n->machine.limit) ||
+        emergency_space_compute_write_priority(n->machine.kv, &r, &n->turn).passes_quotas)
+        return e;
+    /* The merge is exempt from quotas, so this check must count the writes that await it. */
+    return catalog_check_quotas(registry_catalog(n), n->machine.kv, t, n->machine.limit);
 }
 
 /* True if a check update should be journaled although it does not change the status on this member.
