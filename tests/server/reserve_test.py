@@ -178,6 +178,21 @@ class Reserve(CommandTest):
         self.check_the_rest()
         self.check_refusals()
 
+    def test_disabling_an_auth_method_again_is_no_emergency(self):
+        self.start("--quota-backend-bytes", "2000000")
+        disable = ("vault", "DELETE", "/v1/sys/auth/approle")
+        self.prepare_the_rest()
+        self.ok(*disable)
+        self.ok("vault", "POST", "/v1/auth/approle/role/r", dict(token_policies="app"))
+        self.fill()
+        self.ok("vault", "DELETE", "/v1/sys/auth/userpass")
+        self.ok("vault", "DELETE", "/v1/sys/auth/userpass")
+        for i in range(80):  # These exceed the share of the lowest class.
+            self.ok("rest", "PUT", "/v1/flags/f%d" % i,
+                    dict(FLAG, state="DISABLED", metadata=dict(padding="x" * 60000)))
+        self.ok(*disable)
+        self.refused(*disable)
+
     def test_under_the_nospace_alarm_and_after_replaying_the_log(self):
         self.start("--quota-backend-bytes", "2000000")
         self.check_emergencies()

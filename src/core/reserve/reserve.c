@@ -42,6 +42,27 @@ static bool revokes_mount_tokens(const struct write *w)
     return span_starts(w->put->key, SPAN(BEARER_MOUNT_MARKERS));
 }
 
+static bool deletes_any_key(const struct kv *kv, const struct kv_delete *d, struct arena *arena)
+{
+    struct kv_range range = { .key = d->key, .range_end = d->range_end, .count_only = true };
+    struct kv_range_result found;
+    return kv_range(kv, &range, arena, &found) == ERR_OK && found.count;
+}
+
+/* Like revokes_mount_tokens, but false if the method was disabled before and has nothing left to
+ * delete. A client could repeat that request until the reserve is used up. */
+static bool disables_mount(const struct write *w)
+{
+    if (!revokes_mount_tokens(w))
+        return false;
+    for (size_t i = 0; w->old && i < w->txn->n_success; i++) {
+        const struct kv_op *op = &w->txn->success[i];
+        if (op->type == KV_OP_DELETE && deletes_any_key(w->kv, &op->del, w->arena))
+            return true;
+    }
+    return !w->old;
+}
+
 static bool deregisters(const struct write *w)
 {
     return w->old && span_is(w->put->value, CATALOG_GONE);
@@ -239,7 +260,8 @@ static const struct rule {
     { KEYS_DRAFT, ends_rollout, RESERVE_EMERGENCY, true },
     { KEYS_DRAFT, rejects_draft, RESERVE_LOGIN, true },
     { KEYS_REVOKED, always, RESERVE_EMERGENCY, true },
-    { KEYS_VAULT, revokes_mount_tokens, RESERVE_EMERGENCY, true },
+    { KEYS_VAULT, disables_mount, RESERVE_EMERGENCY, true },
+    { KEYS_VAULT, revokes_mount_tokens, RESERVE_LOGIN, true },
     { KEYS_ACCOUNT, changes_a_field, RESERVE_EMERGENCY, true },
     { KEYS_SECRET, changes_only_versions, RESERVE_EMERGENCY, true },
     { KEYS_SECRET, adds_no_version, RESERVE_EMERGENCY, false },
@@ -347,9 +369,7 @@ int64_t emergency_space_limit_for_write_priority(enum reserve_class class)
 static enum log_priority priority_of_delete(const struct kv *kv, const struct kv_delete *d,
                                             struct arena *arena)
 {
-    struct kv_range range = { .key = d->key, .range_end = d->range_end, .count_only = true };
-    struct kv_range_result found;
-    if (kv_range(kv, &range, arena, &found) != ERR_OK || !found.count)
+    if (!deletes_any_key(kv, d, arena))
         return LOG_PRIORITY_OTHER;
     switch (keys_find_reserved_prefix(d->key)) {
     case KEYS_TOKEN:
