@@ -3,6 +3,7 @@ import glob
 import json
 import os
 import shutil
+import socket
 import subprocess
 import tempfile
 import time
@@ -16,7 +17,7 @@ from lib.etcd_api import pb
 from lib.events import Events
 from lib.isolated import isolated
 from lib.node import confman_only, wait_until
-from lib.protocols import Exchange, b64
+from lib.protocols import Exchange, add_listeners, b64
 
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
 ROOMY, FULL = "size=600m", "size=135m"  # a log segment and its spare take 128 MiB
@@ -367,32 +368,45 @@ class FullDisks(unittest.TestCase):
     @isolated
     def test_provisional_registrations_are_merged_despite_full_disks_and_a_quota(self):
         self.start()
-        members = (alone, *others) = (self.cluster.leader(), *self.cluster.followers())
-        quota = ask(alone, "PUT", "/v1/quotas/prefix/confman/service/", dict(max_keys=1))
+        members = (alone, *others) = (*self.cluster.followers(), self.cluster.leader())
+        await_event(lambda: all(map(spares, members)), "the logs are allocated")
+        # It misses the quota, and so cannot lead. A kill could lose the new cluster version too.
+        alone.stop()
+        quota = ask(others[1], "PUT", "/v1/quotas/prefix/confman/service/", dict(max_bytes=1))
         self.assertLess(quota.status, 300, quota.body)
-        await_event(lambda: all(shutil.disk_usage(m.data).used >= 128 << 20 for m in members),
-                    "the logs are allocated")
-        for m in members:
-            resize(m, FULL)
         for m in others:
             m.kill()
-        await_metric([alone], "etcd_server_has_leader", 0)
+        for m in members:
+            resize(m, FULL)
+        add_listeners(alone)
+        alone.start()
+        listener = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+        await_event(alone.status, "the member answers")
 
-        def register(service, ttl_s):
-            body = dict(service=service, port=80, ttl_s=ttl_s)
-            await_event(lambda: ask(alone, "POST", "/v1/register", body).status < 300,
+        def register(service, **check):
+            body = dict(Name=service, Port=80, Check=dict(check, Status="passing"))
+            await_event(lambda: Exchange(alone.ports["consul"], "PUT", "/v1/agent/service/register",
+                                         body, {}, SECONDS).read().status == 200,
                         "the registration is accepted")
 
-        def passing(member, service):
-            return b'"port"' in ask(member, "GET", "/v1/services/" + service).body
+        def passing(service):
+            return [b'"port"' in ask(m, "GET", "/v1/services/" + service).body for m in members]
 
-        register("lives", 600)
-        register("dies", 2)
-        self.assertTrue(passing(alone, "dies"))
+        register("probed", TCP="%s:%d" % listener.getsockname(), Interval="1s")
+        register("dies", TTL="2s")
+        leaves = ask(alone, "POST", "/v1/register", dict(service="leaves", port=80, ttl_s=600))
+        self.assertIn(b'"port"', ask(alone, "GET", "/v1/services/dies").body)
         for m in others:
             m.start()
-        await_event(lambda: not passing(alone, "dies"), "the TTL expires")
-        await_event(lambda: all(passing(m, "lives") for m in members), "all list the other one")
+        for m in others:
+            m.wait_ready()
+        await_event(lambda: all(passing("probed") + passing("leaves")), "all members list them")
+        listener.close()
+        gone = ask(others[0], "POST", "/v1/deregister",
+                   dict(instance_id=leaves.json["instance_id"]))
+        self.assertLess(gone.status, 300, gone.body)
+        for name in ("leaves", "probed", "dies"):
+            await_event(lambda name=name: not any(passing(name)), "no member lists " + name)
         self.assertEqual(ask(alone, "PUT", "/v1/keys/k", b"v").status, 507)
 
     @isolated
@@ -430,6 +444,8 @@ class FullDisks(unittest.TestCase):
     def test_a_new_member_installs_its_checkpoint_once_it_has_space(self):
         cluster = self.enterContext(Cluster(1))
         leader = cluster.leader()
+        for key in range(12):
+            ask(leader, "PUT", "/v1/keys/k%d" % key, os.urandom(1 << 20))
         leader.stop()  # after a restart, the leader has only a checkpoint to send
         leader.start().wait_ready()
         cluster.small_disks = True
@@ -441,6 +457,11 @@ class FullDisks(unittest.TestCase):
         new.start()
         await_event(lambda: new.log().count("no room to install") > 1, "the retries fail too")
         self.assertNotIn("loading a checkpoint", new.log())  # its term is not yet on disk
+        # Only the first offer can arrive before the member has found its log blocked.
+        self.assertLess(new.log().count("receiving a checkpoint"), 2)
+        self.assertIn("it needs 77 MiB", new.log())
+        resize(new, "size=70m")  # room for the log, but then not for the checkpoint
+        await_event(lambda: "it needs 13 MiB" in new.log(), "the download is not repeated")
         resize(new, ROOMY)
         new.wait_ready()
         self.assertLess(ask(new, "PUT", "/v1/keys/k", b"v").status, 300)

@@ -39,7 +39,8 @@ struct receiving {
     enum receive_phase phase;
     uint64_t from;
     struct storage_offer offer;
-    size_t chunks; /* pending chunk writes */
+    bool did_not_fit; /* the last download filled the disk, and its file was removed */
+    size_t chunks;    /* pending chunk writes */
     int64_t heard_ms;
     struct transfer_job job;
     size_t install_step;

@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "node/replica/peers.h"
 #include "node/replica/transfer_int.h"
+#include <stdio.h>
 
 enum { DISK_FULL_PAUSE_MS = 2000 };
 
@@ -119,6 +120,8 @@ static void chunk_done(struct job *job)
     r->chunks--;
     buf_close(&c->bytes);
     mem_free(&n->alloc, c, sizeof(*c));
+    if (mine)
+        r->did_not_fit = e == ERR_DISK_FULL;
     if (mine && e == ERR_OK)
         on_chunk_staged(n, offset);
     else if (mine)
@@ -136,6 +139,23 @@ static struct chunk_job *new_chunk_job(struct node *n)
     return c;
 }
 
+/* True if a download would be wasted; sets `why`. A waiting batch must be stored first, and a
+ * staged checkpoint would take its space. The free space is trusted only after a failed download,
+ * because a file system may compress, or have blocks reserved for this user. */
+static bool lacks_space_for_offer(struct node *n)
+{
+    struct replica *replica = n->state.replica;
+    struct receiving *r = &replica->transfer->receiving;
+    bool blocked = replica->space.log_blocked;
+    uint64_t needed_bytes = r->offer.size + (blocked ? replica->segment_bytes : 0);
+    if (!blocked &&
+        (!r->did_not_fit || storage_available_disk_bytes(replica->storage) >= needed_bytes))
+        return false;
+    snprintf(r->why, sizeof(r->why), "it needs %llu MiB of free disk space",
+             (unsigned long long)(needed_bytes >> 20) + 1);
+    return true;
+}
+
 void transfer_receive_snapshot_offer(struct node *n, uint64_t from, const struct peer_offer *f)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
@@ -151,6 +171,10 @@ void transfer_receive_snapshot_offer(struct node *n, uint64_t from, const struct
     r->offer = (struct storage_offer){ f->index, f->term, f->size, f->file };
     r->heard_ms = loop_now_ms(n->loop);
     r->why[0] = 0;
+    if (lacks_space_for_offer(n)) {
+        abort_receive(n, "there is no room to install a checkpoint", ERR_DISK_FULL);
+        return;
+    }
     slog(SLOG_INFO, "receiving a checkpoint", "from=%llx index=%llu bytes=%llu",
          (unsigned long long)from, (unsigned long long)f->index, (unsigned long long)f->size);
     struct chunk_job *c = new_chunk_job(n);
