@@ -139,6 +139,27 @@ class Incomplete(unittest.TestCase):
         self.assertTrue(held.result().status >= 500 or held.result().json)
         self.assertEqual([ports(us, "far"), endpoints(us, "far")], [[80], [80]])
 
+    def test_a_rejoin_brings_back_no_deregistered_instance(self):
+        def is_back():
+            self.assertIn(ports(eu, "web"), ("unhealthy", [], [1]))
+            self.assertNotEqual(dig(eu, "gone.service"), FOUND)
+            return ports(eu, "web?region=us") == ports(eu, "same") == [1]
+        eu, us = self.enterContext(Federation(eu=1, us=1)).join()
+        ids = [register(us, *i) for i in (("web", 2), ("gone", 2), ("web", 1), ("same", 1))]
+        eventually(lambda: ports(eu, "web") == [1, 2] and eu.count("confman/catalog/us/") == 3)
+        eu.cli("region", "remove", "us")
+        eventually(lambda: ports(eu, "web?region=us") == ports(us, "web?region=eu")
+                   == "region_unknown")
+        removed = dig(us, "web.service.eu"), dig(us, "same.service")
+        for instance in ids[:2]:
+            us.cli("service", "deregister", instance)
+        us.cli("region", "rejoin")
+        for region in "us", "*":
+            self.assertIn(ports(eu, "web?max_staleness_ms=3000&region=" + region),
+                          ("region_stale", "unhealthy", [1]))
+        eventually(is_back)
+        self.assertEqual(removed, (("SERVFAIL", []), FOUND))
+
     def test_the_index_of_a_reloaded_copy_is_not_in_the_future(self):
         def index(lookup):
             a = request(us.consul, "GET", "/v1/health/service/" + lookup)

@@ -175,6 +175,13 @@ static bool is_other_region(const struct dns_zone_view *v, struct span name)
     return v->is_other_region && v->is_other_region(v->context, name);
 }
 
+/* True if label `i` may name a region whose catalog is missing. A label such as "service" cannot,
+ * unless it is the configured datacenter. */
+static bool lacks_catalog(const struct dns_lookup *l, size_t i, bool is_mirrored, bool alias)
+{
+    return l->view->regions_loading || (!is_mirrored && (alias || !kind_of(l, i)));
+}
+
 /* Looks up the first `n` labels of the queried name, such as "web.service.dc1". The last of them
  * may name a datacenter, and must do so if `needs_datacenter` is set. */
 static enum dns_code below(struct dns_lookup *l, size_t n, bool needs_datacenter)
@@ -184,9 +191,9 @@ static enum dns_code below(struct dns_lookup *l, size_t n, bool needs_datacenter
     const struct catalog_region *other = catalog_find_region(v->regions, last);
     bool alias = span_equal(last, l->zone->datacenter);
     /* The datacenter label in the query can be both this server's configured datacenter and the
-     * name of another region. The other region then wins. Answer SERVFAIL until a region's catalog
-     * is loaded. */
-    if ((v->regions_loading || (alias && !other)) && is_other_region(v, last))
+     * name of another region. The other region then wins. Answer SERVFAIL while this member has no
+     * copy of a region's catalog. */
+    if (lacks_catalog(l, n - 1, other, alias) && is_other_region(v, last))
         return DNS_SERVFAIL;
     l->catalog = other ? other->catalog : v->catalog;
     l->pinned = other || alias || span_equal(last, v->datacenter);

@@ -94,6 +94,19 @@ bool registry_lookup_must_await_remote_catalogs(const struct node *n, struct spa
                                          tags, n_tags);
 }
 
+bool registry_lacks_catalog_of_region(const struct node *n, struct span name)
+{
+    const struct region_table *t = own_table(n);
+    const struct catalog_regions *all = registry_remote_catalogs(n);
+    for (size_t i = 0; t && all && i < t->n_regions; i++) {
+        struct span other = t->regions[i].name;
+        if ((span_is(name, "*") || span_equal(name, other)) && !span_equal(other, all->self) &&
+            !catalog_find_region(all, other))
+            return true;
+    }
+    return false;
+}
+
 static int64_t longer(int64_t a_ms, int64_t b_ms)
 {
     return a_ms > b_ms ? a_ms : b_ms;
@@ -343,7 +356,8 @@ static void close_mirrors(struct node *n)
     n->state.registry->remote = NULL;
 }
 
-static void open_mirrors(struct node *n, const struct region_table *t, struct span self)
+static void open_mirrors(struct node *n, const struct region_table *t, struct span self,
+                         uint32_t chosen)
 {
     CHECK(!n->state.registry->remote && self.len <= REGION_NAME_MAX);
     struct remote *r = n->state.registry->remote = mem_zero(&n->alloc, sizeof(*r));
@@ -358,7 +372,7 @@ static void open_mirrors(struct node *n, const struct region_table *t, struct sp
     buf_open(&r->loading, &n->alloc);
     buf_text(&r->loading, CATALOG_PIECES);
     for (size_t i = 0; i < t->n_regions; i++) {
-        if (span_equal(t->regions[i].name, self))
+        if (!(chosen >> i & 1))
             continue;
         struct mirror *m = &r->mirrors[r->view.n++];
         memcpy(m->name, t->regions[i].name.data, t->regions[i].name.len);
@@ -366,12 +380,43 @@ static void open_mirrors(struct node *n, const struct region_table *t, struct sp
     }
 }
 
-static bool has_regions_of(const struct remote *r, const struct region_table *t)
+/* True if a region's published catalog may still date from before the region was removed. Only that
+ * region can correct it, so it may list instances that were deregistered long ago. */
+static bool predates_removal(struct node *n, const struct region_table *t,
+                             const struct region_info *x)
 {
-    bool same = t->n_regions == r->view.n + 1;
-    for (size_t i = 0; same && i < r->view.n; i++)
-        same = region_find_index_by_name(t, span_text(r->mirrors[i].name)) >= 0;
-    return same;
+    struct span prefix = ARENA_JOIN(&n->turn, SPAN(CATALOG_PIECES), x->name, SPAN("/"));
+    for (const struct region_retired_writer *e = t->ended; e < t->ended + t->n_ended; e++)
+        if (span_equal(e->name, x->name) && e->why <= REGION_END_EXPELLED)
+            return !region_has_published_services(n, x) &&
+                   kv_count(n->machine.kv, prefix, kv_prefix_end(prefix, &n->turn));
+    return false;
+}
+
+/* Returns the regions to mirror, as a mask of their indexes in the table. A member that has no
+ * mirrors yet cannot tell a recent rejoin from an old one, and so mirrors all other regions. */
+static uint32_t choose_regions(struct node *n, const struct region_table *t)
+{
+    const struct remote *r = n->state.registry->remote;
+    uint32_t chosen = 0;
+    for (size_t i = 0; i < t->n_regions; i++) {
+        const struct region_info *x = &t->regions[i];
+        if (!span_equal(x->name, regions_local_name(n->machine.regions)) &&
+            (!r || catalog_find_region(&r->view, x->name) || !predates_removal(n, t, x)))
+            chosen |= UINT32_C(1) << i;
+    }
+    return chosen;
+}
+
+static bool has_regions_of(const struct remote *r, const struct region_table *t, uint32_t chosen)
+{
+    for (size_t i = 0; i < r->view.n; i++) {
+        int at = region_find_index_by_name(t, span_text(r->mirrors[i].name));
+        if (at < 0)
+            return false;
+        chosen &= ~(UINT32_C(1) << at);
+    }
+    return !chosen;
 }
 
 static void tick(struct node *n)
@@ -382,10 +427,11 @@ static void tick(struct node *n)
         close_mirrors(n);
         return;
     }
-    if (d->remote && !has_regions_of(d->remote, t))
+    uint32_t chosen = choose_regions(n, t);
+    if (d->remote && !has_regions_of(d->remote, t, chosen))
         close_mirrors(n);
     if (!d->remote)
-        open_mirrors(n, t, regions_local_name(n->machine.regions));
+        open_mirrors(n, t, regions_local_name(n->machine.regions), chosen);
     struct remote *r = d->remote;
     r->joining = awaits_first_copy(n);
     rank(r);

@@ -96,6 +96,8 @@ struct registry {
 bool registry_lookup_must_await_remote_catalogs(const struct node *n, struct span ns,
                                                 struct span service, const struct span *tags,
                                                 size_t n_tags);
+/* True if the named region, or any region for "*", has joined but is not mirrored yet. */
+bool registry_lacks_catalog_of_region(const struct node *n, struct span name);
 /* Runs one short step of loading the other regions' catalogs. Returns true if they are fully
  * loaded. */
 bool registry_load_remote_catalogs_step(struct node *n);

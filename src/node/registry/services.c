@@ -94,6 +94,14 @@ static void respond_from_catalog(struct call_request *request)
         call_refuse_http(call, ERR_UNHEALTHY, "the list of services is being read");
         return;
     }
+    struct span region = call->rest->service->region;
+    if (region.len && (call->bounded || !span_is(region, "*")) &&
+        registry_lacks_catalog_of_region(call->node, region)) {
+        call_refuse_http(call, call->bounded ? ERR_REGION_STALE : ERR_UNHEALTHY,
+                         "the instances of a region that has just joined have not arrived; "
+                         "try again");
+        return;
+    }
     view.regions = registry_remote_catalogs(call->node);
     enum err e = charge_explanation(call, view.catalog);
     if (e != ERR_OK) {

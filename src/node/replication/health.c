@@ -7,6 +7,7 @@ enum {
     DEGRADED_AFTER_MS = 3000,
     BETTER_AFTER_MS = 10000, /* health improves only after good observations for this long */
     DOWN_MS_MIN = 30000,     /* minimum time from "down" until traffic returns */
+    REPUBLISH_MS = 2000,     /* the time that a region needs to publish its services */
 };
 
 static const char *const names[REGION_HEALTHS] = { [REGION_IS_UP] = "up",
@@ -141,13 +142,27 @@ static bool joins_a_prefix(const struct smoothed_health *v, uint8_t state,
 
 static void track_read_only(struct remote_region *x, int64_t now_ms)
 {
-    enum { REPUBLISH_MS = 2000 };
     bool is_new = x->state == REGION_REPORTED_JOINING && !x->verdict.served;
     bool stopped = x->state == REGION_REPORTED_DRAINED && x->fault != REGION_FAULT_ONLY_DRAINED;
     if (is_new || stopped || x->fault == REGION_FAULT_WRONG_CLOCK)
         x->read_only_until_ms = now_ms + REPUBLISH_MS;
     else if (x->ever_heard && now_ms >= x->read_only_until_ms)
         x->writable_ms = x->heard_ms;
+    bool publishes = x->state == REGION_REPORTED_UP ? x->fault != REGION_FAULT_WRONG_CLOCK
+                                                    : x->fault == REGION_FAULT_ONLY_DRAINED;
+    if (publishes && x->publishing_origin != x->origin) {
+        x->publishing_origin = x->origin;
+        x->publishing_ms = now_ms;
+    }
+}
+
+bool region_has_published_services(const struct node *n, const struct region_info *region)
+{
+    const struct remote_region *x = remote_region_find(n->state.region, region->name);
+    const struct region_group_progress *p =
+        remote_region_find_replication_progress(x, RESERVED_KEYS_GROUP);
+    return p && region->origin && x->publishing_origin == region->origin &&
+           p->complete_ms >= x->publishing_ms + REPUBLISH_MS;
 }
 
 int64_t region_read_only_ms(const struct node *n, struct span name)

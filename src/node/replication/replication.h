@@ -35,6 +35,9 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
  * joining, has REGION_DRAIN_ALL or has a wrong clock. Returns 0 once it has accepted them for long
  * enough to publish its services, and REGION_NEVER_MS if this member has never seen that. */
 int64_t region_read_only_ms(const struct node *n, struct span name);
+/* True if another region has had time to publish its services under its current writer id, and this
+ * member has applied those writes. */
+bool region_has_published_services(const struct node *n, const struct region_info *region);
 /* Returns how stale this member's copy of a region's writes to a replication group may be. All
  * writes older than the result have been applied here. */
 int64_t region_staleness_ms(const struct node *n, struct span source_region, uint32_t group);

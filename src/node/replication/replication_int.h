@@ -127,6 +127,10 @@ struct remote_region {
     /* When the region last counted as able to write shared keys, or 0; and the time before which it
      * does not count as such (region_read_only_ms). */
     int64_t writable_ms, read_only_until_ms;
+    /* The last writer id under which the region was able to publish its services, and when this
+     * member first saw that. */
+    uint64_t publishing_origin;
+    int64_t publishing_ms;
     int64_t compared_ms;
     /* `lost` counts this remote region's records that reached no other region. `left_behind` counts
      * those that were not replicated before the region was removed.
