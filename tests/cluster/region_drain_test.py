@@ -75,3 +75,26 @@ def test_writes_do_not_resume_while_a_forced_removal_is_pending() -> None:
             eu.cli("region", "withdraw")
             ap.cli("region", "rejoin")
             ap.do("PUT", "keys/r/k", "kept")
+
+
+def test_writes_do_not_resume_while_the_removal_is_uncommitted() -> None:
+    with Federation(eu=1, us=2) as federation, ThreadPoolExecutor() as pool:
+        eu, us = federation.join()
+        eu.cli("region", "share", "r/", "replicated")
+        federation.settle()
+        follower, us.door = sorted(us.members, key=lambda m: m.metrics()["etcd_server_is_leader"])
+        eventually(lambda: us.door.metrics()["confman_region_outbox_bytes"] == 0)
+        for m in us.members:
+            federation.proxy.tell("cut", m.number, eu.door.number)
+        # A withdrawn removal leaves the region drained, so the next one is a single log entry.
+        remove = "DELETE", "regions/us?force=true&wait_ms=500"
+        us.ask(*remove)
+        us.cli("region", "withdraw")
+        # The commit must take longer than the 250 ms for which the rejoin awaits a read index.
+        federation.proxy.tell("delay", follower.number, us.door.number, 450)
+        index = us.door.metrics()["confman_raft_last_index"]
+        removal = pool.submit(us.ask, *remove)
+        eventually(lambda: us.door.metrics()["confman_raft_last_index"] > index)
+        us.ask("POST", "regions:rejoin?wait_ms=500")
+        removal.result()
+        assert us.ask("PUT", "keys/r/k", "lost").json.get("code") == "region_drained"

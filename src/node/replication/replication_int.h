@@ -288,6 +288,7 @@ struct replication {
     VEC(struct unsaved_loss) losses;
     VEC(struct region_forwarded_request *) forwardings; /* sorted by id */
     VEC(struct region_admin_task_run *) tasks;
+    uint64_t failed_task_index; /* the last log index when a task's proposal last failed */
     VEC(struct unreplicated_writes_query *) inquiries;
     VEC(struct global_quorum_request *) quorums;
     VEC(struct poll *) polls;

@@ -25,6 +25,8 @@ static void replied(struct waiter *waiter, const struct reply *reply)
 {
     struct region_admin_task_run *t = (struct region_admin_task_run *)waiter;
     t->proposed = reply->err;
+    if (reply->err != ERR_OK)
+        t->proposer.room->failed_task_index = replica_last_index(t->proposer.room->n);
     region_schedule_replication_timer(t->proposer.room, 0);
 }
 
@@ -157,12 +159,27 @@ static bool may_be_removed(const struct replication *r)
     return !heard && table->n_regions > 1;
 }
 
+/* True if a task's command may yet be applied. That includes one whose proposal has timed out. */
+static bool has_unapplied_task_command(const struct replication *r)
+{
+    uint64_t applied = r->n->machine.applied_index;
+    for (size_t i = 0; i < r->tasks.n; i++)
+        if (r->tasks.items[i]->proposer.waiter.waiting)
+            return true;
+    return applied < r->failed_task_index && applied < replica_last_index(r->n);
+}
+
 /* Resumes writes, unless this region's removal is pending. That can complete at any moment, and
- * writes that the other regions have not received by then are lost. */
+ * writes that the other regions have not received by then are lost. The removal may also be in the
+ * log but not applied, which only a leader that has applied all earlier terms can rule out. */
 static void undo_drain(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    if (next && region_find_index_by_name(next, region_own_name(r)) < 0) {
+    if (!replica_is_caught_up_leader(r->n)) {
+        region_admin_task_finish(t, ERR_LEADER_CHANGED);
+    } else if (has_unapplied_task_command(r)) {
+        EXPLAIN(t, "another region command is in progress; run this command again");
+    } else if (next && region_find_index_by_name(next, region_own_name(r)) < 0) {
         EXPLAIN(t, "the removal of this region is pending. First run: confman region withdraw");
         region_admin_task_finish(t, ERR_REGION_PENDING);
     } else if (is_being_removed(r)) {
