@@ -237,6 +237,7 @@ class Incomplete(unittest.TestCase):
         us.door.start()
         eventually(lambda: is_waiting_for_region(us))
         self.assertEqual(lookup(key), "region_joining")
+        self.assertEqual(us.ask("GET", "mesh/trust").json["code"], "region_joining")
         pool = self.enterContext(ThreadPoolExecutor(1))
         steps = [pool.submit(eu.cli, "region", "add", r.name, "--peer", r.peers[0],
                              "--user", "root:secret") for r in (eu, us)]

@@ -36,6 +36,14 @@ static bool dates_the_ca(enum mesh_verb verb)
     return verb == MESH_INIT || verb == MESH_ROTATE || verb == MESH_RENEW;
 }
 
+/* True if this cluster is becoming a region, so that the mesh CA may be about to arrive. */
+static bool awaits_first_copy(const struct node *n)
+{
+    if (!regions_current_table(n->machine.regions))
+        return cluster_awaits_region(n);
+    return region_require_complete_config_replica(n->machine.region) == ERR_REGION_JOINING;
+}
+
 static void run(struct call_request *request)
 {
     static enum err (*const verbs[])(struct mesh_call *) = {
@@ -61,6 +69,8 @@ static void run(struct call_request *request)
         e = ERR_CLOCK_UNTRUSTED;
     else if (verb < MESH_TRUST || verb == MESH_INIT || c->node->state.mesh->has_authority)
         e = c->ask->local ? mesh_handle_regional_ca_revoke_or_renew(c) : verbs[verb](c);
+    else if (awaits_first_copy(c->node))
+        e = ERR_REGION_JOINING;
     if (!c->waits && !c->call->ended)
         finish(c, e);
 }
