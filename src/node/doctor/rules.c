@@ -661,11 +661,13 @@ static void check_regions(struct doctor_report *r)
     }
     for (size_t i = 0; i < c->n_regions; i++) {
         const struct doctor_region *o = &c->regions[i];
-        if (o->lag_ms > REGION_LAG_MS_MAX && !region_is_away(c, o->name))
+        if (c->region_removed || region_is_away(c, o->name))
+            continue;
+        if (o->lag_ms > REGION_LAG_MS_MAX)
             add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL, "This region is %s behind region %.*s",
                 format_duration(r, o->lag_ms), SPAN_ARG(o->name))
                 ->action = "Check the link between them: confman region status";
-        if (o->overdue && !region_is_away(c, o->name))
+        if (o->overdue)
             add(r, DOCTOR_REGIONS, DOCTOR_WARNING, NULL,
                 "Region %.*s is more than 10 seconds behind this region", SPAN_ARG(o->name))
                 ->action = "It may serve old data. Check the link with confman region status "

@@ -281,6 +281,8 @@ TEST(doctor_sinks_and_regions)
     EXPECT(!says("sink fine") && says("sink slow is 31.0 seconds") && says("sink bad is failing"));
     EXPECT(says("behind region eu") && says("Region ap needs attention") && !says("region ap"));
     EXPECT(says("Region eu is more than 10 seconds behind") && !says("Region ap is more"));
+    c.region_removed = true;
+    EXPECT(!says("behind region eu") && !says("Region eu is more"));
     silence(b, DOCTOR_DOWN, 0);
     EXPECT(says("only the leader knows all alarms"));
 
