@@ -40,6 +40,18 @@ class Revocation(unittest.TestCase):
         self.us.cli("mesh", "revoke", SERIAL, "--local")
         self.assertEqual(revoked(self.us, version), [True] * 3)
 
+    def test_a_conflict_on_the_record_of_a_region_can_be_discarded(self):
+        with self.all.without(self.us):
+            self.us.cli("mesh", "revoke", SERIAL, "--local")
+            self.eu.cli("region", "remove", "us", "--force")
+            self.all.proxy.tell("heal")
+            eventually(lambda: self.us.ask("GET", "config/k").status == 421)
+            self.us.cli("region", "rejoin")
+        eventually(lambda: revoked(self.eu) == revoked(self.us) == [True] * 3)
+        eventually(lambda: self.us.get("conflicts?prefix=confman/mesh/ca/")["items"][0]
+                   ["superseded"])
+        self.assertIn("discard the conflict", self.eu.cli("region", "restore-all", "us", status=1))
+
     def test_a_rejoining_region_brings_back_no_old_list(self):
         def is_back():
             lists = revoked(self.eu)

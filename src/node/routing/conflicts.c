@@ -297,13 +297,16 @@ static bool takes_operations(const struct regions *regions, struct span key)
 
 static void refuse_superseded(struct call *call)
 {
-    call_refuse_http(
-        call, ERR_PRECONDITION,
-        takes_operations(call->node->machine.regions, call->regional->restoring->of.key)
-            ? "this operation may have been repeated since the conflict; check the "
-              "current value, and use force to apply the operation to it"
-            : "the key has changed since the conflict, or its value at that time is "
-              "unknown; use force to overwrite it");
+    struct span key = call->regional->restoring->of.key;
+    const char *why = "the key has changed since the conflict, or its value at that time is "
+                      "unknown; use force to overwrite it";
+    if (takes_operations(call->node->machine.regions, key))
+        why = "this operation may have been repeated since the conflict; check the current value, "
+              "and use force to apply the operation to it";
+    else if (span_starts(key, keys_prefix(KEYS_MESH_CA)))
+        why = "the region rewrites this internal record itself, and certificate revocations are "
+              "restored separately: discard the conflict";
+    call_refuse_http(call, ERR_PRECONDITION, why);
 }
 
 static void on_restored(struct call *call, const struct reply *reply)
