@@ -3,6 +3,7 @@ import base64
 import contextlib
 import json
 import os
+import pathlib
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
@@ -109,11 +110,12 @@ class Leaving(unittest.TestCase):
         both = self.enterContext(Federation(eu=1, us=1))
         eu, us = both.join()
         eu.cli("mesh", "init")
+        eu.do("PUT", "config/k", dict(value=1))
         both.settle()
         eu.cli("region", "remove", "us")
         eventually(lambda: us.ask("GET", "mesh/trust").status != 200)
         shared = ("mesh/explain?from=a&service=b", "mesh", "mesh/trust", "search",
-                  "can-i?verb=put&resource=a")
+                  "can-i?verb=put&resource=a", "history/k")
         for path in shared:
             self.assertEqual(us.ask("GET", path).status, 421, path)
         for verb, body in dict(admit=dict(service="a"), certificate=dict(service="a", csr="x"),
@@ -186,6 +188,39 @@ class Leaving(unittest.TestCase):
         self.assertTrue(next(stream).created)
         answer = next(stream)
         self.assertTrue(answer.events, answer)
+
+    def test_run_warns_that_its_region_was_removed(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.join()
+        log = pathlib.Path(both.folder, "run.log")
+        process = self.enterContext(subprocess.Popen(
+            [confman_bin(), "run", "--endpoint", us.door.endpoint, "--", "sh", "-c",
+             "echo running >&2; exec sleep 600"], stderr=self.enterContext(log.open("w"))))
+        self.addCleanup(process.terminate)
+        eventually(lambda: "running" in log.read_text())
+        eu.cli("region", "remove", "us", "--force")
+        eventually(lambda: "changes may not arrive" in log.read_text())
+        us.cli("region", "rejoin")
+        eventually(lambda: "allows access again" in log.read_text())
+
+    def test_account_keys_work_during_a_rejoin(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.ready()
+        eu.do("PUT", "roles/app", dict(permissions=[dict(right="read", prefix="local/")]))
+        eu.do("PUT", "service-accounts/ci", dict(roles=["app"]))
+        key = "Bearer " + eu.cli("service-account", "key", "add", "ci").split()[0]
+        for r in (eu, us):
+            enable_auth(r)
+            eu.do("PUT", "regions/" + r.name, dict(peers=r.peers))
+        both.settle()
+        eu.do("DELETE", "regions/us")
+        eventually(lambda: us.ask("GET", "config/k").status == 421)
+        both.proxy.tell("delay", eu.door.number, us.door.number, 100)
+        with ThreadPoolExecutor() as pool:
+            rejoin = pool.submit(us.do, "POST", "regions:rejoin")
+            while not rejoin.done():
+                us.do("GET", "keys?prefix=local/", authorization=key)
+            rejoin.result()
 
     def test_revoked_access_stays_revoked(self):
         issuer = self.enterContext(contextlib.closing(Issuer()))

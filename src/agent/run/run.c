@@ -478,7 +478,8 @@ static void report_access(void *context)
         if (r->refused)
             cli_error(EXIT_DONE, "run: the server allows access again");
         r->refused = false;
-    } else if (!r->refused && (code == CONFMAN_LOGIN || code == CONFMAN_DENIED)) {
+    } else if (!r->refused && (code == CONFMAN_LOGIN || code == CONFMAN_DENIED ||
+                               strcmp(e.reason, err_code(ERR_REGION_ABSENT)) == 0)) {
         cli_error(EXIT_DONE, "run: the server refuses access, so changes may not arrive: %s",
                   e.text);
         r->refused = true;

@@ -76,13 +76,18 @@ static bool fits_listener(const struct call *call, struct span name, const struc
 }
 
 /* True if the account came with the region's first copy, which is not complete yet. Its user and
- * roles may still be missing, so requests would be denied and lists would be empty. */
+ * roles may still be missing, so requests would be denied and lists would be empty. A region that
+ * rejoins has kept the accounts from before its removal, with their users and roles. */
 static bool awaits_roles(struct node *n, struct span name)
 {
     const struct region_state *s = n->machine.region;
     if (!region_key_awaits_initial_sync(s, SPAN(ACCOUNT_ROOT)))
         return false;
     struct span key = ARENA_JOIN(&n->turn, SPAN(ACCOUNT_ROOT), name);
+    const struct kv_version *account = kv_get(n->machine.kv, key, 0);
+    const struct kv_version *removal = kv_get(n->machine.kv, MACHINE_REJOIN_KEY, 0);
+    if (account && removal && kv_create_revision(account) < removal->mod_revision)
+        return false;
     return region_get_key_replication_metadata(s, key).number != 0;
 }
 
