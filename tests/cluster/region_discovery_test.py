@@ -160,6 +160,21 @@ class Incomplete(unittest.TestCase):
         eventually(is_back)
         self.assertEqual(removed, (("SERVFAIL", []), FOUND))
 
+    def test_a_removal_and_a_rejoin_do_not_interrupt_other_failovers(self):
+        def has_ap():
+            for _ in range(50):
+                self.assertEqual(dig(us, "pay.service"), FOUND)
+            return ports(us, "web?region=ap") == []
+        eu, us, ap = self.enterContext(Federation(eu=1, us=1, ap=1)).join()
+        pool = self.enterContext(ThreadPoolExecutor(8))
+        list(pool.map(lambda port: register(eu, "many", port), range(1, 1501)))
+        register(eu, "pay")
+        eventually(lambda: ports(us, "pay") == [80] and has_ap())
+        for words, wanted in (("remove", "ap"), False), (("rejoin",), True):
+            step = pool.submit(ap.cli, "region", *words)
+            assert any(has_ap() == wanted for _ in range(5000))
+            step.result()
+
     def test_the_index_of_a_reloaded_copy_is_not_in_the_future(self):
         def index(lookup):
             a = request(us.consul, "GET", "/v1/health/service/" + lookup)

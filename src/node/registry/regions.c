@@ -26,6 +26,7 @@ struct mirror {
     struct standing standing;
     char name[REGION_NAME_MAX + 1];
     struct catalog_mirror of;
+    int64_t opened_ms;
 };
 
 /* A service that may have changed since it was last published to the other regions. */
@@ -39,7 +40,9 @@ struct remote {
     struct node *node;
     struct mirror mirrors[REGIONS_MAX];
     struct catalog_region items[REGIONS_MAX];
-    struct catalog_regions view; /* `view.n` is also the number of entries in `mirrors`. */
+    struct catalog_regions view; /* has the first `view.n` mirrors; the rest are still loading */
+    size_t n_mirrors;
+    bool loaded; /* The first load is complete. */
     char self[REGION_NAME_MAX + 1];
     struct buf loading;  /* Key of the next published catalog record to load; empty when done. */
     /* A new leader scans all services to publish them to the other regions. This is the next key to
@@ -59,7 +62,7 @@ struct remote {
 const struct catalog_regions *registry_remote_catalogs(const struct node *n)
 {
     const struct remote *r = n->state.registry->remote;
-    return r && !r->loading.len ? &r->view : NULL;
+    return r && r->loaded ? &r->view : NULL;
 }
 
 /* Returns the region table, or NULL if this cluster is not one of its regions. */
@@ -229,7 +232,7 @@ static void scan_some(struct remote *r)
 
 /* ---- mirroring ---- */
 
-static void apply_piece(struct remote *r, const struct kv_version *before,
+static void apply_piece(struct remote *r, size_t first_mirror, const struct kv_version *before,
                         const struct kv_version *now)
 {
     struct catalog_chunk_id p;
@@ -237,7 +240,7 @@ static void apply_piece(struct remote *r, const struct kv_version *before,
         return;
     if (span_equal(p.region, r->view.self))
         mark_stale(r, p.ns, p.service);
-    for (size_t i = 0; i < r->view.n; i++) {
+    for (size_t i = first_mirror; i < r->n_mirrors; i++) {
         struct catalog_mirror *m = &r->mirrors[i].of;
         if (!span_is(p.region, r->mirrors[i].name))
             continue;
@@ -247,12 +250,17 @@ static void apply_piece(struct remote *r, const struct kv_version *before,
     }
 }
 
+static void rank(struct remote *r);
+
 static void load_some(struct remote *r)
 {
     struct kv_page page = next_page(r, &r->loading, SPAN(CATALOG_PIECES), 1);
     if (page.n)
-        apply_piece(r, NULL, page.items[0]);
+        apply_piece(r, r->view.n, NULL, page.items[0]);
     if (page.over) {
+        r->loaded = true;
+        r->view.n = r->n_mirrors;
+        rank(r);
         r->view.loaded_revision = kv_revision(r->node->machine.kv);
         service_feeds_mark_all_changed(r->node);
     }
@@ -292,11 +300,11 @@ static bool update_avoided(struct remote *r, enum region_health health, struct s
     return s->avoided;
 }
 
-/* If the age is unknown, returns the time since the mirrors were opened, which is a lower limit. */
-static int64_t age_of_copy_ms(const struct remote *r, struct span region)
+/* If the age is unknown, returns the time since the mirror was opened, which is a lower limit. */
+static int64_t age_of_copy_ms(const struct remote *r, const struct mirror *m)
 {
-    int64_t ms = registry_remote_staleness_ms(r->node, region);
-    return ms == REGION_NEVER_MS ? loop_now_ms(r->node->loop) - r->opened_ms : ms;
+    int64_t ms = registry_remote_staleness_ms(r->node, span_text(m->name));
+    return ms == REGION_NEVER_MS ? loop_now_ms(r->node->loop) - m->opened_ms : ms;
 }
 
 /* Sorts the view: first the regions that should get traffic, then the others, each nearest first.
@@ -313,7 +321,7 @@ static void rank(struct remote *r)
         struct span name = span_text(r->mirrors[i].name);
         enum region_health health = region_health_status(r->node, name).health;
         int64_t silence = region_ms_since_heartbeat(r->node, name);
-        int64_t age = longer(silence, age_of_copy_ms(r, name));
+        int64_t age = longer(silence, age_of_copy_ms(r, &r->mirrors[i]));
         /* Replication lag does not affect the order, because its cause may be in this region. */
         int64_t away = longer(silence, region_read_only_ms(r->node, name));
         int64_t distance =
@@ -345,7 +353,7 @@ static void close_mirrors(struct node *n)
     if (!r)
         return;
     loop_timer_clear(n->loop, &r->timer);
-    for (size_t i = 0; i < r->view.n; i++)
+    for (size_t i = 0; i < r->n_mirrors; i++)
         catalog_remote_region_mirror_close(&r->mirrors[i].of);
     tree_walk(&r->stale, free_stale, &n->alloc);
     tree_walk(&r->due, free_stale, &n->alloc);
@@ -356,8 +364,7 @@ static void close_mirrors(struct node *n)
     n->state.registry->remote = NULL;
 }
 
-static void open_mirrors(struct node *n, const struct region_table *t, struct span self,
-                         uint32_t chosen)
+static void open_mirrors(struct node *n, struct span self)
 {
     CHECK(!n->state.registry->remote && self.len <= REGION_NAME_MAX);
     struct remote *r = n->state.registry->remote = mem_zero(&n->alloc, sizeof(*r));
@@ -370,14 +377,6 @@ static void open_mirrors(struct node *n, const struct region_table *t, struct sp
     arena_open(&r->scratch, &n->alloc);
     buf_open(&r->scanning, &n->alloc);
     buf_open(&r->loading, &n->alloc);
-    buf_text(&r->loading, CATALOG_PIECES);
-    for (size_t i = 0; i < t->n_regions; i++) {
-        if (!(chosen >> i & 1))
-            continue;
-        struct mirror *m = &r->mirrors[r->view.n++];
-        memcpy(m->name, t->regions[i].name.data, t->regions[i].name.len);
-        catalog_remote_region_mirror_open(&m->of, &n->state.registry->alloc);
-    }
 }
 
 /* True if a region's published catalog may still date from before the region was removed. Only that
@@ -393,30 +392,41 @@ static bool predates_removal(struct node *n, const struct region_table *t,
     return false;
 }
 
-/* Returns the regions to mirror, as a mask of their indexes in the table. A member that has no
- * mirrors yet cannot tell a recent rejoin from an old one, and so mirrors all other regions. */
-static uint32_t choose_regions(struct node *n, const struct region_table *t)
+static bool has_mirror(const struct remote *r, struct span name)
 {
-    const struct remote *r = n->state.registry->remote;
-    uint32_t chosen = 0;
-    for (size_t i = 0; i < t->n_regions; i++) {
-        const struct region_info *x = &t->regions[i];
-        if (!span_equal(x->name, regions_local_name(n->machine.regions)) &&
-            (!r || catalog_find_region(&r->view, x->name) || !predates_removal(n, t, x)))
-            chosen |= UINT32_C(1) << i;
-    }
-    return chosen;
+    for (size_t i = 0; i < r->n_mirrors; i++)
+        if (span_is(name, r->mirrors[i].name))
+            return true;
+    return false;
 }
 
-static bool has_regions_of(const struct remote *r, const struct region_table *t, uint32_t chosen)
+/* Closes the mirrors of removed regions, and starts to load those of added regions. The others stay
+ * in use meanwhile. The caller must rank the view afterwards.
+ *
+ * At its first load, a member cannot tell a recent rejoin from an old one, and so mirrors all other
+ * regions. */
+static void follow_table(struct remote *r, const struct region_table *t)
 {
-    for (size_t i = 0; i < r->view.n; i++) {
-        int at = region_find_index_by_name(t, span_text(r->mirrors[i].name));
-        if (at < 0)
-            return false;
-        chosen &= ~(UINT32_C(1) << at);
+    struct node *n = r->node;
+    size_t before = r->n_mirrors, kept = 0;
+    for (size_t i = 0; i < before; i++)
+        if (region_find_index_by_name(t, span_text(r->mirrors[i].name)) >= 0)
+            r->mirrors[kept++] = r->mirrors[i];
+        else
+            catalog_remote_region_mirror_close(&r->mirrors[i].of);
+    r->view.n = r->n_mirrors = kept;
+    for (const struct region_info *x = t->regions; x < t->regions + t->n_regions; x++) {
+        if (span_equal(x->name, r->view.self) || has_mirror(r, x->name) ||
+            (r->loaded && predates_removal(n, t, x)))
+            continue;
+        struct mirror *m = &r->mirrors[r->n_mirrors++];
+        *m = (struct mirror){ .opened_ms = loop_now_ms(n->loop) };
+        memcpy(m->name, x->name.data, x->name.len);
+        catalog_remote_region_mirror_open(&m->of, &n->state.registry->alloc);
     }
-    return !chosen;
+    /* The end of the load also notifies subscribers and blocking queries of a removal. */
+    if (!r->loaded || kept < before || kept < r->n_mirrors)
+        buf_text(&r->loading, CATALOG_PIECES);
 }
 
 static void tick(struct node *n)
@@ -427,12 +437,11 @@ static void tick(struct node *n)
         close_mirrors(n);
         return;
     }
-    uint32_t chosen = choose_regions(n, t);
-    if (d->remote && !has_regions_of(d->remote, t, chosen))
-        close_mirrors(n);
     if (!d->remote)
-        open_mirrors(n, t, regions_local_name(n->machine.regions), chosen);
+        open_mirrors(n, regions_local_name(n->machine.regions));
     struct remote *r = d->remote;
+    if (!r->loading.len)
+        follow_table(r, t);
     r->joining = awaits_first_copy(n);
     rank(r);
     if (r->leads != replica_is_caught_up_leader(n)) {
@@ -477,7 +486,7 @@ static void changed(struct node *n, const struct machine_done *d)
     struct remote *r = n->state.registry->remote;
     mark_touched(n, n->state.registry->catalog);
     for (size_t i = 0; r && i < d->n_own; i++) {
-        apply_piece(r, d->own[i].replaced, d->own[i].now);
+        apply_piece(r, 0, d->own[i].replaced, d->own[i].now);
         arena_reset(&r->scratch);
     }
 }
