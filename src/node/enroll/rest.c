@@ -79,6 +79,10 @@ static void run(struct call_request *request)
     if (e == ERR_CLUSTER_CA_NONE && regions_local_region_removal_reason(c->node->machine.regions))
         c->detail = "this region was removed, so it no longer has the cluster CA; run the command "
                     "in another region, or confman region rejoin here";
+    else if (e == ERR_CLUSTER_CA_NONE &&
+             region_require_complete_config_replica(c->node->machine.region) != ERR_OK)
+        c->detail = "this region is joining; if the others have a cluster CA, it has not arrived "
+                    "yet, so try again";
     if (!c->waits && !request->call->ended)
         respond(c, e);
 }
