@@ -190,13 +190,13 @@ static enum dns_code below(struct dns_lookup *l, size_t n, bool needs_datacenter
     struct span last = dns_name_label_at(&l->name, n - 1);
     const struct catalog_region *other = catalog_find_region(v->regions, last);
     bool alias = span_equal(last, l->zone->datacenter);
+    l->pinned = other || alias || span_equal(last, v->datacenter);
     /* The datacenter label in the query can be both this server's configured datacenter and the
      * name of another region. The other region then wins. Answer SERVFAIL while this member has no
      * copy of a region's catalog. */
     if (lacks_catalog(l, n - 1, other, alias) && is_other_region(v, last))
         return DNS_SERVFAIL;
     l->catalog = other ? other->catalog : v->catalog;
-    l->pinned = other || alias || span_equal(last, v->datacenter);
     if (needs_datacenter && !l->pinned)
         return DNS_NXDOMAIN;
     /* For a name such as "dc1.consul", return an empty answer. NXDOMAIN would tell resolvers that
