@@ -222,6 +222,32 @@ class Leaving(unittest.TestCase):
                 us.do("GET", "keys?prefix=local/", authorization=key)
             rejoin.result()
 
+    def test_a_recreated_account_does_not_get_its_old_roles_during_a_rejoin(self):
+        both = self.enterContext(Federation(eu=1, us=1))
+        eu, us = both.ready()
+        eu.do("PUT", "roles/app", dict(permissions=[dict(right="read", prefix="local/")]))
+        eu.do("PUT", "service-accounts/ci", dict(roles=["app"]))
+        us.do("PUT", "keys/local/k", "private")
+        for n in range(40):  # The copy of these separates the account from its user.
+            eu.do("POST", "txn", dict(changes=[dict(key=f"{n}/{i}", value="x" * 1000)
+                                               for i in range(100)]))
+        for r in (eu, us):
+            enable_auth(r)
+            eu.do("PUT", "regions/" + r.name, dict(peers=r.peers))
+        both.settle()
+        eu.do("DELETE", "regions/us")
+        eventually(lambda: us.ask("GET", "config/k").status == 421)
+        eu.do("DELETE", "service-accounts/ci")
+        eu.do("PUT", "service-accounts/ci", dict(roles=[]))
+        key = eu.cli("service-account", "key", "add", "ci", "--user", "root:root").split()[0]
+        both.proxy.tell("delay", eu.door.number, us.door.number, 100)
+        with ThreadPoolExecutor() as pool:
+            rejoin = pool.submit(us.do, "POST", "regions:rejoin")
+            while not rejoin.done():
+                self.assertIn(us.ask("GET", "keys/local/k", authorization="Bearer " + key).status,
+                              (401, 403, 503))
+            rejoin.result()
+
     def test_revoked_access_stays_revoked(self):
         issuer = self.enterContext(contextlib.closing(Issuer()))
         self.enterContext(mock.patch.dict(os.environ, no_proxy="127.0.0.1"))

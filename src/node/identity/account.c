@@ -75,20 +75,33 @@ static bool fits_listener(const struct call *call, struct span name, const struc
     return !imported || (api && api->protocol && strcmp(api->protocol, "consul") == 0);
 }
 
-/* True if the account came with the region's first copy, which is not complete yet. Its user and
- * roles may still be missing, so requests would be denied and lists would be empty. A region that
- * rejoins has kept the accounts from before its removal, with their users and roles. */
-static bool awaits_roles(struct node *n, struct span name)
+/* True if the account stored at `place` had this key when the region was removed. A newer key may
+ * belong to a recreated account, and must not get the roles of the deleted one. */
+static bool predates_removal(struct node *n, struct span place, const struct account_key *key)
+{
+    const struct kv *kv = n->machine.kv;
+    const struct kv_version *removal = kv_get(kv, MACHINE_REJOIN_KEY, 0);
+    if (!removal)
+        return false;
+    int64_t oldest = kv_compact_revision(kv);
+    const struct kv_version *v =
+        kv_get(kv, place, removal->mod_revision > oldest ? removal->mod_revision : oldest);
+    struct account then = { .n = 0 };
+    return v && v->mod_revision <= removal->mod_revision &&
+           account_read(kv_value(v), &n->turn, &then) == ERR_OK &&
+           account_find(&then, span_of(key->id, ACCOUNT_ID), key->hash, loop_wall_ms(n->loop));
+}
+
+/* True if the key came with the region's first copy, which is not complete yet. Its user and roles
+ * may still be missing, so requests would be denied and lists would be empty. A region that rejoins
+ * has kept the accounts from before its removal, with their users and roles. */
+static bool awaits_roles(struct node *n, struct span name, const struct account_key *key)
 {
     const struct region_state *s = n->machine.region;
     if (!region_key_awaits_initial_sync(s, SPAN(ACCOUNT_ROOT)))
         return false;
-    struct span key = ARENA_JOIN(&n->turn, SPAN(ACCOUNT_ROOT), name);
-    const struct kv_version *account = kv_get(n->machine.kv, key, 0);
-    const struct kv_version *removal = kv_get(n->machine.kv, MACHINE_REJOIN_KEY, 0);
-    if (account && removal && kv_create_revision(account) < removal->mod_revision)
-        return false;
-    return region_get_key_replication_metadata(s, key).number != 0;
+    struct span place = account_place(name, &n->turn);
+    return region_get_key_replication_metadata(s, place).number && !predates_removal(n, place, key);
 }
 
 enum err account_authenticate(struct call *call, struct span token)
@@ -102,7 +115,7 @@ enum err account_authenticate(struct call *call, struct span token)
         n->metrics.accounts_refused++;
         return ERR_AUTH_TOKEN;
     }
-    if (awaits_roles(n, name))
+    if (awaits_roles(n, name, key))
         return ERR_REGION_JOINING;
     call->caller.who = principal_new(&n->alloc, account_user(name, &n->turn));
     int64_t left = key->expires_ms ? key->expires_ms - wall_ms : LOGIN_TRUST_MS;
