@@ -41,6 +41,13 @@ def endpoints(region, service):
         return values(assignment, 2, 2, 1, 1, 1, 3)
 
 
+def remove_with_service(region, observer):
+    register(region, "web")
+    eventually(lambda: ports(observer, "web") == [80])
+    region.cli("region", "remove", region.name)
+    eventually(lambda: ports(observer, "web?region=" + region.name) == "region_unknown")
+
+
 def is_waiting_for_region(region):
     try:
         return b"added as a region" in request(region.door.port, "GET", "/health/ready").body
@@ -159,6 +166,33 @@ class Incomplete(unittest.TestCase):
                           ("region_stale", "unhealthy", [1]))
         eventually(is_back)
         self.assertEqual(removed, (("SERVFAIL", []), FOUND))
+
+    def test_a_follower_finds_a_rejoined_region_through_a_third_one(self):
+        federation = self.enterContext(Federation(eu=1, us=1, ap=2))
+        eu, us, ap = federation.join()
+        ap.door = min(ap.members, key=lambda m: m.metrics()["etcd_server_is_leader"])
+        remove_with_service(us, ap)
+        for a, b in (us, ap), (ap, us):
+            federation.proxy.tell("cut", a.door.number, b.door.number)
+        us.cli("region", "rejoin")
+        eventually(lambda: ports(eu, "web") == ports(ap, "web") == [80])
+
+    def test_a_member_that_missed_a_rejoin_does_not_wait_for_the_region(self):
+        federation = self.enterContext(Federation(eu=3, us=1))
+        eu, us = federation.join()
+        late, _, leader = sorted(eu.members, key=lambda m: m.metrics()["etcd_server_is_leader"])
+        eu.door = late
+        remove_with_service(us, eu)
+        for other in set(federation.members) - {late}:
+            federation.proxy.tell("cut", other.number, late.number)
+        eu.door = leader
+        us.cli("region", "rejoin")
+        eventually(lambda: ports(eu, "web") == [80])
+        us.door.kill()
+        eventually(lambda: "age_ms" in eu.get("services/web")[0])
+        federation.proxy.tell("heal")
+        eu.door = late
+        eventually(lambda: ports(eu, "web") == [80])
 
     def test_a_removal_and_a_rejoin_do_not_interrupt_other_failovers(self):
         def has_ap():

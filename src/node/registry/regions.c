@@ -42,7 +42,8 @@ struct remote {
     struct catalog_region items[REGIONS_MAX];
     struct catalog_regions view; /* has the first `view.n` mirrors; the rest are still loading */
     size_t n_mirrors;
-    bool loaded; /* The first load is complete. */
+    bool loaded;      /* The first load is complete. */
+    bool was_current; /* This member was up to date when it last looked at the region table. */
     char self[REGION_NAME_MAX + 1];
     struct buf loading;  /* Key of the next published catalog record to load; empty when done. */
     /* A new leader scans all services to publish them to the other regions. This is the next key to
@@ -403,8 +404,8 @@ static bool has_mirror(const struct remote *r, struct span name)
 /* Closes the mirrors of removed regions, and starts to load those of added regions. The others stay
  * in use meanwhile. The caller must rank the view afterwards.
  *
- * At its first load, a member cannot tell a recent rejoin from an old one, and so mirrors all other
- * regions. */
+ * A member that has just started or was behind its leader cannot tell a recent rejoin from an old
+ * one, and so mirrors all other regions. */
 static void follow_table(struct remote *r, const struct region_table *t)
 {
     struct node *n = r->node;
@@ -417,13 +418,14 @@ static void follow_table(struct remote *r, const struct region_table *t)
     r->view.n = r->n_mirrors = kept;
     for (const struct region_info *x = t->regions; x < t->regions + t->n_regions; x++) {
         if (span_equal(x->name, r->view.self) || has_mirror(r, x->name) ||
-            (r->loaded && predates_removal(n, t, x)))
+            (r->was_current && predates_removal(n, t, x)))
             continue;
         struct mirror *m = &r->mirrors[r->n_mirrors++];
         *m = (struct mirror){ .opened_ms = loop_now_ms(n->loop) };
         memcpy(m->name, x->name.data, x->name.len);
         catalog_remote_region_mirror_open(&m->of, &n->state.registry->alloc);
     }
+    r->was_current = replica_staleness_ms(n) <= CATALOG_AWAY_MS;
     /* The end of the load also notifies subscribers and blocking queries of a removal. */
     if (!r->loaded || kept < before || kept < r->n_mirrors)
         buf_text(&r->loading, CATALOG_PIECES);

@@ -148,10 +148,21 @@ static void track_read_only(struct remote_region *x, int64_t now_ms)
         x->read_only_until_ms = now_ms + REPUBLISH_MS;
     else if (x->ever_heard && now_ms >= x->read_only_until_ms)
         x->writable_ms = x->heard_ms;
+}
+
+/* If a region is reached only through another one, at most the leader learns its state. The other
+ * members assume that it publishes, or they would ignore its services until the link is back. */
+static void track_publishing(struct remote_region *x, int64_t now_ms)
+{
+    const struct region_group_progress *p =
+        remote_region_find_replication_progress(x, RESERVED_KEYS_GROUP);
+    bool relayed = p && p->told_ms > x->heard_ms + 2 * REGION_AWAY_MS;
+    bool unknown = relayed && p->told_ms > x->relayed_ms + REGION_AWAY_MS;
+    uint64_t origin = relayed ? p->told.origin : x->origin;
     bool publishes = x->state == REGION_REPORTED_UP ? x->fault != REGION_FAULT_WRONG_CLOCK
                                                     : x->fault == REGION_FAULT_ONLY_DRAINED;
-    if (publishes && x->publishing_origin != x->origin) {
-        x->publishing_origin = x->origin;
+    if ((publishes || unknown) && x->publishing_origin != origin) {
+        x->publishing_origin = origin;
         x->publishing_ms = now_ms;
     }
 }
@@ -210,9 +221,11 @@ void region_health_tick(struct replication *r)
         update_and_log(r, &r->verdict, region_own_name(r), s);
     for (size_t i = 0; i < t->n_regions; i++) {
         struct remote_region *x = remote_region_find(r, t->regions[i].name);
-        if (x)
-            track_read_only(x, region_now_ms(r));
-        if (x && !joins_a_prefix(&x->verdict, x->state, s = observe_health(r, x, i)))
+        if (!x)
+            continue;
+        track_read_only(x, region_now_ms(r));
+        track_publishing(x, region_now_ms(r));
+        if (!joins_a_prefix(&x->verdict, x->state, s = observe_health(r, x, i)))
             update_and_log(r, &x->verdict, x->name, s);
     }
 }
