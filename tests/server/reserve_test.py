@@ -193,6 +193,21 @@ class Reserve(CommandTest):
         self.ok(*disable)
         self.refused(*disable)
 
+    def test_repeated_maintenance_leaves_space_for_a_kill_switch(self):
+        self.start("--quota-backend-bytes", "2000000")
+        instance = self.register("web")
+        self.ok("rest", "PUT", "/v1/flags/kill", FLAG)
+        self.fill()
+        for i in range(206):  # Use most of the share first, to need fewer toggles.
+            self.ok("rest", "PUT", "/v1/flags/f%d" % i,
+                    dict(FLAG, state="DISABLED", metadata=dict(padding="x" * 60000)))
+        mode = dict(instance_id=instance, on=True, reason="x" * 200)
+        while self.ask("rest", "PUT", "/v1/maintenance", mode).status < 300:
+            mode["on"] = not mode["on"]
+        self.refused("rest", "PUT", "/v1/maintenance", mode)
+        self.ok("rest", "PUT", "/v1/flags/kill",
+                dict(FLAG, state="DISABLED", metadata=dict(padding="x" * 1000)))
+
     def test_under_the_nospace_alarm_and_after_replaying_the_log(self):
         self.start("--quota-backend-bytes", "2000000")
         self.check_emergencies()

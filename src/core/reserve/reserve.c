@@ -270,9 +270,10 @@ static const struct rule {
     { KEYS_MESH_ISSUER, overwrites, RESERVE_EMERGENCY, true },
     { KEYS_MESH_REVOKED, always, RESERVE_EMERGENCY, true },
     { KEYS_CLUSTER_CA, overwrites, RESERVE_EMERGENCY, true },
-    { KEYS_MAINTENANCE, always, RESERVE_EMERGENCY, true },
     { KEYS_SERVICE, deregisters, RESERVE_EMERGENCY, true },
-    { KEYS_SERVICE, adds_host_for_maintenance, RESERVE_EMERGENCY, false },
+    /* Any service can toggle maintenance mode indefinitely, which must not block kill switches. */
+    { KEYS_MAINTENANCE, always, RESERVE_UPKEEP, true },
+    { KEYS_SERVICE, adds_host_for_maintenance, RESERVE_UPKEEP, false },
     { KEYS_SERVICE, reports_status, RESERVE_UPKEEP, true },
     { KEYS_SERVICE, updates_instance, RESERVE_UPKEEP, false },
     { KEYS_HEALTH, always, RESERVE_UPKEEP, true },
