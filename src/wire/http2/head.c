@@ -36,22 +36,20 @@ enum { INDEXED = 0x80, INSERT = 0x40, UPDATE = 0x20, LITERAL = 0x00 };
     X("te", "", 0, true)                                                                           \
     X("user-agent", "", 58, true)
 #define ROW(name, value, index, worth) { SPAN(name), SPAN(value), index, worth },
-#define LENGTH(name, value, index, worth) sizeof(name) - 1,
 static const struct {
     struct span name, value;
     unsigned index;
     bool worth;
 } known[] = { KNOWN(ROW) };
-static const uint8_t known_lengths[] = { KNOWN(LENGTH) }; /* searched many at a time */
-enum { KNOWN_ROWS = sizeof(known_lengths) };
+enum { KNOWN_ROWS = sizeof(known) / sizeof(*known) };
 
 /* The first row of that name; KNOWN_ROWS: there is none. */
 static size_t known_row(struct span name)
 {
-    const uint8_t *at = known_lengths, *end = known_lengths + KNOWN_ROWS;
-    for (; (at = memchr(at, (uint8_t)name.len, (size_t)(end - at))) != NULL; at++)
-        if (span_equal(known[at - known_lengths].name, name))
-            return (size_t)(at - known_lengths);
+#pragma GCC unroll 32 /* Each comparison is then with a constant, and needs no call. */
+    for (size_t i = 0; i < KNOWN_ROWS; i++)
+        if (span_equal(known[i].name, name))
+            return i;
     return KNOWN_ROWS;
 }
 
@@ -72,37 +70,26 @@ static inline void put_text(struct buf *out, struct span s)
     buf_span(out, s);
 }
 
-static struct span entry_name(const struct table *t, const struct table_entry *e)
-{
-    return span_of(t->text.data + e->at, e->name_len);
-}
-
-static struct span entry_value(const struct table *t, const struct table_entry *e)
-{
-    return span_of(t->text.data + e->at + e->name_len, e->value_len);
-}
-
 /* The number of an entry of the dynamic table; 0: not there. */
-static size_t find_entry(const struct table *t, const struct http_header *header)
+static size_t find_entry(const struct table *t, size_t row, struct span value)
 {
     for (size_t i = 0; i < t->n; i++) {
         const struct table_entry *e = &t->entries[i];
-        if (e->value_len == header->value.len && span_equal(entry_name(t, e), header->name) &&
-            span_equal(entry_value(t, e), header->value))
+        if (e->row == row && span_equal(span_of(t->text.data + e->at, e->value_len), value))
             return STATIC_ENTRIES + t->n - i;
     }
     return 0;
 }
 
 /* False: no room for one that would stay. */
-static bool insert(struct table *t, const struct http_header *header)
+static bool insert(struct table *t, size_t row, const struct http_header *header)
 {
     size_t cost = header->name.len + header->value.len + ENTRY_COST;
     if (t->n == TABLE_ENTRIES || header->value.len > TABLE_VALUE_MAX || t->size + cost > t->max)
         return false;
-    t->entries[t->n++] = (struct table_entry){ (uint16_t)t->text.len, (uint16_t)header->name.len,
-                                               (uint16_t)header->value.len };
-    buf_span(&t->text, header->name);
+    t->entries[t->n++] =
+        (struct table_entry){ (uint16_t)row, (uint16_t)t->text.len, (uint16_t)header->value.len };
+    buf_room(&t->text, 1); /* An empty value also needs an address. */
     buf_span(&t->text, header->value);
     t->size += cost;
     t->n_blocks = 0;
@@ -111,13 +98,14 @@ static bool insert(struct table *t, const struct http_header *header)
 
 static void put_header(struct table *t, const struct http_header *header, struct buf *out)
 {
-    size_t name = 0, whole = find_entry(t, header);
+    size_t name = 0, first = known_row(header->name);
+    size_t whole = first < KNOWN_ROWS ? find_entry(t, first, header->value) : 0;
     bool worth = false;
     if (whole) {
         put_int(out, INDEXED, 7, whole);
         return;
     }
-    for (size_t i = known_row(header->name), first = i;
+    for (size_t i = first;
          i < KNOWN_ROWS && (i == first || span_equal(known[i].name, header->name)); i++) {
         bool same = known[i].value.len && span_equal(known[i].value, header->value);
         if (same && known[i].index) {
@@ -127,7 +115,7 @@ static void put_header(struct table *t, const struct http_header *header, struct
         name = known[i].index;
         worth = known[i].worth && (same || !known[i].value.len || known[i].index);
     }
-    if (worth && insert(t, header))
+    if (worth && insert(t, first, header))
         put_int(out, INSERT, 6, name);
     else
         put_int(out, LITERAL, 4, name);

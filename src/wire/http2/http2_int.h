@@ -101,7 +101,8 @@ struct head {
 };
 
 struct table_entry {
-    uint16_t at, name_len, value_len; /* in the table's text */
+    uint16_t row;           /* of its name, among the known headers in head.c */
+    uint16_t at, value_len; /* in the table's text */
 };
 
 struct fixed_block {

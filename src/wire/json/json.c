@@ -188,7 +188,7 @@ static size_t quote_one(struct buf *out, struct span s)
 }
 
 /* Copies bytes as long as they need no escape; tells how many. */
-static size_t copy_plain(uint8_t *to, struct span s)
+static inline size_t copy_plain(uint8_t *to, struct span s)
 {
     const uint64_t ones = UINT64_MAX / 255;
     size_t n = 0;

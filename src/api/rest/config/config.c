@@ -52,11 +52,11 @@ enum err rest_parse_config_request(const struct http_request *http, struct arena
         e = rest_parse_config_key(c, arena, detail);
     if (e != ERR_OK)
         return e;
-    struct span key = config_build_store_key(arena, c->environment, c->key);
-    if (c->writes)
-        return read_put(http, arena, c, key, detail);
-    if (c->deletes)
-        return read_delete(http, arena, c, key, detail);
+    if (c->writes || c->deletes) {
+        struct span key = config_build_store_key(arena, c->environment, c->key);
+        return c->writes ? read_put(http, arena, c, key, detail)
+                         : read_delete(http, arena, c, key, detail);
+    }
     c->revision = q.revision;
     c->has_tag = http_header_find(http, "if-none-match", &c->tag);
     return rest_parse_client_labels(http, arena, c, detail);
