@@ -368,7 +368,8 @@ class FullDisks(unittest.TestCase):
     @isolated
     def test_provisional_registrations_are_merged_despite_full_disks_and_a_quota(self):
         self.start()
-        members = (alone, *others) = (*self.cluster.followers(), self.cluster.leader())
+        members = [*self.cluster.followers(), self.cluster.leader()]
+        alone, others = members[0], members[1:]
         await_event(lambda: all(map(spares, members)), "the logs are allocated")
         # It misses the quota, and so cannot lead. A kill could lose the new cluster version too.
         alone.stop()
