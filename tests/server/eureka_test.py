@@ -195,6 +195,16 @@ class EurekaTest(unittest.TestCase):
                 if app["name"] == "MOVES" for one in app["instance"]}
         self.assertEqual((seen["h1:moves:8080"], seen["h2:moves:8080"]), ("ADDED", "DELETED"))
 
+    def test_delta_version_changes_when_an_instance_is_replaced(self):
+        old = self.register("replaced", "h1")
+        lists = [self.ask("GET", path).json["applications"] for path in ("apps", "apps/delta")]
+        self.register("replaced", "h2")
+        self.ask("DELETE", old)
+        lists.append(self.ask("GET", "apps/delta").json["applications"])
+        versions = {int(one["versions__delta"]) for one in lists}
+        self.assertEqual(len(versions), 3)
+        self.assertLess(max(versions), 2 ** 31)
+
     def test_gzip(self):
         for i in range(5):
             self.register("many", "h%d" % i)

@@ -568,6 +568,18 @@ static bool may_read(const struct response_writer *t, const struct catalog_servi
                              s->key);
 }
 
+/* Writes versions__delta. py_eureka_client skips a delta whose version and apps__hashcode equal
+ * those of its previous response, which may have come from another member. A delta's version is
+ * therefore a hash of its content. It is never 1, the version of a full list, and it fits the
+ * 32-bit integer into which some clients parse it. */
+static void write_version(struct response_writer *t)
+{
+    uint64_t version = 1;
+    if (t->call->op == EUREKA_DELTA)
+        version = 2 + hash_bytes(buf_all(t->b), 0) % (INT32_MAX - 1);
+    text(t, "versions__delta", decimal(t, (int64_t)version));
+}
+
 /* Writes apps__hashcode, such as "DOWN_1_UP_3_", by which clients detect a missed change. */
 static void write_hashcode(struct response_writer *t)
 {
@@ -576,7 +588,6 @@ static void write_hashcode(struct response_writer *t)
     for (int i = 0; i < EUREKA_STATUSES; i++)
         if (t->counts[i])
             buf_format(&b, "%s_%zu_", eureka_status_text((enum eureka_status)i), t->counts[i]);
-    text(t, "versions__delta", SPAN("1"));
     text(t, "apps__hashcode", buf_all(&b));
     buf_close(&b);
 }
@@ -585,6 +596,7 @@ static void end_apps(struct response_writer *t)
 {
     end_app(t);
     list_end(t);
+    write_version(t);
     write_hashcode(t);
     object_end(t, "applications");
 }
