@@ -221,6 +221,36 @@ class ProvisionalAccessTest(unittest.TestCase):
         wait_until(self.refused_merges, SECONDS, "the audit records")
         self.assertEqual(self.refused_merges(), {("service:revoked", "auth_token")})
 
+    def test_eureka_delta_reports_provisional_and_dropped_writes(self) -> None:
+        versions = set()
+
+        def delta(credential: str = ROOT) -> set[tuple[str, str]]:
+            apps = curl(self.follower.url + "/eureka/apps/delta", "-u", credential,
+                        "-H", "accept: application/json").json["applications"]
+            versions.add(apps["versions__delta"])
+            return {(i["instanceId"], i["actionType"])
+                    for app in apps["application"] for i in app["instance"]}
+
+        self.start()
+        key, outsider = self.key("revoked"), self.password("outsider")
+        self.set_role("other", "confman/service/default/other/")
+        self.admin("PUT", "users/outsider", dict(roles=["other"]))
+        self.ok(register_in_eureka(self.leader, key, "old"))
+        self.cut_off_follower()
+        self.rotate("revoked")
+        self.provisional(register_in_eureka(self.follower, key, "brief"))
+        self.assertEqual(delta(), {("old:1", "ADDED"), ("brief:1", "ADDED")})
+        self.provisional(register_in_eureka(self.follower, key, "new"))
+        for name in "old", "brief":
+            self.provisional(eureka(self.follower, key, "DELETE", name))
+        self.assertEqual(delta(),
+                         {("old:1", "DELETED"), ("brief:1", "DELETED"), ("new:1", "ADDED")})
+        self.merge()
+        self.assertEqual(delta(),
+                         {("old:1", "ADDED"), ("brief:1", "DELETED"), ("new:1", "DELETED")})
+        self.assertEqual(len(versions), 3)
+        self.assertEqual(delta(outsider), set())
+
     def test_revocations_drop_a_write_but_expiry_does_not(self) -> None:
         self.start("--auth-token-ttl", "10")
         self.set_role("shrinks", "confman/")

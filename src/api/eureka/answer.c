@@ -43,6 +43,8 @@ struct response_writer {
     struct eureka_remainder *remainder;
     /* Maps the hash of a VIP address to a list of struct vip_owner. Filled on first use. */
     struct map owners;
+    /* For a delta: the set of instances and hosts with recent provisional writes, by id_hash. */
+    struct map provisional;
 };
 
 /* ---- writing either JSON or XML ---- */
@@ -386,6 +388,21 @@ static int64_t last_revision(const struct catalog_instance *i)
     return last;
 }
 
+/* An empty `id` stands for the host itself. */
+static uint64_t id_hash(struct span agent, struct span id)
+{
+    return hash_bytes(id, hash_bytes(agent, 0));
+}
+
+static bool changed_recently(const struct response_writer *t, const struct catalog_instance *i)
+{
+    if (last_revision(i) > t->view->since)
+        return true;
+    return t->provisional.n &&
+           (map_get(&t->provisional, id_hash(i->agent->text, catalog_instance_id(i))) ||
+            map_get(&t->provisional, id_hash(i->agent->text, SPAN(""))));
+}
+
 static bool within_budget(const struct response_writer *t)
 {
     size_t copied = t->remainder ? t->remainder->bytes : 0;
@@ -455,7 +472,7 @@ static void write_instance(struct response_writer *t, const struct catalog_insta
     bool delta = t->call->op == EUREKA_DELTA;
     if (delta && there && !deleted)
         t->counts[status]++;
-    if (!i->record || there == deleted || (delta && last_revision(i) <= t->view->since))
+    if (!i->record || there == deleted || (delta && !changed_recently(t, i)))
         return;
     bool parsed = !t->remainder || is_lookup_by_vip(t->call) || needs_vip_check(t, i);
     if (parsed && !read_info(t, i, &info))
@@ -487,7 +504,7 @@ static void end_app(struct response_writer *t)
  * address. */
 static void write_service(struct response_writer *t, const struct catalog_service *s)
 {
-    if (t->call->op == EUREKA_DELTA && s->revision > t->view->since) {
+    if (t->call->op == EUREKA_DELTA && (s->revision > t->view->since || t->provisional.n)) {
         for (uint32_t i = 0; i < s->instances.n; i++)
             write_instance(t, s->instances.items[i], true);
         for (uint32_t i = 0; i < s->hidden.n; i++)
@@ -559,6 +576,29 @@ static void visit_tombstone(void *context, const struct catalog_key_parts *p,
     write_deleted(t, &info);
 }
 
+/* Adds an instance with a recent provisional write to the delta, as deleted if it no longer exists.
+ * If the write is a deregistration, the committed record describes the instance. */
+static void visit_provisional(void *context, const struct catalog_key_parts *p,
+                              const struct kv_version *record)
+{
+    struct response_writer *t = context;
+    struct catalog_record last;
+    struct eureka_info info;
+    map_set(&t->provisional, id_hash(p->agent, p->id), t);
+    if (!record || !p->id.len || catalog_find_instance_by_key(t->view->catalog, p) ||
+        !within_budget(t) ||
+        (t->view->may_read && !t->view->may_read(t->view->context, p->ns, p->service)))
+        return;
+    arena_reset(&t->scratch);
+    const struct kv_version *stored = kv_get(t->view->kv, kv_key(record), 0);
+    if (!catalog_decode_record(kv_value(record), &t->scratch, &last) &&
+        !(stored && catalog_decode_record(kv_value(stored), &t->scratch, &last)))
+        return;
+    eureka_info_from_record(&last, p->agent, p->id, &t->scratch, &info);
+    info.updated_ms = kv_updated_ms(record);
+    write_deleted(t, &info);
+}
+
 /* ---- responses ---- */
 
 static bool may_read(const struct response_writer *t, const struct catalog_service *s)
@@ -607,9 +647,11 @@ static void write_apps(struct response_writer *t)
     struct catalog_iterator walk;
     object(t, "applications");
     list(t, "application");
-    if (t->call->op == EUREKA_DELTA)
+    if (t->call->op == EUREKA_DELTA) {
         catalog_visit_deregistered_since(t->view->catalog, SPAN(CATALOG_NS), t->view->since,
                                          visit_tombstone, t);
+        catalog_visit_recent_uncommitted_values(t->view->catalog, visit_provisional, t);
+    }
     catalog_iterate_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
     while ((s = catalog_next_service(&walk)) != NULL)
         if (may_read(t, s)) {
@@ -676,6 +718,7 @@ bool eureka_build_read_response(const struct eureka_call *c, const struct eureka
     bool found = true;
     arena_open(&t.scratch, arena->alloc);
     map_open(&t.owners, arena->alloc);
+    map_open(&t.provisional, arena->alloc);
     jsonw_open(&t.w, body);
     if (c->json)
         jsonw_object(&t.w);
@@ -687,6 +730,7 @@ bool eureka_build_read_response(const struct eureka_call *c, const struct eureka
         write_apps(&t);
     if (c->json && found && !t.remainder)
         jsonw_object_end(&t.w);
+    map_close(&t.provisional);
     map_close(&t.owners);
     arena_close(&t.scratch);
     return found;

@@ -3,6 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 #include "base/test.h"
+#include "core/catalog/provisional.h"
 
 struct fixture {
     struct alloc heap;
@@ -192,4 +193,43 @@ TEST(eureka_list_is_the_same_wherever_its_remainder_begins)
         }
         EXPECT(teardown(&w));
     }
+}
+
+static bool delta_contains(struct fixture *w, const struct eureka_view *view, const char *text)
+{
+    struct buf body;
+    buf_open(&body, &w->heap);
+    CHECK(eureka_build_read_response(&(struct eureka_call){ .op = EUREKA_DELTA }, view, &w->arena,
+                                     &body));
+    buf_u8(&body, 0);
+    return strstr((const char *)arena_take(&w->arena, &body).data, text) != NULL;
+}
+
+TEST(eureka_delta_restores_an_old_instance_whose_deregistration_is_dropped)
+{
+    struct fixture w;
+    setup(&w);
+    struct kv *kv = kv_open(&w.heap);
+    struct catalog *c = catalog_open(&w.heap);
+    struct provisional *p = provisional_writes_open(c, 1);
+    fill_catalog(&w, kv, c);
+    struct eureka_view view = { .catalog = c, .kv = kv, .since = kv_revision(kv) };
+    const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), SPAN("a0"));
+    struct span id = arena_copy(&w.arena, catalog_instance_id(s->instances.items[0]));
+    struct catalog_write write = {
+        .op = CATALOG_DEREGISTER, .ns = SPAN(CATALOG_NS), .agent = SPAN("10.0.0.5"), .id = id
+    };
+    provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 10, 10 });
+    EXPECT(provisional_writes_add_write(p, &write, &(struct provisional_origin){ 0 }) == ERR_OK);
+    EXPECT(delta_contains(&w, &view, "DELETED"));
+    provisional_writes_remove_merged(
+        p, catalog_build_key("", write.ns, SPAN_NONE, write.agent, id, &w.arena), 1);
+    catalog_expire_recent_uncommitted_values(c, 2);
+    EXPECT(delta_contains(&w, &view, "<instance>") && !delta_contains(&w, &view, "DELETED"));
+    catalog_expire_recent_uncommitted_values(c, 2);
+    EXPECT(!delta_contains(&w, &view, "<instance>"));
+    provisional_writes_close(p);
+    catalog_close(c);
+    kv_close(kv);
+    EXPECT(teardown(&w));
 }

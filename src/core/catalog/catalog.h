@@ -580,6 +580,16 @@ typedef void catalog_tombstone_visit(void *context, const struct catalog_key_par
 void catalog_visit_deregistered_since(const struct catalog *c, struct span ns, int64_t revision,
                                       catalog_tombstone_visit *visit, void *context);
 
+/* Visits the uncommitted values in the namespace CATALOG_NS, and those that were recently replaced,
+ * merged or dropped. The store's revisions do not reveal these changes. `record` is NULL for a
+ * health or maintenance key. An instance can be visited several times. */
+typedef void catalog_uncommitted_visit(void *context, const struct catalog_key_parts *instance,
+                                       const struct kv_version *record);
+void catalog_visit_recent_uncommitted_values(const struct catalog *c,
+                                             catalog_uncommitted_visit *visit, void *context);
+/* Call this periodically. A former uncommitted value stays recent for `periods` calls. */
+void catalog_expire_recent_uncommitted_values(struct catalog *c, unsigned periods);
+
 /* ---- revisions of responses; they depend only on the replicated state ---- */
 
 int64_t catalog_service_revision(const struct catalog *c, struct span ns, struct span service);

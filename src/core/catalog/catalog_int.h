@@ -129,6 +129,9 @@ struct catalog_overlay {
     /* Uncommitted values that have been replaced. They are freed only once the catalog's index no
      * longer points at them. */
     VEC(struct kv_version *) retired;
+    /* Each key's last retired value, kept for catalog_visit_recent_uncommitted_values. */
+    struct tree history;
+    size_t history_bytes;
     uint64_t index; /* the highest blocking-query index given to an uncommitted change */
     uint8_t place;
 };

@@ -29,6 +29,13 @@ struct index_floor {
     uint8_t names[]; /* the escaped namespace, followed by the service */
 };
 
+struct history_entry {
+    struct tree_node node;
+    struct kv_version *version;
+    unsigned age_periods;
+};
+
+enum { HISTORY_BYTES_MAX = 32 << 20 };
 enum { INDEX_SHIFT = 8 };
 enum { REMOVALS_MAX = (1 << INDEX_SHIFT) - 2 };
 enum { INDEXES_PER_MEMBER = 16 };
@@ -59,8 +66,17 @@ static void sum_growth(struct tree_node *node)
 
 static const struct tree_type shadows = { .compare = compare, .update = sum_growth };
 
+static int compare_history(const void *key, const struct tree_node *node)
+{
+    const struct history_entry *h = (const struct history_entry *)node;
+    return span_compare(*(const struct span *)key, kv_key(h->version));
+}
+
+static const struct tree_type history = { .compare = compare_history };
+
 void catalog_overlay_open(struct catalog *c)
 {
+    c->overlay.history.type = &history;
     c->overlay.shadows.type = &shadows;
     map_open(&c->overlay.marks, c->alloc);
     map_open(&c->overlay.floors, c->alloc);
@@ -80,6 +96,7 @@ void catalog_overlay_close(struct catalog *c)
 {
     CHECK(!c->overlay.shadows.root && !c->overlay.retired.n);
     CHECK(!c->overlay.marks.n);
+    catalog_expire_recent_uncommitted_values(c, 0);
     map_close(&c->overlay.marks);
     close_floors(c);
     VEC_CLOSE(&c->overlay.retired, c->alloc);
@@ -348,6 +365,77 @@ void catalog_build_txn_to_sync_consul_indexes(struct catalog *c, struct txn *out
     }
 }
 
+/* ---- recent values, for Eureka's deltas ---- */
+
+static size_t history_size(const struct kv_version *v)
+{
+    return sizeof(struct history_entry) + sizeof(*v) + kv_key(v).len + v->value_size;
+}
+
+static void remove_from_history(struct catalog *c, struct history_entry *h)
+{
+    struct span key = kv_key(h->version);
+    tree_remove(&c->overlay.history, &key);
+    c->overlay.history_bytes -= history_size(h->version);
+    kv_free_version_outside_store(c->alloc, h->version);
+    mem_free(c->alloc, h, sizeof(*h));
+}
+
+/* Takes ownership of `v`. A tombstone does not replace a registration, which is needed to report
+ * the removal. */
+static void move_to_history(struct catalog *c, struct kv_version *v)
+{
+    struct span key = kv_key(v);
+    struct history_entry *h = (struct history_entry *)tree_find(&c->overlay.history, &key);
+    if (h)
+        h->age_periods = 0;
+    if ((h && catalog_is_tombstone(kv_value(v))) ||
+        c->overlay.history_bytes + history_size(v) > HISTORY_BYTES_MAX) {
+        kv_free_version_outside_store(c->alloc, v);
+        return;
+    }
+    if (h)
+        remove_from_history(c, h);
+    h = mem_zero(c->alloc, sizeof(*h));
+    h->version = v;
+    c->overlay.history_bytes += history_size(v);
+    tree_insert(&c->overlay.history, &key, &h->node);
+}
+
+void catalog_expire_recent_uncommitted_values(struct catalog *c, unsigned periods)
+{
+    VEC(struct history_entry *) expired = { 0 };
+    struct tree_path path;
+    tree_path_open(&c->overlay.history, &path);
+    for (struct history_entry *h; (h = (struct history_entry *)tree_path_next(&path));)
+        if (++h->age_periods >= periods)
+            VEC_PUSH(&expired, c->alloc, h);
+    for (size_t i = 0; i < expired.n; i++)
+        remove_from_history(c, expired.items[i]);
+    VEC_CLOSE(&expired, c->alloc);
+}
+
+static void visit_value(const struct kv_version *v, catalog_uncommitted_visit *visit, void *context)
+{
+    struct catalog_key_parts p;
+    enum catalog_key_kind kind = catalog_classify_key(kv_key(v), &p);
+    CHECK(kind != CATALOG_KEY_KINDS);
+    if (span_is(p.ns, CATALOG_NS))
+        visit(context, &p, kind == CATALOG_KEY_RECORD ? v : NULL);
+}
+
+void catalog_visit_recent_uncommitted_values(const struct catalog *c,
+                                             catalog_uncommitted_visit *visit, void *context)
+{
+    struct tree_path path;
+    tree_path_open(&c->overlay.history, &path);
+    for (const struct tree_node *node; (node = tree_path_next(&path));)
+        visit_value(((const struct history_entry *)node)->version, visit, context);
+    tree_path_open(&c->overlay.shadows, &path);
+    for (const struct tree_node *node; (node = tree_path_next(&path));)
+        visit_value(((const struct catalog_overlay_entry *)node)->version, visit, context);
+}
+
 /* ---- changing the overlay ---- */
 
 struct catalog_overlay_entry *catalog_overlay_put_uncommitted_value(
@@ -390,8 +478,9 @@ void catalog_reindex_overlay_keys(struct catalog *c, const struct kv *kv,
         refresh(c, kv, list->version);
     for (size_t i = 0; i < c->overlay.retired.n; i++)
         refresh(c, kv, c->overlay.retired.items[i]);
-    while (c->overlay.retired.n)
-        kv_free_version_outside_store(c->alloc, c->overlay.retired.items[--c->overlay.retired.n]);
+    for (size_t i = 0; i < c->overlay.retired.n; i++)
+        move_to_history(c, c->overlay.retired.items[i]);
+    c->overlay.retired.n = 0;
 }
 
 void catalog_overlay_remove_uncommitted_values(struct catalog *c, const struct kv *kv,

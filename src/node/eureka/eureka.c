@@ -382,6 +382,7 @@ static void tick(struct node *n)
     int64_t now = loop_now_ms(n->loop);
     if (!registry_catalog(n) || (d->n_marks && now - d->marks[0].at_ms < EUREKA_MARK_MS))
         return;
+    registry_expire_recent_uncommitted_values(n, EUREKA_MARKS);
     if (d->n_marks < EUREKA_MARKS)
         d->n_marks++;
     memmove(d->marks + 1, d->marks, (EUREKA_MARKS - 1) * sizeof(d->marks[0]));

@@ -19,6 +19,11 @@ static void installed(struct node *n)
     n->state.registry->state = true;
 }
 
+void registry_expire_recent_uncommitted_values(struct node *n, unsigned periods)
+{
+    catalog_expire_recent_uncommitted_values(n->state.registry->catalog, periods);
+}
+
 const struct catalog *registry_catalog(const struct node *n)
 {
     const struct registry *d = n->state.registry;

@@ -14,6 +14,8 @@ struct subsystem;
 /* Returns NULL if there is no state or the catalog is being built. Callers respond with 503 or
  * SERVFAIL. */
 const struct catalog *registry_catalog(const struct node *n);
+/* See catalog_expire_recent_uncommitted_values. */
+void registry_expire_recent_uncommitted_values(struct node *n, unsigned periods);
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */
 const struct catalog_regions *registry_remote_catalogs(const struct node *n);
