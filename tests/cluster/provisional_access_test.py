@@ -251,6 +251,23 @@ class ProvisionalAccessTest(unittest.TestCase):
         self.assertEqual(len(versions), 3)
         self.assertEqual(delta(outsider), set())
 
+    def test_a_repeated_status_wins_against_an_older_one_that_is_merged_later(self) -> None:
+        self.start()
+        _, newer, older = self.members
+        self.add_instance("web")
+        self.ok(heartbeat(self.leader, ROOT, "web"))
+        before = self.stored()
+        self.catch_up(newer)
+        self.cut_off_follower()
+        self.provisional(rest(older, ROOT, "POST", "heartbeat", about("web", status="passing")))
+        self.leader.kill()
+        self.provisional(heartbeat(newer, ROOT, "web"))
+        self.leader.start()
+        wait_until(lambda: not os.path.exists(newer.data + "/provisional"), SECONDS,
+                   "the first merge")
+        self.merge()
+        self.assertEqual(self.stored(), before)
+
     def test_revocations_drop_a_write_but_expiry_does_not(self) -> None:
         self.start("--auth-token-ttl", "10")
         self.set_role("shrinks", "confman/")

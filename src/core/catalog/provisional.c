@@ -333,8 +333,10 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
      * registration itself turns maintenance on. */
     if (w->op == CATALOG_REGISTER)
         b.write.on |= (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
-    return add(p, (struct provisional_entry){ .accepted_ms = o->accepted_ms, .stamp = o->stamp },
-               &b);
+    struct provisional_entry head = { .accepted_ms = o->accepted_ms,
+                                      .stamp = o->stamp,
+                                      .accepted_here = true };
+    return add(p, head, &b);
 }
 
 bool provisional_writes_exist_for_instance(struct provisional *p, const struct catalog_write *w)

@@ -58,6 +58,13 @@ void provisional_write_record_merged(struct provisional *p, const struct provisi
     }
     VEC_PUSH(&p->merged, p->alloc, e->id);
     note_arrival(p, e->id, (struct provisional_write_time){ p->now.clock_ms, false });
+    /* An update that repeats the committed status writes nothing, but must still win against older
+     * ones. Its time is recorded only now, because the merge might have refused it. The time of a
+     * copy is not exact enough. */
+    if (e->op == CATALOG_CHECK_UPDATE && e->accepted_here) {
+        struct provisional_write b = provisional_write_decode_pending_entry(p, e);
+        provisional_writes_record_ttl_update_time(p, &b.write, &b.place, e->accepted_ms, NULL);
+    }
 }
 
 bool provisional_write_is_merged(const struct provisional *p, const struct provisional_entry *e)

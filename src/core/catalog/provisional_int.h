@@ -34,6 +34,7 @@ struct provisional_entry {
     uint16_t failures;
     /* True if an earlier round learned that another member has committed this write. */
     bool merged;
+    bool accepted_here; /* false for a copy from another member or from the journal file */
     bool replaces_checks; /* true if the write removes every check that it does not name */
     uint8_t n_checks;
     uint32_t checks[CATALOG_CHECKS_MAX]; /* hashes of the check IDs that the write names */
