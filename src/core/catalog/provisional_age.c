@@ -46,6 +46,19 @@ struct provisional_write_time provisional_writes_get_write_accept_time(const str
 
 /* ---- merged entries ---- */
 
+/* Skips a check that has left its instance. Nothing would free its time, and the check's ID may now
+ * belong to another service. */
+static void record_update_time(struct provisional *p, const struct provisional_entry *e)
+{
+    struct provisional_write b = provisional_write_decode_pending_entry(p, e);
+    const struct catalog_instance *i =
+        p->now.kv ? catalog_find_instance_by_key(p->catalog, &b.place) : NULL;
+    size_t index;
+    if (i && i == catalog_find_instance_by_check_id(p->catalog, i->agent, b.write.check_id, &index,
+                                                    &p->scratch))
+        provisional_writes_record_ttl_update_time(p, &b.write, &b.place, e->accepted_ms, NULL);
+}
+
 void provisional_write_record_merged(struct provisional *p, const struct provisional_entry *e)
 {
     enum { KEPT = PROVISIONAL_ENTRIES_MAX };
@@ -61,10 +74,8 @@ void provisional_write_record_merged(struct provisional *p, const struct provisi
     /* An update that repeats the committed status writes nothing, but must still win against older
      * ones. Its time is recorded only now, because the merge might have refused it. The time of a
      * copy is not exact enough. */
-    if (e->op == CATALOG_CHECK_UPDATE && e->accepted_here) {
-        struct provisional_write b = provisional_write_decode_pending_entry(p, e);
-        provisional_writes_record_ttl_update_time(p, &b.write, &b.place, e->accepted_ms, NULL);
-    }
+    if (e->op == CATALOG_CHECK_UPDATE && e->accepted_here)
+        record_update_time(p, e);
 }
 
 bool provisional_write_is_merged(const struct provisional *p, const struct provisional_entry *e)

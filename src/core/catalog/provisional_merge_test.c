@@ -282,3 +282,68 @@ TEST(provisional_lost_registration_still_undoes_check_edits)
     close_member(&a);
     close_member(&b);
 }
+
+/* Otherwise the time would never be freed, or would override updates of another service. */
+TEST(provisional_update_of_a_vanished_check_leaves_no_time)
+{
+    struct catalog_check c = check_of(false, CATALOG_PASSING);
+    struct catalog_record other = {
+        .name = SPAN("other"), .passing = 1, .warning = 1, .checks = &c, .n_checks = 1
+    };
+    const struct catalog_write changes[] = { { .op = CATALOG_MAINTAIN }, /* keeps the check */
+                                             { .op = CATALOG_DEREGISTER },
+                                             { .op = CATALOG_CHECK_REMOVE, .check_id = c.id },
+                                             { .op = CATALOG_REGISTER, .record = &other } };
+    struct provisional_write older = {
+        .place = { .ns = SPAN(CATALOG_NS), .agent = SPAN("10.0.0.1") },
+        .write = { .check_id = c.id, .status = CATALOG_CRITICAL }
+    };
+    struct catalog_write update = { .op = CATALOG_CHECK_UPDATE, .check_id = c.id };
+    int recorded = 0;
+    for (int i = 0; i < 4; i++) {
+        struct member a, b;
+        open_member(&a);
+        open_member(&b);
+        submit(&a, update, false);
+        submit(&a, changes[i], true);
+        merge(&a, &b);
+        if (provisional_health_status_is_superseded(a.p, &(struct provisional_entry){ 0 }, &older))
+            recorded |= 1 << i;
+        close_member(&a);
+        close_member(&b);
+    }
+    EXPECT(recorded == 1);
+}
+
+static void count_value(void *context, const struct catalog_key_parts *instance,
+                        const struct kv_version *record)
+{
+    (void)instance;
+    *(size_t *)context += kv_value(record).len;
+}
+
+TEST(provisional_history_is_limited_and_expires)
+{
+    static const uint8_t value[1 << 20];
+    struct member m;
+    open_member(&m);
+    struct catalog_write_context x = { .kv = m.kv };
+    for (int round = 0; round < 2; round++) {
+        size_t bytes = 0;
+        for (uint8_t i = 0; i < 40; i++) {
+            struct catalog_overlay_entry *list = NULL;
+            uint8_t id[] = { 'a' + i / 10, '0' + i % 10 };
+            struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), SPAN("web"),
+                                                SPAN("10.0.0.1"), span_of(id, 2), &m.arena);
+            for (int repeat = 0; repeat < 2; repeat++)
+                catalog_overlay_put_uncommitted_value(m.c, &x, &list, key,
+                                                      span_of(value, sizeof(value)));
+            catalog_overlay_remove_uncommitted_values(m.c, NULL, &list);
+        }
+        catalog_visit_recent_uncommitted_values(m.c, count_value, &bytes);
+        EXPECT(bytes == 31 * sizeof(value)); /* The keys count too. */
+        catalog_expire_recent_uncommitted_values(m.c, 1);
+        EXPECT(m.c->overlay.history_bytes == 0);
+    }
+    close_member(&m);
+}
