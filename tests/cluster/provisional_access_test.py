@@ -251,6 +251,18 @@ class ProvisionalAccessTest(unittest.TestCase):
         self.assertEqual(len(versions), 3)
         self.assertEqual(delta(outsider), set())
 
+    def test_a_dropped_write_invalidates_the_cached_eureka_delta(self) -> None:
+        self.start()
+        key, url = self.key("revoked"), self.follower.url + "/eureka/apps/delta"
+        self.ok(register_in_eureka(self.leader, key, "old"))
+        self.cut_off_follower()
+        self.rotate("revoked")
+        self.ok(curl(url, "-u", ROOT))
+        self.provisional(register_in_eureka(self.follower, key, "new"))
+        self.cluster.proxy.tell("heal")
+        wait_until(self.dropped, SECONDS, "the merge")
+        self.assertIn(b"DELETED", curl(url, "-u", ROOT).body)
+
     def test_a_repeated_status_wins_against_an_older_one_that_is_merged_later(self) -> None:
         self.start()
         _, newer, older = self.members

@@ -264,7 +264,9 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                                          : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
-    state[1] ^= catalog_consul_index_of_uncommitted_writes(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
+    /* For revision 0, this index reflects only provisional writes. After a merge drops them, it
+     * stays raised until the namespace's revision advances. */
+    state[1] ^= catalog_blocking_query_index(c, SPAN(CATALOG_NS), SPAN_NONE, 0) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
     struct response_cache_entry *s = response_cache_find_or_create_entry(
