@@ -597,16 +597,12 @@ int64_t catalog_service_list_revision(const struct catalog *c, struct span ns);
 /* Returns the revision of the namespace's list of nodes. Its lists of checks use the same
  * revision. */
 int64_t catalog_node_list_revision(const struct catalog *c, struct span ns);
-/* Returns the blocking-query index (X-Consul-Index) for a service that has provisional writes,
- * which were accepted without a quorum and are not committed yet. Returns 0 if no such write
- * affects the service. An empty `service` means the whole namespace.
+/* Returns the blocking-query index (X-Consul-Index) of a response with this revision. The index
+ * rises whenever the response changes, even if the cause is a dropped provisional write. An empty
+ * `service` means the whole namespace.
  *
  * A committed revision R has the index R << 8. Provisional writes use the numbers between the
  * indexes of two revisions. */
-uint64_t catalog_consul_index_of_uncommitted_writes(const struct catalog *c, struct span ns,
-                                                    struct span service);
-/* Returns the blocking-query index of a response with this revision. The index rises whenever the
- * response changes, even if the cause is a dropped provisional write. */
 uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, struct span service,
                                       int64_t revision);
 

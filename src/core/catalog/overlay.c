@@ -263,8 +263,9 @@ static uint64_t query_key(const struct catalog_ns *in, struct span service)
                                           : ALL_SERVICES);
 }
 
-uint64_t catalog_consul_index_of_uncommitted_writes(const struct catalog *c, struct span ns,
-                                                    struct span service)
+/* Returns 0 if no provisional write affects the service. */
+static uint64_t index_of_uncommitted_writes(const struct catalog *c, struct span ns,
+                                            struct span service)
 {
     const struct catalog_ns *in = c->overlay.marks.n ? catalog_find_namespace(c, ns) : NULL;
     if (!in || service.len > CATALOG_NAME_MAX)
@@ -293,7 +294,7 @@ static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, struct span service,
                                       int64_t revision)
 {
-    uint64_t index = catalog_consul_index_of_uncommitted_writes(c, ns, service);
+    uint64_t index = index_of_uncommitted_writes(c, ns, service);
     if (index)
         return index;
     index = (uint64_t)revision << INDEX_SHIFT;

@@ -404,8 +404,9 @@ static bool has_mirror(const struct remote *r, struct span name)
 /* Closes the mirrors of removed regions, and starts to load those of added regions. The others stay
  * in use meanwhile. The caller must rank the view afterwards.
  *
- * A member that has just started or was behind its leader cannot tell a recent rejoin from an old
- * one, and so mirrors all other regions. */
+ * A region that has just rejoined is not loaded until it has republished its services. A member
+ * that has just started or was lagging does not know when the rejoin happened, so it does not wait.
+ */
 static void follow_table(struct remote *r, const struct region_table *t)
 {
     struct node *n = r->node;
