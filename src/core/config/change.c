@@ -146,7 +146,7 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
                                      struct arena *arena)
 {
     if (!c->world || !c->world->rollouts || !c->consent || c->consent->as_draft ||
-        !rollout_that_changes_key(rollout_active_set(c->world->rollouts), key))
+        !rollout_that_changes_key(rollouts_in_effect(c->world->rollouts), key))
         return false;
     return c->consent->now || c->consent->accepted ||
            (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_is_flag_switched_off(value, arena));
@@ -157,7 +157,7 @@ void change_set_count_unchanged_key(struct change_set *c, struct span key)
     c->unchanged++;
     if (!c->world || !c->world->rollouts)
         return;
-    const struct rollout *r = rollout_that_changes_key(rollout_active_set(c->world->rollouts), key);
+    const struct rollout *r = rollout_that_changes_key(rollouts_in_effect(c->world->rollouts), key);
     if (r)
         c->unchanged_key_rollout = r->id;
 }
@@ -183,7 +183,7 @@ int64_t change_set_find_rollout_left_running(const struct change_set *c, struct 
     /* The writes of a dry run have not ended the rollouts that they would end. */
     if (!c->world || !c->world->rollouts || (c->dry_run && c->n && c->consent->now))
         return 0;
-    const struct rollout_set *active = rollout_active_set(c->world->rollouts);
+    const struct rollout_set *active = rollouts_in_effect(c->world->rollouts);
     for (size_t i = 0; i < active->n; i++) {
         const struct rollout *r = active->items[i];
         bool found = r->id == c->unchanged_key_rollout;
@@ -192,7 +192,7 @@ int64_t change_set_find_rollout_left_running(const struct change_set *c, struct 
         for (size_t k = 0; k < r->plan.n_changes && !found; k++)
             found = (!r->plan.changes[k].version || c->consent->as_draft) &&
                     covers_key(c, r->plan.changes[k].key, arena);
-        if (found && !r->overtaken.len)
+        if (found)
             return r->id;
     }
     return 0;

@@ -427,7 +427,7 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
 /* Returns the running rollouts, except those that the transaction ends by writing their keys. */
 static const struct rollout_set *other_rollouts(struct validator *c)
 {
-    const struct rollout_set *all = rollout_active_set(c->world->rollouts);
+    const struct rollout_set *all = rollouts_in_effect(c->world->rollouts);
     struct rollout_set *others = ARENA_NEW(&c->kept, struct rollout_set);
     for (size_t i = 0; i < all->n; i++) {
         const struct rollout_plan *p = &all->items[i]->plan;
@@ -683,7 +683,7 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     struct config_error f = { .by = NULL };
     if (!c->world->rollouts || meant->rollout || meant->as_draft || meant->batch_step)
         return;
-    const struct rollout *r = rollout_that_changes_key(rollout_active_set(c->world->rollouts), key);
+    const struct rollout *r = rollout_that_changes_key(rollouts_in_effect(c->world->rollouts), key);
     if (!r || (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
                flagset_is_flag_switched_off(op->put.value, c->scratch)))
         return;

@@ -198,7 +198,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
         .world = callbacks, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
     };
     m.seen = fence ? &seen : NULL;
-    m.rollouts = callbacks->rollouts ? rollout_active_set(callbacks->rollouts) : NULL;
+    m.rollouts = callbacks->rollouts ? rollouts_in_effect(callbacks->rollouts) : NULL;
     if (!w.over)
         impact_find_values_affected_by_txn(&m, 0, txn.n_success);
     for (const struct impact_value *v = m.values; v && !m.over && verdict != GUARD_RAW_REFUSED;

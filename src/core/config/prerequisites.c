@@ -314,7 +314,7 @@ static bool flag_is_denied(struct prerequisite_checker *c, struct span text, str
 static struct span staged_definition(struct prerequisite_checker *c, struct span key)
 {
     const struct rollout *r =
-        c->world->rollouts ? rollout_that_changes_key(rollout_active_set(c->world->rollouts), key)
+        c->world->rollouts ? rollout_that_changes_key(rollouts_in_effect(c->world->rollouts), key)
                            : NULL;
     struct kv_txn txn;
     struct typed_value found;

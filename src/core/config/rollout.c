@@ -246,7 +246,7 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
     p->changes = ARENA_ARRAY(arena, struct rollout_change, c->n);
     for (const struct change *x = c->items; x < c->items + c->n; x++) {
         const struct rollout *other =
-            rollout_that_changes_key(rollout_active_set(c->world->rollouts), x->key);
+            rollout_that_changes_key(rollouts_in_effect(c->world->rollouts), x->key);
         bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
         if (!flag && !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
             return refuse(out, ERR_ROLLOUT_INVALID,

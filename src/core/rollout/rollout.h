@@ -425,6 +425,9 @@ void rollout_index_apply_changes(struct rollout_index *index, const struct kv *k
                                  struct span region, const struct kv_change *changes, size_t n);
 /* Returns the active rollouts. Valid until the next change. */
 const struct rollout_set *rollout_active_set(const struct rollout_index *index);
+/* Returns the rollouts that a write must be validated against. It leaves out those that a direct
+ * write has ended, which stay in the active set until the leader records their end. */
+const struct rollout_set *rollouts_in_effect(const struct rollout_index *index);
 /* Returns the rollouts that were active before the last rollout_index_apply_changes. The pointer
  * equals that of rollout_active_set if they did not change. */
 const struct rollout_set *

@@ -199,6 +199,7 @@ struct rollout_index {
     struct arena arenas[2];
     size_t current_arena;
     const struct rollout_set *now, *before;
+    struct rollout_set in_effect; /* `now` without the rollouts that a direct write has ended */
     int64_t since;
     struct rollout_service_index registry;
 };
@@ -208,6 +209,11 @@ static void reload(struct rollout_index *x, const struct kv *kv, struct span reg
     x->current_arena = !x->current_arena;
     arena_reset(&x->arenas[x->current_arena]);
     x->now = set_load(kv, 0, region, &x->arenas[x->current_arena]);
+    x->in_effect = *x->now;
+    x->in_effect.n = 0;
+    for (size_t i = 0; i < x->now->n; i++)
+        if (!x->now->items[i]->overtaken.len)
+            x->in_effect.items[x->in_effect.n++] = x->now->items[i];
 }
 
 struct rollout_index *rollout_index_open(struct alloc *alloc)
@@ -274,6 +280,11 @@ void rollout_index_apply_changes(struct rollout_index *index, const struct kv *k
 const struct rollout_set *rollout_active_set(const struct rollout_index *index)
 {
     return index->now;
+}
+
+const struct rollout_set *rollouts_in_effect(const struct rollout_index *index)
+{
+    return &index->in_effect;
 }
 
 const struct rollout_set *
