@@ -146,6 +146,22 @@ class ConsulLargeListTest(unittest.TestCase):
         self.assertTrue(self.has_worker())
         self.assertEqual(self.ok("health/service/web", key=keys[2]), b"[]")
 
+    def test_a_worker_thread_takes_over_an_expensive_filter(self) -> None:
+        def lookup(pattern: str) -> tuple[int, bytes, int]:
+            condition = f'ServiceMeta.note matches "{pattern}" or ServicePort == 1'
+            return self.request("catalog/service/web?filter=" + urllib.parse.quote(condition))
+
+        self.start()
+        for port in 1, 2:
+            self.ok("agent/service/register", dict(
+                Name="web", ID=f"web{port}", Port=port, Meta={"note": "a" * 500 + "!"}))
+        cheap = lookup("^a+$")
+        self.assertEqual(len(json.loads(cheap[1])), 1)
+        self.assertFalse(self.has_worker())
+        self.assertEqual(lookup("^a*a*.[bc]"), cheap)
+        self.assertTrue(self.has_worker())
+        self.assertIn(b"too expensive", lookup("^(a+)+$")[1])
+
     def test_pretty_and_responses_of_the_core_thread_are_limited(self) -> None:
         self.start()
         self.register_large_instances(range(2))

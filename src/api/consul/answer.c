@@ -855,6 +855,8 @@ void consul_write_response_with_callback(struct consul_response_writer *t,
     arena_open(&t->parse, arena->alloc);
     arena_open(&t->node_arena, arena->alloc);
     consul_filter_state_init(&t->run, arena->alloc);
+    if (t->view->first_attempt)
+        t->run.steps_left = FILTER_FIRST_ATTEMPT_STEPS;
     jsonw_open(&t->w, body);
     *out = (struct http_answer){ .status = 200 };
     http_answer_add_header(t->out, "content-type", SPAN("application/json"));

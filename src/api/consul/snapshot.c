@@ -71,6 +71,12 @@ static bool has_many_nodes(const struct catalog *catalog, struct span ns)
     return n > CONSUL_LARGE_LIST_ITEMS;
 }
 
+bool consul_snapshot_supports_request(const struct consul_call *c)
+{
+    return is_lookup(c->op) || c->op == CONSUL_HEALTH_STATE || c->op == CONSUL_CATALOG_NODES ||
+           (c->op == CONSUL_CATALOG_SERVICES && !consul_is_unfiltered_service_list(c));
+}
+
 bool consul_request_is_for_large_list(const struct consul_call *c, const struct catalog *catalog)
 {
     if (is_lookup(c->op))
@@ -81,8 +87,7 @@ bool consul_request_is_for_large_list(const struct consul_call *c, const struct 
                has_many_nodes(catalog, c->name_space);
     if (c->op == CONSUL_CATALOG_NODES)
         return has_many_nodes(catalog, c->name_space);
-    return c->op == CONSUL_CATALOG_SERVICES && !consul_is_unfiltered_service_list(c) &&
-           has_many_or_large_instances(catalog, c->name_space);
+    return consul_snapshot_supports_request(c) && has_many_or_large_instances(catalog, c->name_space);
 }
 
 /* ---- copying ---- */

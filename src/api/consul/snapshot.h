@@ -14,8 +14,9 @@ enum {
 
 struct consul_snapshot;
 
-/* True if the request is for a list that a worker thread can write (see the top of this file), and
- * that list exceeds CONSUL_LARGE_LIST_ITEMS or CONSUL_LARGE_LIST_BYTES. */
+/* True if the request is for a list that a worker thread can write (see the top of this file). */
+bool consul_snapshot_supports_request(const struct consul_call *c);
+/* True if, in addition, the list exceeds CONSUL_LARGE_LIST_ITEMS or CONSUL_LARGE_LIST_BYTES. */
 bool consul_request_is_for_large_list(const struct consul_call *c, const struct catalog *catalog);
 /* Copies the request, and the part of the catalog that the caller may read, into the arena. */
 const struct consul_snapshot *

@@ -172,6 +172,23 @@ static void begin_large_list(struct consul_query *q, uint64_t index)
 
 /* ---- all catalog queries ---- */
 
+/* Returns false if the worker thread must encode the response instead, because the list is large or
+ * its filter is expensive. */
+static bool encode_on_core_thread(struct consul_query *q, const struct catalog *c, struct buf *body,
+                                  struct http_answer *out)
+{
+    if (c != registry_catalog(q->owner->node) || !consul_snapshot_supports_request(&q->call)) {
+        consul_encode_catalog_response(q, c, body, out);
+        return true;
+    }
+    if (consul_request_is_for_large_list(&q->call, c))
+        return false;
+    struct consul_view view = consul_catalog_view_for_caller(q, c);
+    view.first_attempt = true;
+    consul_build_read_response(&q->call, &view, body, &q->owner->arena, out);
+    return out->status != 400; /* Only an exhausted filter gives these lists that status. */
+}
+
 void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c)
 {
     struct node *n = q->owner->node;
@@ -189,14 +206,13 @@ void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c
     struct response_cache_entry *s =
         response_cache_find_or_create_entry(all, &n->alloc, buf_all(&question), state, &miss);
     buf_close(&question);
-    if (miss && consul_request_is_for_large_list(&q->call, c) && c == registry_catalog(n)) {
-        response_cache_abandon_entry(all, s);
-        begin_large_list(q, state[0]);
-        return;
-    }
     if (miss) {
         struct http_answer a;
-        consul_encode_catalog_response(q, c, &s->body, &a);
+        if (!encode_on_core_thread(q, c, &s->body, &a)) {
+            response_cache_abandon_entry(all, s);
+            begin_large_list(q, state[0]);
+            return;
+        }
         if (a.status != 200) {
             response_cache_abandon_entry(all, s);
             consul_respond(q->owner, &a);
