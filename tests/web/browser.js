@@ -210,7 +210,8 @@ const row = (page, key) => rows(page).filter({ hasText: key });
 
 async function start() {
   browser = await chromium.launch({
-    executablePath: process.env.CHROMIUM || "/usr/bin/chromium",
+    // The full browser builds a window for every context, which slows down every test.
+    executablePath: process.env.CHROMIUM || "/usr/bin/chromium-headless-shell",
     env: { ...process.env, FONTCONFIG_FILE: path.join(__dirname, "fonts.conf") },
     args: [
       "--disable-lcd-text",
