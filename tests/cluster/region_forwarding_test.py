@@ -159,6 +159,25 @@ class Shutdown(unittest.TestCase):
 
 
 @confman_only
+class FullStore(unittest.TestCase):
+    def test_a_repeated_flag_override_leaves_space_for_another(self):
+        regions = self.enterContext(Federation(["--quota-backend-bytes=2000000"], eu=1, us=1))
+        eu, us = regions.join()
+        flag = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on",
+                    metadata=dict(padding="x" * 240000))
+        off = dict(flag, state="DISABLED")
+        for name in "ab":
+            eu.do("PUT", "flags/" + name, flag)
+        eventually(lambda: us.ask("GET", "flags/b").status == 200)
+        with regions.without(eu):
+            eventually(lambda: us.ask("PUT", "keys/fill", "x" * 500000).status == 507)
+            while (answer := us.ask("PUT", "flags/a", off)).status < 300:
+                pass
+            self.assertEqual(answer.status, 507)
+            us.do("PUT", "flags/b", off)
+
+
+@confman_only
 class Refusals(unittest.TestCase):
     @classmethod
     def setUpClass(cls):

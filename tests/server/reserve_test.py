@@ -15,6 +15,7 @@ from lib.protocols import Exchange, add_listeners, b64
 from lib.seal import sealed_node
 
 FLAG = {"state": "ENABLED", "variants": {"on": True, "off": False}, "defaultVariant": "on"}
+ACCOUNT = "/v1/service-accounts/ci"
 EUREKA = "/eureka/apps/SHOP"
 SECONDS = 30
 
@@ -177,6 +178,9 @@ class Reserve(CommandTest):
         self.check_services()
         self.check_the_rest()
         self.check_refusals()
+        while self.ask("rest", "PUT", ACCOUNT, dict(roles=[], disabled=True)).status < 300:
+            pass
+        self.ok("rest", "DELETE", ACCOUNT)
 
     def test_disabling_an_auth_method_again_is_no_emergency(self):
         self.start("--quota-backend-bytes", "2000000")
@@ -207,6 +211,47 @@ class Reserve(CommandTest):
         self.refused("rest", "PUT", "/v1/maintenance", mode)
         self.ok("rest", "PUT", "/v1/flags/kill",
                 dict(FLAG, state="DISABLED", metadata=dict(padding="x" * 1000)))
+
+    def use_reserve(self, flags):
+        for i in flags:
+            self.ok("rest", "PUT", "/v1/flags/f%d" % i,
+                    dict(FLAG, state="DISABLED", metadata=dict(padding="x" * 60000)))
+
+    def test_only_account_edits_that_reduce_access_are_emergencies(self):
+        self.start("--quota-backend-bytes", "2000000")
+        for role in "ab":
+            self.cli("role", "add", role)
+        self.ok("rest", "PUT", ACCOUNT, dict(roles=["a"]))
+        self.ok("rest", "POST", ACCOUNT + "?action=key", {})
+        rotate = ("rest", "POST", ACCOUNT + "?action=rotate", dict(grace_s=0))
+        self.fill()
+        self.ok("rest", "PUT", ACCOUNT, dict(roles=["a"]))
+        self.use_reserve(range(80))
+        for roles in ["a"], ["a", "b"]:
+            self.refused("rest", "PUT", ACCOUNT, dict(roles=roles))
+        self.ok("rest", "PUT", ACCOUNT, dict(roles=["b"]))
+        key_id = self.ok(*rotate).json["key"].split("_")[2]
+        self.use_reserve(range(80, 220))
+        self.refused("rest", "PUT", ACCOUNT, dict(roles=["a"]))
+        self.refused(*rotate)
+        self.ok("rest", "DELETE", ACCOUNT + "?key=" + key_id)
+        for body in dict(roles=[]), dict(roles=[], disabled=True):
+            self.ok("rest", "PUT", ACCOUNT, body)
+            self.refused("rest", "PUT", ACCOUNT, body)
+        self.ok("rest", "DELETE", ACCOUNT)
+
+    def test_only_secret_edits_that_withdraw_a_version_are_emergencies(self):
+        self.start("--quota-backend-bytes", "2000000")
+        self.cli("secret", "put", "db", "password=x")
+        first = dict(versions=[1])
+        self.fill()
+        self.ok("vault", "POST", "/v1/secret/metadata/db", dict(max_versions=5))
+        self.use_reserve(range(80))
+        self.refused("vault", "POST", "/v1/secret/metadata/db", dict(max_versions=6))
+        self.ok("vault", "POST", "/v1/secret/delete/db", first)
+        for verb in "delete", "undelete":
+            self.refused("vault", "POST", "/v1/secret/%s/db" % verb, first)
+        self.ok("vault", "POST", "/v1/secret/destroy/db", first)
 
     def test_under_the_nospace_alarm_and_after_replaying_the_log(self):
         self.start("--quota-backend-bytes", "2000000")

@@ -1,5 +1,6 @@
 /* The table of writes that a full store still accepts, using its reserve space. */
 #include "core/reserve/reserve.h"
+#include "core/account/account.h"
 #include "core/bearer/bearer.h"
 #include "core/catalog/catalog.h"
 #include "core/config/config.h"
@@ -129,10 +130,12 @@ static bool adds_host_for_maintenance(const struct write *w)
 /* Returns the definition that the flag's environment reads now: its own, or an inherited one. */
 static const struct kv_version *current_flag(const struct write *w)
 {
-    const struct kv_version *found = w->old;
+    if (w->old)
+        return w->old;
+    const struct kv_version *found = NULL;
     struct span environment, name, chain[ENVIRONMENT_LEVELS_MAX];
     rollout_parse_key_environment_and_name(w->put->key, &environment, &name);
-    size_t levels = found ? 0 : environment_load_ancestry(w->kv, environment, 0, w->arena, chain);
+    size_t levels = environment_load_ancestry(w->kv, environment, 0, w->arena, chain);
     for (size_t i = 1; i < levels && !found; i++)
         found = kv_get(w->kv, flagset_key(w->arena, chain[i], name), 0);
     return found;
@@ -198,6 +201,24 @@ static bool changes_only_versions(const struct write *w)
            secret_read(w->put->value, &s[1]) == ERR_OK && secret_has_same_settings(&s[0], &s[1]);
 }
 
+/* True if `value`, a secret's new record, deletes or destroys a version that is not already in that
+ * state in `stored`. */
+static bool withdraws_version(const struct kv_version *stored, struct span value,
+                              struct arena *arena)
+{
+    struct secret *s = ARENA_ARRAY(arena, struct secret, 2);
+    bool known = stored && secret_read(kv_value(stored), &s[0]) == ERR_OK;
+    if (secret_read(value, &s[1]) != ERR_OK)
+        return false;
+    for (const struct secret_version *v = s[1].versions; v < s[1].versions + s[1].n; v++) {
+        const struct secret_version *was = known ? secret_find(&s[0], v->number) : NULL;
+        if ((v->destroyed || v->deleted_ms) &&
+            !(was && was->destroyed == v->destroyed && was->deleted_ms == v->deleted_ms))
+            return true;
+    }
+    return false;
+}
+
 /* True if the put is part of releasing a Consul lock, which rewrites the locked key and deletes a
  * KEYS_KV_LOCK key. */
 static bool releases_lock(const struct write *w)
@@ -245,7 +266,7 @@ static bool rejects_draft(const struct write *w)
 
 /* The puts that a full store still accepts; the first matching row applies. `bounded` means that
  * the put adds only a limited amount of data for each object that already exists, such as a flag.
- * Such a put is also exempt from prefix quotas. */
+ * Such a put is also exempt from prefix quotas. class_of_put lowers the class of some puts. */
 static const struct rule {
     enum keys_prefix_id keys;
     bool (*fits)(const struct write *w);
@@ -300,6 +321,47 @@ static const struct rule *find_rule(const struct write *w, int keys)
     return NULL;
 }
 
+/* An edit of a service account is an emergency only if it leaves less to revoke. Replacing a key or
+ * a role revokes access too, but can be repeated indefinitely. `goal` may be NULL. */
+static enum reserve_class class_of_account_edit(const struct write *w, const struct auth *auth,
+                                                const struct auth_goal *goal)
+{
+    struct account was, now;
+    struct auth_changes changes;
+    size_t revoked = 0, granted = 0;
+    if (account_read(kv_value(w->old), w->arena, &was) != ERR_OK ||
+        account_read(w->put->value, w->arena, &now) != ERR_OK)
+        return RESERVE_LOGIN;
+    if (!goal || auth_goal_plan(auth, goal, w->arena, &changes) != ERR_OK)
+        changes.n = 0;
+    for (size_t i = 0; i < changes.n; i++) {
+        revoked += changes.items[i].type == AUTH_CHANGE_USER_REVOKE;
+        granted += changes.items[i].type == AUTH_CHANGE_USER_GRANT;
+    }
+    if ((now.disabled && !was.disabled) || now.n < was.n || revoked > granted)
+        return RESERVE_EMERGENCY;
+    bool replaces_key =
+        was.n && memcmp(was.keys[was.n - 1].id, now.keys[now.n - 1].id, ACCOUNT_ID) != 0;
+    return revoked || replaces_key ? RESERVE_UPKEEP : RESERVE_LOGIN;
+}
+
+/* Every put adds a version to the store, even if its record does not grow. Edits that a client can
+ * repeat therefore get a lower class than their rule's. */
+static enum reserve_class class_of_put(const struct write *w, const struct rule *rule,
+                                       const struct machine *m, const struct request *r)
+{
+    if (rule->keys == KEYS_ACCOUNT)
+        return class_of_account_edit(w, m->auth, r->goal);
+    if (rule->keys == KEYS_SECRET && !withdraws_version(w->old, w->put->value, w->arena))
+        return RESERVE_LOGIN;
+    return rule->class;
+}
+
+static bool is_flag_or_override(struct span key, int keys)
+{
+    return keys == KEYS_FLAG || (keys == KEYS_PENDING && span_starts(key, ROLLOUT_OVERRIDES));
+}
+
 /* True for the bookkeeping keys that the server writes along with another change: the change's
  * reason, the key that serializes validated writes (KEYS_FENCE), and the names of a deleted policy
  * or a disabled mount. */
@@ -321,7 +383,7 @@ static bool only_reads(const struct kv_op *ops, size_t count)
  * which priority (class). A transaction qualifies only if all its puts do, and gets the lowest
  * priority among them. Switching off flags that are already off does not count as an emergency,
  * because a client could repeat it until the reserve is used up. */
-struct request_reserve emergency_space_compute_write_priority(const struct kv *kv,
+struct request_reserve emergency_space_compute_write_priority(const struct machine *m,
                                                               const struct request *r,
                                                               struct arena *arena)
 {
@@ -340,14 +402,15 @@ struct request_reserve emergency_space_compute_write_priority(const struct kv *k
         int keys = keys_find_reserved_prefix(op->put.key);
         if (is_companion(op->put.key, keys))
             continue;
-        struct write w = { kv, &r->txn, &op->put, kv_get(kv, op->put.key, 0), arena };
+        struct write w = { m->kv, &r->txn, &op->put, kv_get(m->kv, op->put.key, 0), arena };
         const struct rule *rule = find_rule(&w, keys);
         if (!rule)
             return none;
         has_reason = true;
-        found.class = rule->class < found.class ? rule->class : found.class;
+        enum reserve_class class = class_of_put(&w, rule, m, r);
+        found.class = class < found.class ? class : found.class;
         found.passes_quotas = found.passes_quotas && rule->bounded;
-        if (keys == KEYS_FLAG) {
+        if (is_flag_or_override(op->put.key, keys)) {
             has_flags = true;
             all_were_off = all_were_off && was_off(&w);
         }
@@ -453,7 +516,8 @@ enum log_priority reserve_log_priority(const struct machine *m, const struct req
     };
     if (is_denied(m, *r))
         return LOG_PRIORITY_OTHER;
-    if (may_reduce_access(r->goal))
+    /* The class of a service account edit already reflects its goal. */
+    if (!class && may_reduce_access(r->goal))
         return LOG_PRIORITY_EMERGENCY;
     if (r->type == REQUEST_DELETE)
         return priority_of_delete(m->kv, &r->del, arena);
@@ -473,24 +537,6 @@ enum log_priority reserve_log_priority(const struct machine *m, const struct req
 }
 
 /* ---- writes from other regions ---- */
-
-/* True if `value`, a secret's new record, deletes or destroys a version that is not already in that
- * state in `stored`. */
-static bool withdraws_version(const struct kv_version *stored, struct span value,
-                              struct arena *arena)
-{
-    struct secret *s = ARENA_ARRAY(arena, struct secret, 2);
-    bool known = stored && secret_read(kv_value(stored), &s[0]) == ERR_OK;
-    if (secret_read(value, &s[1]) != ERR_OK)
-        return false;
-    for (const struct secret_version *v = s[1].versions; v < s[1].versions + s[1].n; v++) {
-        const struct secret_version *was = known ? secret_find(&s[0], v->number) : NULL;
-        if ((v->destroyed || v->deleted_ms) &&
-            !(was && was->destroyed == v->destroyed && was->deleted_ms == v->deleted_ms))
-            return true;
-    }
-    return false;
-}
 
 bool writing_key_might_be_kill_switch_or_revocation(const struct kv *kv, struct span key,
                                                     struct span value, struct arena *arena)

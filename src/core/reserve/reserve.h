@@ -1,8 +1,8 @@
 /* reserve: decides which writes a full store still accepts.
  *
- * The decision depends only on the keys and values that a transaction writes, so it is the same for
- * every protocol. Raw writes, whose keys the client chose, never qualify. Deletes, compaction and
- * changes to users and roles need no reserve in a full store.
+ * The decision depends only on the keys, values and roles that a transaction writes, so it is the
+ * same for every protocol. Raw writes, whose keys the client chose, never qualify. Deletes,
+ * compaction and changes to users and roles need no reserve in a full store.
  *
  * A full disk is different, because every command uses up log space. See enum log_priority.
  * Pure. */
@@ -13,7 +13,7 @@ enum { RESERVE_BYTES = 16 << 20 };
 
 /* Returns the class that decides how much of a full store's reserve space the write may use, and
  * whether the write is also exempt from prefix quotas. */
-struct request_reserve emergency_space_compute_write_priority(const struct kv *kv,
+struct request_reserve emergency_space_compute_write_priority(const struct machine *m,
                                                               const struct request *r,
                                                               struct arena *arena);
 /* Returns how much of a full store's reserve space may be in use after a write of this class.

@@ -47,7 +47,7 @@ static void on_replied(struct waiter *t, const struct reply *reply)
 static struct request_reserve reserve_for_merge(struct node *n, const struct request *r)
 {
     enum reserve_class class =
-        emergency_space_compute_write_priority(n->machine.kv, r, &n->turn).class;
+        emergency_space_compute_write_priority(&n->machine, r, &n->turn).class;
     return (struct request_reserve){ class ? class : RESERVE_LOGIN, true };
 }
 

@@ -223,7 +223,7 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
     if (e == ERR_OK)
         e = call_apply_rate_limits(w->request);
     if (e != ERR_OK || !limit_prefixes(n->machine.limit) ||
-        emergency_space_compute_write_priority(n->machine.kv, &r, &n->turn).passes_quotas)
+        emergency_space_compute_write_priority(&n->machine, &r, &n->turn).passes_quotas)
         return e;
     /* The merge is exempt from quotas, so this check must count the writes that await it. */
     return catalog_check_quotas(registry_catalog(n), n->machine.kv, t, n->machine.limit);

@@ -79,7 +79,7 @@ struct request_reserve store_space_get_write_priority_when_full(struct node *n,
                                                                 const struct request *r)
 {
     return r->reserve.class ? r->reserve
-                            : emergency_space_compute_write_priority(n->machine.kv, r, &n->turn);
+                            : emergency_space_compute_write_priority(&n->machine, r, &n->turn);
 }
 
 static bool fits_reserve(struct node *n, const struct request *r, int64_t cost)
