@@ -261,3 +261,19 @@ class Refusals(unittest.TestCase):
         self.limit("prefix/confman/", max_keys=1)
         for write in self.rest, self.consul, self.vault:
             self.assert_audited(write(), "quota_exceeded")
+
+    def test_a_vault_write_keeps_its_reason(self):
+        def write(token=self.key):
+            return request(self.us.vault, "POST", "/v1/secret/data/why", dict(data=dict(a="1")),
+                           {"X-Vault-Token": token, "X-Confman-Reason": "ticket 7"})
+
+        def results(log):
+            records = map(json.loads, log.read_text().split("\n")[:-1])
+            return {r["result"] for r in records if r.get("reason") == "ticket 7"}
+        self.assertEqual(write().status, 200)
+        weak = self.vault("auth/token/create", policies=["none"]).json["auth"]["client_token"]
+        self.assertEqual(write(weak).status, 403)
+        self.limit("prefix/confman/", max_bytes=1)
+        self.assert_audited(write(), "quota_exceeded")
+        self.assertEqual([results(log) for log in self.logs],
+                         [{"ok", "quota_exceeded"}, {"permission_denied", "quota_exceeded"}])

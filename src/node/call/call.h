@@ -113,6 +113,8 @@ struct call {
     /* The user who owns the call's Vault token, or whose login the token was derived from. Used for
      * rate limits and the audit log; may be NULL. */
     const struct span *token_owner;
+    /* The reason that the caller gave for a Vault request, for the audit log; may be NULL. */
+    const struct span *vault_reason;
     bool audited;  /* True once the outcome of the current attempt is in the audit log. */
     bool admitted; /* True once the call has been counted against the rate limits. */
     /* True if this member has applied every write that was committed before the call arrived. */

@@ -241,7 +241,9 @@ static void write_requested_keys(struct jsonw *w, const struct kv_txn *t)
 
 static void write_secret_reason(struct jsonw *w, const struct call *call)
 {
-    if (call->rest && call->rest->secret && call->rest->secret->reason.len)
+    if (call->vault_reason)
+        write_named(w, "reason", *call->vault_reason);
+    else if (call->rest && call->rest->secret && call->rest->secret->reason.len)
         write_named(w, "reason", call->rest->secret->reason);
 }
 

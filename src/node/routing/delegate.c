@@ -18,6 +18,8 @@
 #define RATE_OWNER_HEADER "x-confman-rate-owner"
 /* Request header with the number of attempts that a write has lost. Older releases ignore it. */
 #define CONFLICTS_HEADER "x-confman-conflicts"
+/* Request header with the reason for the audit log. Older releases ignore it. */
+#define REASON_HEADER "x-confman-reason"
 
 struct span routing_encode_delegated_write(struct call *call, const struct request *r)
 {
@@ -131,6 +133,12 @@ static void add_header(struct call *call, struct http_request *request, const ch
     request->headers = h;
 }
 
+static void add_reason_header(struct call *call, struct http_request *request)
+{
+    if (call->vault_reason)
+        add_header(call, request, REASON_HEADER, *call->vault_reason);
+}
+
 /* Reports the write's conflicts, so that it can get a turn. They are left out if the link is too
  * slow, because the turn would then only delay the home region's writes. */
 static void add_conflicts_header(struct routing_call_state *x, struct http_request *request)
@@ -183,6 +191,7 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     if (splits)
         add_rate_limit_headers(x, &request);
     add_conflicts_header(x, &request);
+    add_reason_header(call, &request);
     struct region_verdict verdict;
     enum err e = machine_check_region_access(&call->node->machine, &remote, &verdict);
     x->delegated_deletions = e == ERR_REGION_ELSEWHERE ? verdict.deletions : REGION_OPS_MAX;
@@ -274,6 +283,9 @@ void routing_run_write_delegated_by_other_region(struct call *call, enum err ref
     enum err e = refusal ? refusal : machine_command_read(call->http.body, &call->arena, &r);
     call->handler.ops = &command_ops;
     call->conflicts = conflicts_of(call);
+    struct span *reason = ARENA_NEW(&call->arena, struct span);
+    if (http_header_find(&call->http, REASON_HEADER, reason))
+        call->vault_reason = reason;
     replica_note_retry_arrived(call->node, write_id_of(call));
     if (e == ERR_OK)
         e = federation_hooks.head(call, &call->http);

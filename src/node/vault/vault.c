@@ -487,6 +487,7 @@ static void begin_request(struct call *call, const struct http_request *r, bool 
         call_refuse_http(call, e, detail);
         return;
     }
+    call->vault_reason = w->request.reason.len ? &w->request.reason : NULL;
     w->rest.confirm_deletions = w->request.confirm_deletions;
     if (!http_header_find(r, "x-vault-token", &w->caller.text) ||
         !span_starts(w->caller.text, SPAN(BEARER_PREFIX)))
