@@ -12,6 +12,8 @@ from lib.node import confman_only, wait_until
 from lib.protocols import add_listeners
 
 UNKNOWN = (500, "No cluster leader: the write may still have been applied")
+UNSAVED = ("this member cannot write its journal of provisional writes, so check its disk and its "
+           "log; the write may still have been applied")
 REGISTER = "/v1/agent/service/register"
 LOADING = "loading a checkpoint"
 Attempt = tuple[object, bool]  # a write's response, and whether the intended fault preceded it
@@ -120,6 +122,7 @@ def test_a_provisional_write_that_cannot_be_saved_may_still_be_applied(cluster: 
     eureka = dict(instance=dict(hostName="h", app="b", ipAddr="127.0.0.1",
                                 dataCenterInfo=dict(name="MyOwn")))
     for path, body in (("/v1/register", dict(service="a", port=80)), ("/eureka/apps/b", eureka)):
-        assert Request(alone.port, "POST", path, body).result()[0] == 504, path
-    assert register(alone, "c").result() == UNKNOWN
+        status, text = Request(alone.port, "POST", path, body).result()
+        assert status == 504 and UNSAVED in str(text), path
+    assert register(alone, "c").result() == (500, UNSAVED)
     assert all(is_registered(alone, name) for name in "abc")

@@ -100,6 +100,7 @@ struct call {
     bool asked; /* a request message has been received */
     /* the call's write to the service registry is accepted locally, without a Raft commit */
     bool provisional;
+    bool unsaved;  /* that provisional write could not be saved on disk */
     bool proposed; /* a write was submitted and may still be committed */
     bool writes;   /* True if the request is a write, so its refusal goes to the audit log. */
     /* True if the raw write bypasses a guard with the "override" permission. */

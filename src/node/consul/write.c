@@ -62,8 +62,10 @@ void consul_respond_write_error(struct call *call, enum err e)
     struct http_answer a;
     if (!why) {
         consul_respond_error(call, e);
-    } else if (e == ERR_NO_LEADER) {
-        consul_format_response(&call->arena, 500, &a, "No cluster leader: %s", why);
+    } else if (e == ERR_NO_LEADER || e == ERR_TIMEOUT) {
+        consul_format_response(&call->arena, 500, &a, "%s%s",
+                               e == ERR_NO_LEADER ? "No cluster leader: " : "", why);
+        a.problem = e; /* for the audit log */
         consul_respond(call, &a);
     } else {
         call_refuse_http(call, e, why);

@@ -38,6 +38,7 @@ struct registry_work {
      * proposed to Raft and not rejected, or it is in this member's journal of writes to commit
      * later. */
     bool may_take_effect;
+    bool journaled; /* True once the write is in the journal's memory. */
 };
 
 /* Describes the write to the request pipeline. The instance's key is passed only to select rate
@@ -144,6 +145,7 @@ static void stored(struct journal_wait *wait, enum err e)
     struct metrics *m = &w->call->node->metrics;
     m->provisional_writes += e == ERR_OK;
     m->provisional_refused += e != ERR_OK;
+    w->call->unsaved = e != ERR_OK && w->journaled && !w->repeats_passing;
     finish(w, w->repeats_passing ? ERR_OK : e);
 }
 
@@ -194,7 +196,7 @@ static void add_to_journal(struct registry_work *w)
     }
     /* From now on the write can take effect even if the disk sync fails or the call is aborted. Its
      * journal entry is already in memory, and is committed from there. */
-    w->may_take_effect = w->call->proposed = true;
+    w->journaled = w->may_take_effect = w->call->proposed = true;
     registry_journal_await_sync(n, &w->stored);
 }
 
@@ -582,5 +584,8 @@ const char *registry_explain_write_error(const struct call *call, enum err e)
                "instance or node has at most 32 checks, including those registered earlier";
     if (e == ERR_NO_LEADER && call->provisional)
         return "moving a check ID to another instance needs a quorum; try again, or use a new ID";
+    if (e == ERR_TIMEOUT && call->unsaved)
+        return "this member cannot write its journal of provisional writes, so check its disk and "
+               "its log; the write may still have been applied";
     return NULL;
 }
