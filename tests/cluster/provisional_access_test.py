@@ -228,8 +228,10 @@ class ProvisionalAccessTest(unittest.TestCase):
             apps = curl(self.follower.url + "/eureka/apps/delta", "-u", credential,
                         "-H", "accept: application/json").json["applications"]
             versions.add(apps["versions__delta"])
-            return {(i["instanceId"], i["actionType"])
-                    for app in apps["application"] for i in app["instance"]}
+            listed = [(i["instanceId"], i["actionType"])
+                      for app in apps["application"] for i in app["instance"]]
+            self.assertCountEqual(listed, set(listed))
+            return set(listed)
 
         self.start()
         key, outsider = self.key("revoked"), self.password("outsider")
@@ -250,6 +252,12 @@ class ProvisionalAccessTest(unittest.TestCase):
                          {("old:1", "ADDED"), ("brief:1", "DELETED"), ("new:1", "DELETED")})
         self.assertEqual(len(versions), 3)
         self.assertEqual(delta(outsider), set())
+        # Both a tombstone and a past provisional value now describe this instance.
+        other = self.key("other")
+        self.ok(register_in_eureka(self.follower, other, "new"))
+        self.ok(eureka(self.follower, other, "DELETE", "new"))
+        self.assertIn(("new:1", "DELETED"), delta())
+        self.assertGreater(self.follower.metrics()["confman_service_provisional_history_bytes"], 0)
 
     def test_a_dropped_write_invalidates_the_cached_eureka_delta(self) -> None:
         self.start()

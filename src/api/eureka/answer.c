@@ -45,6 +45,8 @@ struct response_writer {
     struct map owners;
     /* For a delta: the set of instances and hosts with recent provisional writes, by id_hash. */
     struct map provisional;
+    /* For a delta: the set of deregistrations that it already lists, by deletion_hash. */
+    struct map deleted;
 };
 
 /* ---- writing either JSON or XML ---- */
@@ -517,6 +519,17 @@ static void write_service(struct response_writer *t, const struct catalog_servic
 
 /* ---- deregistered instances ---- */
 
+/* Some clients find the instance to delete by its address and VIP address instead of its ID, so
+ * deletions that differ in those are not duplicates. */
+static uint64_t deletion_hash(const struct eureka_info *info)
+{
+    static const int fields[] = { EUREKA_APP_NAME, EUREKA_ID, EUREKA_HOST, EUREKA_VIP_NAME };
+    uint64_t hash = info->port;
+    for (size_t i = 0; i < sizeof(fields) / sizeof(*fields); i++)
+        hash = hash_bytes(info->texts[fields[i]], hash);
+    return hash;
+}
+
 static void write_deleted(struct response_writer *t, struct eureka_info *info)
 {
     enum eureka_status status;
@@ -526,6 +539,10 @@ static void write_deleted(struct response_writer *t, struct eureka_info *info)
                              SPAN_NONE, &t->scratch, &r);
     if (i && eureka_get_effective_status(i, &t->scratch, &status))
         return; /* Report no deletion, because another host has registered the instance again. */
+    uint64_t hash = deletion_hash(info);
+    if (map_get(&t->deleted, hash))
+        return;
+    map_set(&t->deleted, hash, t);
     info->action = "DELETED";
     item(t, "application");
     begin_app(t, info->texts[EUREKA_APP_NAME]);
@@ -719,6 +736,7 @@ bool eureka_build_read_response(const struct eureka_call *c, const struct eureka
     arena_open(&t.scratch, arena->alloc);
     map_open(&t.owners, arena->alloc);
     map_open(&t.provisional, arena->alloc);
+    map_open(&t.deleted, arena->alloc);
     jsonw_open(&t.w, body);
     if (c->json)
         jsonw_object(&t.w);
@@ -730,6 +748,7 @@ bool eureka_build_read_response(const struct eureka_call *c, const struct eureka
         write_apps(&t);
     if (c->json && found && !t.remainder)
         jsonw_object_end(&t.w);
+    map_close(&t.deleted);
     map_close(&t.provisional);
     map_close(&t.owners);
     arena_close(&t.scratch);

@@ -589,6 +589,7 @@ void catalog_visit_recent_uncommitted_values(const struct catalog *c,
                                              catalog_uncommitted_visit *visit, void *context);
 /* Call this periodically. A former uncommitted value stays recent for `periods` calls. */
 void catalog_expire_recent_uncommitted_values(struct catalog *c, unsigned periods);
+size_t catalog_recent_uncommitted_bytes(const struct catalog *c);
 
 /* ---- revisions of responses; they depend only on the replicated state ---- */
 

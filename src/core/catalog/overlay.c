@@ -416,6 +416,11 @@ void catalog_expire_recent_uncommitted_values(struct catalog *c, unsigned period
     VEC_CLOSE(&expired, c->alloc);
 }
 
+size_t catalog_recent_uncommitted_bytes(const struct catalog *c)
+{
+    return c->overlay.history_bytes;
+}
+
 static void visit_value(const struct kv_version *v, catalog_uncommitted_visit *visit, void *context)
 {
     struct catalog_key_parts p;

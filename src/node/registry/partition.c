@@ -346,6 +346,8 @@ static void rebuild(struct node *n)
 static void measure(struct node *n, struct gauges *g)
 {
     g->provisional_entries = (double)provisional_writes_get_stats(state(n)->entries)->entries;
+    g->provisional_history_bytes =
+        (double)catalog_recent_uncommitted_bytes(n->state.registry->catalog);
 }
 
 static void health(struct node *n, struct buf *out)
