@@ -10,6 +10,7 @@ import socket
 import struct
 import threading
 import unittest
+import urllib.parse
 
 import pytest
 
@@ -247,6 +248,45 @@ class RateLimits(unittest.TestCase):
         outcomes = [m.get("code", m["type"]) for m in (client.message() for _ in range(50))]
         self.assertEqual(outcomes[:3], ["subscribed"] * 3)
         self.assertEqual(set(outcomes), {"subscribed", "rate_limited"})
+
+    def test_each_kind_of_subscription_counts_against_its_prefix(self):
+        def by_query(client, scope):
+            client.socket.sendall(b"GET /v1/subscribe?%s HTTP/1.1\r\nHost: localhost\r\n\r\n"
+                                  % urllib.parse.urlencode(scope).lower().encode())
+            return {b"200": "subscribed", b"429": "rate_limited"}[client.stream.read(12)[9:]]
+
+        def by_message(client, scope):
+            client.send_messages(dict(scope, type="subscribe", id=1))
+            while (m := client.message())["type"] not in ("subscribed", "error"):
+                pass
+            return m.get("code", m["type"])
+
+        def by_first_message(client, scope):
+            client.upgrade()
+            return by_message(client, scope)
+
+        def by_later_message(client, scope):
+            client.upgrade()
+            client.send_messages(dict(type="subscribe", id=2, prefix="other/"))
+            self.assertEqual(client.message()["type"], "subscribed")
+            return by_message(client, scope)
+
+        for subscribe, (prefix, scope) in itertools.product(
+                (by_query, by_first_message, by_later_message),
+                (("config/default/a/", dict(prefix="a/")),
+                 ("config/default/a/", dict(prefix="a/", resolve=True)),
+                 ("config/default/a/", dict(prefix="a/", topic="deliveries")),
+                 ("config/prod/a/", dict(key="a/x", environment="prod")),
+                 ("flag/default/", dict(flags="f")),
+                 ("draft/", dict(topic="drafts")))):
+            quota, outcomes = "/v1/quotas/prefix/confman/" + prefix, []
+            pipelined(self.node, ("PUT", quota, dict(rate=1, burst=2)))
+            while len(outcomes) < 20 and "rate_limited" not in outcomes:
+                with contextlib.closing(Connection(self.node)) as client:
+                    outcomes.append(subscribe(client, scope))
+            self.assertEqual(outcomes[:2] + outcomes[-1:],
+                             ["subscribed", "subscribed", "rate_limited"], (subscribe, scope))
+            pipelined(self.node, ("DELETE", quota, None))
 
     def test_each_kind_of_change_in_a_transaction_counts_against_its_prefix(self):
         instance = dict(service="web", id="a", port=1, ttl_s=0)

@@ -436,23 +436,58 @@ static void subscribe_to_keys(struct push_stream *s, const struct push_message *
         start_changes(u, m);
 }
 
-/* With --rate-limit-streams, counts a subscription against its user's rate limit, and sends an
- * error if it exceeds the limit. The first one was counted when the stream was opened. */
-static bool is_within_rate_limit(struct push_stream *s, int64_t id)
+/* Returns the key whose prefix limits a subscription counts against: the start of its range in its
+ * own environment, as for a watch. Returns an empty span if no such limit applies. The user must be
+ * allowed to read the range, or anyone could use up another team's rate. */
+static struct span rate_limit_key(struct node *n, struct span user, const struct push_message *m)
 {
-    struct request r = { .type = REQUEST_STATUS, .author = stream_get_user(s->call, &s->user) };
-    enum err e = s->subscribed ? call_admit_stream(s->call, &r) : ERR_OK;
-    s->subscribed = true;
+    struct push_range ranges[PUSH_RANGES_MAX];
+    if (!n->params.rate_limit_streams || m->ask != PUSH_SUBSCRIBE || m->topic == PUSH_OF_SERVICES)
+        return SPAN_NONE;
+    if (m->topic == PUSH_OF_DELIVERIES) {
+        struct delivery_query query;
+        push_build_deliveries_query(m, &query);
+        ranges[0] = deliveries_get_key_range(&query, &n->turn);
+    } else {
+        const struct delivery_scope scope = {
+            .kind = m->kind, .text = m->text, .levels = { m->environment }, .n_levels = 1
+        };
+        push_list_key_ranges(&scope, &n->turn, ranges);
+    }
+    struct call_resource read = { CALL_READ, ranges[0].key, ranges[0].end };
+    return authorize_user_for_resource(n, user, read) == ERR_OK ? read.key : SPAN_NONE;
+}
+
+/* Applies only the prefix limits, because opening the stream has counted against the user's. */
+static enum err rate_limit_first_subscription(struct call *call, struct span user,
+                                              const struct push_message *m)
+{
+    struct span key = rate_limit_key(call->node, user, m);
+    return key.len ? call_rate_limit_keys(call, NULL, &key, 1) : ERR_OK;
+}
+
+/* With --rate-limit-streams, counts a subscribe message against the limits of its user and its
+ * prefix. Sends an error if it exceeds one. */
+static bool is_within_rate_limit(struct push_stream *s, const struct push_message *m)
+{
+    struct request r = { .author = stream_get_user(s->call, &s->user) };
+    enum err e;
+    if (s->subscribed) {
+        r.watch.key = rate_limit_key(s->call->node, r.author, m);
+        r.type = r.watch.key.len ? REQUEST_WATCH_ADD : REQUEST_STATUS;
+        e = call_admit_stream(s->call, &r);
+    } else {
+        e = rate_limit_first_subscription(s->call, r.author, m);
+    }
     if (e != ERR_OK)
-        push_send_error(s, PUSH_ERROR, &id, e, NULL);
+        push_send_error(s, PUSH_ERROR, &m->id, e, NULL);
     return e == ERR_OK;
 }
 
 static void subscribe(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
-    if (!admit_subscription(s, m->id) || !is_within_rate_limit(s, m->id))
-        return;
+    s->subscribed = true;
     enum err unavailable = region_require_complete_config_replica(n->machine.region);
     if (m->topic == PUSH_OF_DELIVERIES)
         push_subscribe_to_delivery_stats(s, m);
@@ -564,7 +599,8 @@ void push_handle_message(struct push_stream *s, const struct push_message *m)
         hello(s, m);
         return;
     case PUSH_SUBSCRIBE:
-        subscribe(s, m);
+        if (admit_subscription(s, m->id) && is_within_rate_limit(s, m))
+            subscribe(s, m);
         return;
     case PUSH_UNSUBSCRIBE:
         unsubscribe(s, m);
@@ -709,7 +745,10 @@ void subscription_handle_rest(struct call *call)
     if (!call_authorize_rest(call))
         return;
     bool empty = rest->push->ask != PUSH_SUBSCRIBE && !rest->push->client.len && !rest->labels.len;
-    if (empty && !call->method && !ws_wanted(&call->http)) {
+    enum err e = rate_limit_first_subscription(call, rest->request.author, rest->push);
+    if (e != ERR_OK) {
+        call_refuse_http(call, e, NULL);
+    } else if (empty && !call->method && !ws_wanted(&call->http)) {
         call_refuse_http(call, ERR_BAD_REQUEST,
                          "give key, prefix, flags or topic, or client, or come as a WebSocket");
     } else if (call_begin_events(call, on_websocket_message)) {
