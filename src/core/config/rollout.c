@@ -364,8 +364,7 @@ static void check_free_slot(const struct config_callbacks *world, struct change_
 }
 
 /* Sets the compares of the transaction that starts a rollout, so that it fails if another rollout
- * starts or an environment changes first. Validation adds more compares later. The keys being
- * rolled out are not compared, because a direct write to one of them cancels the rollout anyway. */
+ * starts or an environment changes first. Validation adds more compares later. */
 static void set_start_compares(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, c->n_guards + 2);
@@ -534,6 +533,22 @@ static const char *check_mixes(const struct rollout_start *s, const struct kv *k
     return why ? why : check_shared_rules(p, mixes, kv, arena);
 }
 
+/* Makes the start fail, and so be planned again, if one of its keys is written first. Keys beyond
+ * the transaction's limit can be left out, because such a write then ends the rollout. */
+static void compare_keys(const struct rollout_plan *p, const struct kv *kv, struct arena *arena,
+                         struct kv_txn *txn)
+{
+    struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, txn->n_compares + p->n_changes);
+    txn->compares = memcpy(all, txn->compares, txn->n_compares * sizeof(*all));
+    for (size_t i = 0; i < p->n_changes && txn->n_compares < KV_OPS_MAX; i++) {
+        const struct kv_version *v = kv_get(kv, p->changes[i].key, 0);
+        all[txn->n_compares++] = (struct kv_compare){ .key = p->changes[i].key,
+                                                      .target = KV_IF_MOD,
+                                                      .result = KV_IF_EQUAL,
+                                                      .number = v ? v->mod_revision : 0 };
+    }
+}
+
 const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv,
                                     struct arena *arena, struct kv_txn *out)
 {
@@ -561,6 +576,7 @@ const char *rollout_build_start_txn(struct rollout_start *s, const struct kv *kv
         ops[n++] = put_op(keys_prefix(KEYS_FENCE), SPAN_NONE, 0);
     CHECK(n <= KV_OPS_MAX);
     *out = (struct kv_txn){ c->txn.compares, ops, NULL, c->txn.n_compares, n, 0, NULL };
+    compare_keys(&r->plan, kv, arena, out);
     return check_mixes(s, kv, arena);
 }
 

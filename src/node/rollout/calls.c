@@ -8,6 +8,9 @@
 #include "core/config/share.h"
 #include "node/call/pipeline.h"
 
+/* How often a start request counts the clients and tries the gates, if its plan keeps changing. */
+enum { START_ATTEMPTS_MAX = 10 };
+
 struct request_state {
     struct call_request request;
     struct call *call;
@@ -15,10 +18,10 @@ struct request_state {
     struct client_census *census;
     bool admitted; /* the request is listed in rollouts.calls */
     /* The remaining fields are used only to start a rollout. */
-    struct span asked;           /* the encoded plan with its waves as requested */
+    struct span asked;           /* the plan as requested, from encode_without_versions */
     struct rollout_plan settled; /* the plan with its waves expanded for the connected clients */
     struct rollout_gate_query gates[ROLLOUT_GATES_MAX];
-    size_t gates_left;
+    size_t gates_left, attempts;
     bool gates_passed;
 };
 
@@ -155,13 +158,38 @@ static bool validate_start(struct request_state *a)
         return reject(a, ERR_ROLLOUT_INVALID, "reporters are users, and authentication is off");
     if (call->node->machine.level < MACHINE_LEVEL_GUARDED_WAVES)
         s->rollout.plan.n_environments = 0;
-    struct span text = rollout_plan_encode(&s->rollout.plan, &call->arena);
-    if (a->asked.len && !span_equal(a->asked, text))
-        return reject(a, ERR_CONFLICT, "a key or its guard was changed meanwhile: try again");
-    if (!a->asked.len && !rollout_plan_decode(text, &call->arena, &a->settled))
-        return reject(a, ERR_ROLLOUT_INVALID, "the plan has more than 64 KiB");
-    a->asked = text;
     return true;
+}
+
+/* Encodes the parts of a plan that its waves and gate trials depend on. */
+static struct span encode_without_versions(const struct rollout_plan *p, struct arena *arena)
+{
+    struct rollout_plan copy = *p;
+    copy.changes = ARENA_ARRAY(arena, struct rollout_change, p->n_changes);
+    for (size_t i = 0; i < p->n_changes; i++) {
+        copy.changes[i] = p->changes[i];
+        copy.changes[i].version = copy.changes[i].crc = 0;
+    }
+    return rollout_plan_encode(&copy, arena);
+}
+
+static void fix_waves(void *context);
+
+/* Starts to count the clients of the plan that has just been validated. */
+static void count_clients(struct request_state *a)
+{
+    struct arena *arena = &a->call->arena;
+    const struct rollout_plan *plan = &a->ask->start.rollout.plan;
+    struct span text = rollout_plan_encode(plan, arena);
+    a->asked = encode_without_versions(plan, arena);
+    a->gates_passed = false;
+    client_census_close(&a->census);
+    if (++a->attempts > START_ATTEMPTS_MAX)
+        reject(a, ERR_TOO_MANY_REQUESTS, "the keys or their guards keep changing: try again");
+    else if (!rollout_plan_decode(text, arena, &a->settled))
+        reject(a, ERR_ROLLOUT_INVALID, "the plan has more than 64 KiB");
+    else
+        a->census = client_census_open(a->call->node, 0, text, fix_waves, a);
 }
 
 static void write_start(struct request_state *a)
@@ -172,6 +200,11 @@ static void write_start(struct request_state *a)
     struct request request = { .type = REQUEST_TXN, .author = a->request.user };
     if (!validate_start(a))
         return;
+    if (!span_equal(a->asked, encode_without_versions(&r->plan, &n->turn))) {
+        count_clients(a); /* A guard has changed, or the set of keys that get a new value. */
+        return;
+    }
+    a->settled.changes = r->plan.changes;
     r->plan = a->settled;
     r->author = a->request.user;
     r->started_ms = loop_wall_ms(n->loop);
@@ -279,7 +312,7 @@ static void start(struct request_state *a)
     else if (a->request.user.len > CONFIG_AUTHOR_MAX)
         reject(a, ERR_AUTHOR_LONG, NULL);
     else if (validate_start(a))
-        a->census = client_census_open(a->call->node, 0, a->asked, fix_waves, a);
+        count_clients(a);
 }
 
 /* ---- existing rollouts ---- */

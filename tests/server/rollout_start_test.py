@@ -1,0 +1,36 @@
+"""A rollout starts from the current values if its keys are written while it is starting."""
+import itertools
+
+import pytest
+
+from lib.fleet import Gates, ask
+from lib.node import Node, confman_only
+
+
+@confman_only
+@pytest.mark.parametrize("written, condition, status, old_values", [
+    ([3], {}, 201, [3, 1]),
+    ([2], {}, 201, [1]),    # The key has its new value already, so the plan loses it.
+    ([2, 3], {}, 429, []),
+    ([3], {"if_version": 1}, 412, []),
+])
+def test_a_key_is_written_during_the_gate_trial(written, condition, status, old_values):
+    values = itertools.cycle(written)
+    with Gates() as gates, Node(args=["--rollout-hooks", f"deploy={gates.url}/hook"]) as node:
+        def hook(_):
+            ask(node.endpoint, "POST", "/v1/txn",
+                {"changes": [{"kind": "flag", "key": "a", "value": flag(next(values))}]})
+            return 200, {"go": True}
+
+        def flag(n):
+            return {"variants": {"v1": 1, "v2": 2, "v3": 3}, "defaultVariant": f"v{n}"}
+
+        gates.hook = hook
+        for name in "ab":
+            ask(node.endpoint, "PUT", "/v1/flags/" + name, flag(1))
+        got, answer, _ = ask(node.endpoint, "POST", "/v1/rollouts", {
+            "changes": [dict(condition, kind="flag", key=name, value=flag(2)) for name in "ab"],
+            "gates": [{"hook": "deploy"}]})
+        gates.shutdown()
+        assert got == status and "superseded" not in answer, answer
+        assert [c["from"] for c in answer.get("changes", [])] == [flag(n) for n in old_values]
