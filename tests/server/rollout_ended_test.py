@@ -34,3 +34,42 @@ def test_a_shared_rule_is_free_once_its_rollout_is_overwritten(method, path, bod
         call(method, path, body, refusal="rollout_overlaps")
         call("DELETE", "/v1/flags/f?environment=child&now=true")
         call(method, path, body)
+
+
+@confman_only
+def test_an_overwritten_rollout_is_undone_and_frees_its_draft():
+    with Node(args=["--rollout-step-ms", "60000"]) as node:
+        def call(*request, refusal=None):
+            status, answer, _ = ask(node.endpoint, *request)
+            assert (answer["code"] if status >= 400 else None) == refusal, answer
+            return answer
+
+        def start():
+            path = "/v1/rollouts/%d" % call("POST", "/v1/rollouts", {"draft": number})["id"]
+            wait_until(lambda: call("GET", path)["wave"], SECONDS, "the first wave")
+            return path
+
+        def overwrite(version):
+            call("PUT", "/v1/flags/f?now=true", dict(OFF, metadata={"version": version}))
+
+        overwrite(1)
+        proposal = {"title": "on", "changes": [
+            {"kind": "flag", "key": "f", "value": dict(OFF, defaultVariant="on")}]}
+        number = call("POST", "/v1/drafts", proposal)["id"]
+        draft, first = f"/v1/drafts/{number}", start()
+        overwrite(2)
+        for shown in call("GET", first), call("GET", "/v1/rollouts?state=undone")["items"][0]:
+            assert (shown["state"], shown["why"]) == ("undone", "f was written for everybody")
+        assert call("GET", "/v1/rollouts?state=going")["items"] == []
+        for verb in "next", "pause", "resume":
+            call("POST", f"{first}:{verb}", {}, refusal="rollout_state")
+        assert call("GET", draft)["state"] == "failed"
+
+        # Recording the end of the first rollout must not affect the draft's second one.
+        call("PUT", draft, proposal)
+        second = start()
+        call("POST", first + ":abort", {})
+        assert call("GET", draft)["state"] == "rolling"
+        overwrite(3)
+        call("DELETE", draft)
+        assert call("POST", second + ":abort", {})["state"] == "undone"

@@ -887,6 +887,7 @@ struct draft {
     int64_t at_ms; /* scheduled publication time */
     /* The draft's edit number when it was scheduled; 0 if an older release scheduled it. */
     int64_t scheduled_edit;
+    int64_t rollout;            /* the rollout that its stored state names, or 0 */
     struct draft_event *events; /* filled in by draft_load_events */
     size_t n_events;
 };

@@ -5,6 +5,8 @@
 #include "core/flag/flag.h"
 #include "core/secret/secret.h"
 
+struct rollout;
+
 /* ---- environment.c ---- */
 
 /* Fills out with the environment and its ancestors, nearest first, as if the transaction (which may
@@ -306,8 +308,8 @@ void draft_perform_action(struct change_set *c, const struct kv *kv, struct aren
 void draft_mark_rolling(struct change_set *c, struct draft *d, const struct kv *kv, int64_t rollout,
                         struct arena *arena);
 /* If the draft is rolling out, adds the operation that marks it as published (done) or failed. */
-void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, int64_t id, bool done,
-                              struct span why, struct arena *arena);
+void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, const struct rollout *r,
+                              bool done, struct span why, struct arena *arena);
 /* True if the caller has the explicit "approve" permission on the key; write permission is not
  * enough. */
 bool draft_may_approve_key(const struct config_callbacks *callbacks, struct span key);

@@ -83,6 +83,7 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
         out->at_ms = jdoc_get_uint(state, "at_ms", 0);
         out->scheduled_edit = jdoc_get_uint(state, "edit", 0);
         out->why = jdoc_get_text(state, "why");
+        draft_load_rollout(kv, out, arena);
     }
     return jdoc_is(out->changes, JDOC_ARRAY) && jdoc_is(out->base, JDOC_ARRAY) &&
            out->base->n == out->changes->n && out->changes->n <= CHANGES_MAX &&
@@ -608,12 +609,16 @@ void draft_mark_rolling(struct change_set *c, struct draft *d, const struct kv *
               arena);
 }
 
-void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, int64_t id, bool done,
-                              struct span why, struct arena *arena)
+void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, const struct rollout *r,
+                              bool done, struct span why, struct arena *arena)
 {
     struct draft d;
-    if (id && draft_find(kv, id, arena, &d) && d.state == DRAFT_ROLLING)
-        put_state(c, &d, done ? DRAFT_PUBLISHED : DRAFT_FAILED, 0, why, arena);
+    /* If a direct write ended the rollout, users may have changed the draft's state since. */
+    if (!r->plan.draft || !draft_find(kv, r->plan.draft, arena, &d) || d.rollout != r->id)
+        return;
+    if (!done)
+        add_compare(c, draft_key(arena, d.id, "/state"), d.state_key);
+    put_state(c, &d, done ? DRAFT_PUBLISHED : DRAFT_FAILED, 0, why, arena);
 }
 
 /* A scheduled draft is published at once, without a rollout or a confirmation of its deletions.

@@ -1,6 +1,8 @@
 /* Finds the conflicts that keep a draft from being published. There is a conflict if, since the
  * draft was proposed, one of its keys was written or an inherited flag was switched off. */
 #include "core/config/draft_conflicts.h"
+#include "base/number.h"
+#include "core/rollout/rollout.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
 
@@ -62,4 +64,17 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
     }
     arena_close(&scratch);
     return all;
+}
+
+void draft_load_rollout(const struct kv *kv, struct draft *d, struct arena *arena)
+{
+    struct span prefix = SPAN("rollout "); /* as written by draft_mark_rolling */
+    if (d->state != DRAFT_ROLLING || !span_starts(d->why, prefix) ||
+        !number_read(span_from(d->why, prefix.len), &d->rollout))
+        return;
+    const struct rollout *r = rollout_load(kv, d->rollout, 0, arena);
+    if (r && r->overtaken.len) {
+        d->state = DRAFT_FAILED;
+        d->why = rollout_with_pending_end(r, 0, arena)->state.why;
+    }
 }

@@ -15,3 +15,6 @@ struct draft_conflicts {
  * original order. */
 struct draft_conflicts draft_find_conflicts(const struct change_set *c, const struct draft *d,
                                             const struct kv *kv, struct arena *arena);
+/* Sets d->rollout if the stored state is "rolling". If a direct write has ended that rollout, also
+ * marks `d` as failed, as the leader is about to do in the store. */
+void draft_load_rollout(const struct kv *kv, struct draft *d, struct arena *arena);

@@ -350,12 +350,13 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
 
 static void check_free_slot(const struct config_callbacks *world, struct change_outcome *out)
 {
-    const struct rollout_set *active = rollout_active_set(world->rollouts);
+    const struct rollout_set *active = rollouts_in_effect(world->rollouts);
     struct span user = user_name_for_fair_share_limit(world);
     size_t own = 0;
     for (size_t i = 0; i < active->n && user.len; i++)
         own += span_equal(active->items[i]->author, user);
-    if (active->n == ROLLOUTS_MAX)
+    /* The index needs a slot for each rollout until its end is recorded. */
+    if (rollout_active_set(world->rollouts)->n == ROLLOUTS_MAX)
         outcome_set_error(out, ERR_ROLLOUTS, NULL);
     else if (user_has_reached_fair_share(own, active->n, ROLLOUTS_MAX))
         outcome_set_error(
@@ -761,7 +762,7 @@ const char *rollout_build_state_transition_txn(const struct rollout *r,
                                                     .number = r->state_revision };
     if (next->phase >= ROLLOUT_DONE) {
         c->ops[c->n_ops++] = delete_op(r->id, "/mix/", "/mix0", arena);
-        draft_mark_rollout_ended(c, kv, r->plan.draft, done, next->why, arena);
+        draft_mark_rollout_ended(c, kv, r, done, next->why, arena);
     }
     if (done)
         return build_final_txn(r, c, kv, arena, out);

@@ -91,14 +91,32 @@ static const char *gate_reason(const struct step_context *x, size_t i)
                         SPAN_ARG(name), why[0] ? why : "no answer yet");
 }
 
+static const char *overtaken_reason(const struct rollout *r, struct arena *arena)
+{
+    struct span environment, name;
+    rollout_parse_key_environment_and_name(r->overtaken, &environment, &name);
+    return arena_format(arena, "%.*s was written for everybody", SPAN_ARG(name));
+}
+
+const struct rollout *rollout_with_pending_end(const struct rollout *r, int64_t wall_ms,
+                                               struct arena *arena)
+{
+    if (!r || !r->overtaken.len)
+        return r;
+    struct rollout *ended = ARENA_NEW(arena, struct rollout);
+    struct rollout_event event = { .at_ms = wall_ms,
+                                   .what = SPAN("undone"),
+                                   .why = span_text(overtaken_reason(r, arena)) };
+    *ended = *r;
+    rollout_enter_phase(&ended->state, ROLLOUT_UNDONE, event);
+    return ended;
+}
+
 /* Returns the reason why the rollout must be rolled back, or NULL. */
 static const char *rollback_reason(const struct step_context *x, struct span *gate)
 {
-    struct span environment, name;
-    if (x->r->overtaken.len) {
-        rollout_parse_key_environment_and_name(x->r->overtaken, &environment, &name);
-        return arena_format(x->arena, "%.*s was written for everybody", SPAN_ARG(name));
-    }
+    if (x->r->overtaken.len)
+        return overtaken_reason(x->r, x->arena);
     for (size_t i = 0; i < ROLLOUT_BUILTIN_GATES + x->r->plan.n_gates; i++)
         if (x->m->gates[i].verdict == ROLLOUT_BREAKS) {
             *gate = span_text(rollout_gate_name(kind_at(x->r, i)));

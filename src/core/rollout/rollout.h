@@ -298,6 +298,10 @@ struct rollout {
     struct rollout_state state;
 };
 
+/* If a direct write has ended the rollout, returns a copy with the state that the leader is about
+ * to record. Otherwise returns `r`, which may be NULL. */
+const struct rollout *rollout_with_pending_end(const struct rollout *r, int64_t wall_ms,
+                                               struct arena *arena);
 /* Returns the key of a rollout's plan (KEYS_ROLLOUT) or state (KEYS_ROLLOUT_STATE), with the suffix
  * appended. */
 struct span rollout_build_store_key(enum keys_prefix_id prefix, int64_t id, const char *suffix,

@@ -75,7 +75,12 @@ static const struct rollout *load(struct request_state *a)
         r = rollout_load(call->node->machine.kv, a->ask->id, 0, &call->arena);
     if (!r)
         reject(a, ERR_ROLLOUT_NOT_FOUND, NULL);
-    return r;
+    /* An abort records the end itself. Another region can be partway through a repair, in which a
+     * key only seems to be overwritten. */
+    bool aborts = a->ask->what == ROLLOUTS_COMMAND && a->ask->verb == ROLLOUT_ABORT;
+    if (aborts || !replica_is_in_config_home_region(call->node))
+        return r;
+    return rollout_with_pending_end(r, loop_wall_ms(call->node->loop), &call->arena);
 }
 
 static void respond_rollout(struct request_state *a, const struct rollout *r, int status)
@@ -411,7 +416,8 @@ static void run(struct call_request *request)
     } else if (a->ask->what != ROLLOUTS_LIST) {
         show_rollout(a);
     } else {
-        rest_respond_rollout_list(call->rest, call->node->machine.kv, &call->arena, &out);
+        rest_respond_rollout_list(call->rest, call->node->machine.kv,
+                                  replica_is_in_config_home_region(call->node), &call->arena, &out);
         respond(a, &out);
     }
 }

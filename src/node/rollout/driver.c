@@ -153,7 +153,7 @@ static void on_gate_result(struct rollout_gate_query *a, struct rollout_gate_res
 
 static void query_gates(struct driver *d, const struct rollout *r, const struct rollout_inputs *f)
 {
-    for (size_t i = 0; i < r->plan.n_gates && !f->ahead; i++) {
+    for (size_t i = 0; i < r->plan.n_gates && !f->ahead && !r->overtaken.len; i++) {
         struct rollout_gate_query *a = &d->asks[i];
         if (a->job || !rollout_gate_poll_is_due(r, &d->memory, i, f->now_ms,
                                                 d->node->params.rollout_gate_interval_ms))
@@ -194,7 +194,7 @@ static void on_census_done(void *context)
             r, config_make_user_callbacks(n, r->author, &n->turn), n->machine.kv, &n->turn);
         f.n_regions = rollout_load_region_reports(n, r->id, &n->turn, &f.regions);
         f.ahead =
-            rollout_find_blocking_rollout_id(rollout_active_set(config_get_rollout_index(n)), r);
+            rollout_find_blocking_rollout_id(rollouts_in_effect(config_get_rollout_index(n)), r);
         if (rollout_compute_next_state(r, &d->memory, &f, &n->turn, &next) &&
             clock_allows(n, r, &next))
             propose(d, r, &next);

@@ -63,7 +63,7 @@ static void on_tick(struct node *n)
 
 static void measure(struct node *n, struct gauges *g)
 {
-    const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
+    const struct rollout_set *set = rollouts_in_effect(config_get_rollout_index(n));
     g->rollouts = (double)set->n;
     for (size_t i = 0; i < set->n; i++) {
         int64_t ms = rollout_stalled_ms(&set->items[i]->state, loop_wall_ms(n->loop));

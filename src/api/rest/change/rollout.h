@@ -31,7 +31,7 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
                           struct arena *arena, struct http_answer *out);
 /* Responds with the list of rollouts that the caller is allowed to see. */
 void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv,
-                               struct arena *arena, struct http_answer *out);
+                               bool in_home_region, struct arena *arena, struct http_answer *out);
 void rest_respond_rollout_clients(const struct rest_call *call, const struct rollout *r,
                                   const struct rollout_census *census, struct arena *arena,
                                   struct http_answer *out);

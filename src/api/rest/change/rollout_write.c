@@ -289,7 +289,7 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
 /* ---- lists ---- */
 
 void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv,
-                               struct arena *arena, struct http_answer *out)
+                               bool in_home_region, struct arena *arena, struct http_answer *out)
 {
     const struct rollout_rest_request *ask = call->rollout;
     struct kv_range_result all = rollout_list_state_records(kv, 0, arena);
@@ -307,6 +307,8 @@ void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv
             continue;
         arena_reset(&scratch);
         const struct rollout *r = rollout_load(kv, id, 0, &scratch);
+        if (in_home_region)
+            r = rollout_with_pending_end(r, call->now_ms, &scratch);
         bytes += r ? r->text.len + state->value_size : 0;
         if (!r || !(ask->phases >> r->state.phase & 1) ||
             rollout_authorize_view(r, call->world, &scratch) != ERR_OK)
