@@ -152,6 +152,10 @@ class FlagdTest(ServerTest):
                       metadata=[("max_staleness_ms", "x")])
         self.assertEqual(caught.exception.code().name, "INVALID_ARGUMENT")
 
+    def test_an_invalid_selector_is_named(self):
+        with self.assertRaisesRegex(grpc.RpcError, "the selector .* flagSetId="):
+            self.evaluate("Boolean", "yes", 2, "source=%s")
+
     def test_refused(self):
         self.assertEqual(self.refused("Boolean", "nothing"), "NOT_FOUND")
         self.assertEqual(self.refused("Boolean", ""), "NOT_FOUND")

@@ -101,7 +101,11 @@ void call_flagd_on_request(struct call *call, struct span message)
     /* The decoded request may point into the message, and may have to wait. */
     enum err e = flagd_decode(call->method, arena_copy(&call->arena, message), &call->arena,
                               call_flagd(call));
-    if (e != ERR_OK)
+    if (e == ERR_BAD_REQUEST)
+        call_finish(call, err_grpc(e),
+                    "the selector or environment is not valid: use ENVIRONMENT or "
+                    "flagSetId=ENVIRONMENT, and optionally bucketing=flagd2 or bucketing=flagd3");
+    else if (e != ERR_OK)
         call_end(call, e);
     else if (!call->node->subsystems.hooks->regions->local_read(call, run_request))
         run_request(call);
