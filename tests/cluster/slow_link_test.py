@@ -148,7 +148,14 @@ def test_a_watch_with_a_staleness_limit_starts_after_a_delayed_write(cluster: Cl
 @pytest.mark.check
 def test_a_follower_behind_a_slow_link_is_stalled(cluster: Cluster) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]
-    slow_down(cluster, follower, 6000)
+    create = pb.WatchRequest(create_request={"key": b"unused"})
+    with grpc.insecure_channel(follower.endpoint) as channel:
+        watch = channel.stream_stream("/etcdserverpb.Watch/Watch")(
+            iter([create.SerializeToString()]), timeout=90)
+        next(watch)
+        slow_down(cluster, follower, 6000)
+        with pytest.raises(grpc.RpcError, match="unhealthy cluster"):
+            next(watch)
     wait_until(lambda: follower.metrics()["confman_stalled"] == 1, 30, "the follower is stalled")
     assert get(follower.port, "/health/ready")[0] == 503
     # A lookup with a credential does not wait to catch up, so later lookups do not overtake it.

@@ -125,8 +125,14 @@ static void reauthorize(struct node *n)
 
 static void stop_all(struct node *n)
 {
-    watch_stream_stop_all(n);
-    subscription_stop_all(n);
+    watch_stream_stop_all(n, ERR_STOPPED);
+    subscription_stop_all(n, ERR_STOPPED);
+}
+
+static void end_all_as_unhealthy(struct node *n)
+{
+    watch_stream_stop_all(n, ERR_UNHEALTHY);
+    subscription_stop_all(n, ERR_UNHEALTHY);
 }
 
 static void installed(struct node *n)
@@ -181,7 +187,7 @@ static void tick(struct node *n)
         watch_stream_end_on_leader_loss(n);
     /* End the streams of a stalled member, so that clients move to one that receives changes. */
     if (replica_is_stalled(n)) {
-        stop_all(n);
+        end_all_as_unhealthy(n);
         locks_end_observers(n);
     }
     follow_region_table(n);
@@ -197,7 +203,7 @@ const struct subsystem streams_subsystem = { .name = "streams",
                                              .close = close,
                                              .changed = changed,
                                              .reauthorize = reauthorize,
-                                             .dropped = stop_all,
+                                             .dropped = end_all_as_unhealthy,
                                              .installed = installed,
                                              .step = step,
                                              .tick = tick,

@@ -87,7 +87,7 @@ void watch_stream_end_if_ahead_of_store(struct node *n);
  * `barrier`. The commit index in the leader's heartbeats cannot show this, because a heartbeat may
  * have been delayed. */
 bool stream_member_has_caught_up(struct node *n, uint64_t barrier);
-void watch_stream_stop_all(struct node *n); /* ends every stream */
+void watch_stream_stop_all(struct node *n, enum err e); /* ends every stream */
 /* True if the key is replicated between regions, but not to this region. */
 bool key_is_replicated_only_to_other_regions(const struct node *n, struct span key);
 /* Ends the watches on keys that are replicated among other regions but not to this one. */
@@ -126,7 +126,7 @@ void subscription_notify_progress(struct node *n);
 /* Ends the streams with subscriptions to configs, flags or drafts, if this region has been
  * removed. */
 void subscription_end_absent(struct node *n);
-void subscription_stop_all(struct node *n); /* redirects all clients to other members */
+void subscription_stop_all(struct node *n, enum err e); /* redirects all clients to other members */
 void subscription_tick(struct node *n);     /* every second */
 void subscription_collect_gauges(const struct node *n, struct gauges *g);
 

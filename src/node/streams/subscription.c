@@ -796,7 +796,7 @@ void subscription_end_absent(struct node *n)
     }
 }
 
-void subscription_stop_all(struct node *n)
+void subscription_stop_all(struct node *n, enum err e)
 {
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *next; s; s = next) {
         next = s->next;
@@ -804,7 +804,7 @@ void subscription_stop_all(struct node *n)
         struct buf *b = push_get_message_buffer(s);
         push_encode_goodbye(&place, b);
         push_send_message(s, PUSH_GOODBYE, 0, buf_all(b), SPAN_NONE);
-        call_end(s->call, ERR_STOPPED);
+        call_end(s->call, e);
     }
 }
 

@@ -867,11 +867,11 @@ void watch_stream_end_absent(struct node *n)
     }
 }
 
-void watch_stream_stop_all(struct node *n)
+void watch_stream_stop_all(struct node *n, enum err e)
 {
     for (struct watch_stream *s = n->state.streams->watches, *next; s; s = next) {
         next = s->next;
-        call_end(s->call, ERR_STOPPED);
+        call_end(s->call, e);
     }
 }
 
