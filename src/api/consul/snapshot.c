@@ -87,7 +87,8 @@ bool consul_request_is_for_large_list(const struct consul_call *c, const struct 
                has_many_nodes(catalog, c->name_space);
     if (c->op == CONSUL_CATALOG_NODES)
         return has_many_nodes(catalog, c->name_space);
-    return consul_snapshot_supports_request(c) && has_many_or_large_instances(catalog, c->name_space);
+    return consul_snapshot_supports_request(c) &&
+           has_many_or_large_instances(catalog, c->name_space);
 }
 
 /* ---- copying ---- */
