@@ -801,6 +801,8 @@ enum {
     /* Default time for which an instance may be critical before it is hidden from lookups. */
     CATALOG_HIDE_MS = 24 * 3600 * 1000,
     CATALOG_HIDE_MS_MIN = 60 * 1000,
+    /* The longest time by which an unreachable member postpones an automatic deregistration. */
+    CATALOG_POSTPONE_MS = 24 * 3600 * 1000,
     CATALOG_PROBE_INTERVAL_MS_MIN = 100, /* shorter check intervals are raised to this */
 };
 /* Time after which a hidden instance is deregistered. */
@@ -809,9 +811,10 @@ enum {
 
 /* Builds the transaction that hides an instance which has been critical for too long. Deregisters
  * it instead if it has been hidden for too long, or critical for its check's hide_after_ms.
- * Otherwise the transaction is empty. */
+ * Otherwise the transaction is empty. `contact_ms` is how long the leader has been in contact with
+ * all members. If it may have missed heartbeats, the deregistration is postponed. */
 enum err catalog_build_expire_instance_txn(const struct catalog_write_context *context,
-                                           const struct catalog_instance *i,
+                                           const struct catalog_instance *i, int64_t contact_ms,
                                            struct txn *out) MUST_CHECK;
 /* Builds a transaction that deletes a batch of old tombstones. A tombstone is kept while some query
  * reports its revision as the blocking index, because that index must never decrease. */

@@ -43,16 +43,39 @@ static bool is_critical_too_long(const struct catalog_instance *i, const struct 
     return c->status == CATALOG_CRITICAL && since && now - since >= critical_limit_ms(c);
 }
 
+/* Returns the time by which to postpone a deregistration that a heartbeat of this check would
+ * prevent. A member that is cut off acknowledges heartbeats, but cannot forward them. After it
+ * returns, it needs time to merge its writes, and the client needs up to a TTL to send the next
+ * heartbeat. The TTL is capped because an agent's checks have a practically infinite one. */
+static int64_t postponement_ms(const struct catalog_check_timer *t, int64_t contact_ms)
+{
+    enum { MERGE_MS = 60 * 1000, TTL_MS_MAX = 3600 * 1000 };
+    if (!t || t->active)
+        return 0;
+    int64_t grace_ms = MERGE_MS + (t->ttl_ms < TTL_MS_MAX ? t->ttl_ms : TTL_MS_MAX);
+    return contact_ms < grace_ms ? CATALOG_POSTPONE_MS : 0;
+}
+
+static bool is_hidden_too_long(const struct catalog_instance *i, int64_t now, int64_t contact_ms)
+{
+    int64_t overdue_ms = now - kv_updated_ms(i->health) - CATALOG_FORGET_MS;
+    for (const struct catalog_check_timer *t = i->ttl; t; t = t->next)
+        if (overdue_ms < postponement_ms(t, contact_ms))
+            return false;
+    return overdue_ms >= 0;
+}
+
 /* True if the check has been critical for long enough to deregister its instance.
  *
  * Two kinds of check never deregister an instance: a check without a type, whose status is set by
  * hand, and a flapping check (CATALOG_DAMPED), whose probes already pass. A new leader first waits
  * for fresh results, because none could be stored while there was no leader. */
 static bool should_deregister(const struct catalog_write_context *x,
-                              const struct catalog_instance *i, const struct catalog_check *c)
+                              const struct catalog_instance *i, const struct catalog_check *c,
+                              int64_t postponed_ms)
 {
     return c->hide_after_ms && c->type.len && c->held != CATALOG_DAMPED &&
-           is_critical_too_long(i, c, x->now_ms) &&
+           is_critical_too_long(i, c, x->now_ms - postponed_ms) &&
            x->catalog->now_ms - x->catalog->expiring_ms >= CATALOG_HIDE_MS_MIN;
 }
 
@@ -71,21 +94,23 @@ static enum err deregister(const struct catalog_write_context *x, const struct c
 }
 
 enum err catalog_build_expire_instance_txn(const struct catalog_write_context *context,
-                                           const struct catalog_instance *i, struct txn *out)
+                                           const struct catalog_instance *i, int64_t contact_ms,
+                                           struct txn *out)
 {
     struct catalog_record r;
     bool hides = false;
     *out = (struct txn){ .arena = context->arena };
     if (!i->service || !i->record)
         return ERR_OK;
-    if (i->hidden && context->now_ms - kv_updated_ms(i->health) >= CATALOG_FORGET_MS)
+    if (i->hidden && is_hidden_too_long(i, context->now_ms, contact_ms))
         return deregister(context, i, out);
     if (context->now_ms < i->earliest_expiry_ms || catalog_instance_has_uncommitted_writes(i))
         return ERR_OK;
     catalog_read_instance_record(i, context->arena, &r);
     for (size_t k = 0; k < r.n_checks; k++) {
         const struct catalog_check *c = &r.checks[k];
-        if (should_deregister(context, i, c))
+        int64_t postponed_ms = postponement_ms(catalog_find_check_timer(i, k), contact_ms);
+        if (should_deregister(context, i, c, postponed_ms))
             return deregister(context, i, out);
         hides = hides || (!c->hide_after_ms && is_critical_too_long(i, c, context->now_ms));
     }

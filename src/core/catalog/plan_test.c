@@ -365,8 +365,8 @@ TEST(catalog_keeps_a_critical_instance_of_unknown_age)
     w.x.now_ms = 0;
     EXPECT(add(&w, "web", "1", "a"));
     w.x.now_ms = CATALOG_HIDE_MS + 1000;
-    EXPECT(!commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) && !w.err &&
-           !w.plan.n_ops);
+    EXPECT(!commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &w.plan)) &&
+           !w.err && !w.plan.n_ops);
     EXPECT(!get(&w, "1")->hidden);
     EXPECT(teardown(&w));
 }
@@ -378,14 +378,17 @@ TEST(catalog_retires)
     EXPECT(add(&w, "web", "1", "a") && add(&w, "web", "2", "b") && add(&w, "web", "3", "c"));
     EXPECT(update_check(&w, "b", CATALOG_PASSING));
     w.x.now_ms = 1000 + CATALOG_HIDE_MS - 1;
-    EXPECT(!commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) && !w.err);
+    EXPECT(!commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &w.plan)) &&
+           !w.err);
     w.x.now_ms++;
-    EXPECT(!commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "2"), &w.plan)) && !w.err);
-    EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) &&
+    EXPECT(!commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "2"), INT64_MAX, &w.plan)) &&
+           !w.err);
+    EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &w.plan)) &&
            get(&w, "1")->hidden);
-    EXPECT(!commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) && !w.err);
+    EXPECT(!commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &w.plan)) &&
+           !w.err);
     w.x.now_ms += CATALOG_FORGET_MS;
-    EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) &&
+    EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &w.plan)) &&
            !get(&w, "1"));
     /* The newest tombstone of each existing service is kept, and so is the newest tombstone
      * overall. */
@@ -425,22 +428,59 @@ TEST(catalog_deregisters_an_instance_whose_check_asks_for_it)
     for (int again = 0; again < 2; again++) {
         EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan)));
         w.x.now_ms += 89999;
-        EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &late) == ERR_OK &&
+        EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &late) == ERR_OK &&
                !late.n_ops);
     }
     w.x.now_ms++;
-    EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &late) == ERR_OK && late.n_ops);
+    EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &late) == ERR_OK &&
+           late.n_ops);
     EXPECT(update_check(&w, "a", CATALOG_PASSING));
     w.plan = late;
     EXPECT(!commit(&w, ERR_OK) && update_check(&w, "a", CATALOG_CRITICAL));
     w.x.now_ms += 90000;
     /* a new leader waits before it expires instances */
     catalog_set_default_last_heartbeat_time(w.c, 0);
-    EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &late) == ERR_OK && !late.n_ops);
+    EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &late) == ERR_OK &&
+           !late.n_ops);
     catalog_set_clock(w.c, INT64_C(2) * CATALOG_HIDE_MS_MIN);
-    EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) &&
+    EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &w.plan)) &&
            !get(&w, "1"));
     EXPECT(teardown(&w));
+}
+
+static bool expires(struct fixture *w, int64_t contact_ms)
+{
+    return catalog_build_expire_instance_txn(&w->x, get(w, "1"), contact_ms, &w->plan) == ERR_OK &&
+           w->plan.n_ops;
+}
+
+TEST(catalog_postpones_deregistration_while_heartbeats_may_be_missed)
+{
+    for (int hides = 0; hides < 2; hides++) {
+        struct fixture w;
+        struct catalog_check c = { .id = SPAN("a"),
+                                   .type = SPAN("ttl"),
+                                   .ttl_ms = 10000,
+                                   .hide_after_ms = hides ? 0 : CATALOG_HIDE_MS,
+                                   .initial = CATALOG_CRITICAL };
+        struct catalog_record r = {
+            .name = SPAN("web"), .passing = 1, .warning = 1, .checks = &c, .n_checks = 1
+        };
+        setup(&w);
+        catalog_set_clock(w.c, CATALOG_HIDE_MS_MIN);
+        EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan)));
+        w.x.now_ms += CATALOG_HIDE_MS;
+        if (hides) {
+            EXPECT(expires(&w, 0) && commit(&w, ERR_OK) && get(&w, "1")->hidden);
+            w.x.now_ms += CATALOG_FORGET_MS;
+        }
+        EXPECT(!expires(&w, 0) && !expires(&w, 69999) && expires(&w, 70000));
+        w.x.now_ms += CATALOG_POSTPONE_MS - 1;
+        EXPECT(!expires(&w, 0));
+        w.x.now_ms++;
+        EXPECT(expires(&w, 0) && commit(&w, ERR_OK) && !get(&w, "1"));
+        EXPECT(teardown(&w));
+    }
 }
 
 static bool store_result(struct fixture *w, enum catalog_status status)
@@ -469,10 +509,10 @@ TEST(catalog_keeps_a_passing_instance_whose_recovery_is_delayed)
     w.x.now_ms += CATALOG_HIDE_MS_MIN - 1;
     EXPECT(store_result(&w, CATALOG_PASSING) && get(&w, "1")->held == CATALOG_DAMPED);
     w.x.now_ms++;
-    EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan) == ERR_OK &&
+    EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &w.plan) == ERR_OK &&
            !w.plan.n_ops);
     EXPECT(store_result(&w, CATALOG_CRITICAL));
-    EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), &w.plan)) &&
+    EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &w.plan)) &&
            !get(&w, "1"));
     EXPECT(teardown(&w));
 }

@@ -12,6 +12,7 @@ enum {
 struct round {
     struct node *node;
     struct catalog_write_context scope;
+    int64_t contact_ms;
     int writes;
 };
 
@@ -23,7 +24,7 @@ static void retire(void *context, const struct catalog_instance *i)
         return; /* This tick's write limit is reached, so leave the instance to the next scan. */
     r->scope.ns = catalog_agent_namespace(i->agent);
     r->scope.agent = i->agent->text;
-    if (catalog_build_expire_instance_txn(&r->scope, i, &t) == ERR_OK && t.n_ops)
+    if (catalog_build_expire_instance_txn(&r->scope, i, r->contact_ms, &t) == ERR_OK && t.n_ops)
         r->writes += replica_propose_txn(r->node, &t) == ERR_OK;
 }
 
@@ -85,6 +86,7 @@ void registry_purge_expired_instances_step(struct node *n)
     d->lists_due = true;
     if (!replica_clock_is_trusted(n))
         return;
+    r.contact_ms = registry_contact_with_all_members_ms(n);
     catalog_visit_instances(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
     if (keeps_tombstones)
         return;

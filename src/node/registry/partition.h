@@ -132,3 +132,6 @@ void registry_timestamp_ttl_update_for_conflict_check(struct node *n, const stru
                                                       int64_t accepted_ms);
 /* True if a member may still have provisional writes to merge. The leader calls it each second. */
 bool registry_any_member_may_hold_no_quorum_writes(struct node *n);
+/* Returns how long this leader has been in contact with all members, as last observed by
+ * registry_any_member_may_hold_no_quorum_writes. Returns INT64_MAX if it is the only member. */
+int64_t registry_contact_with_all_members_ms(const struct node *n);

@@ -20,6 +20,8 @@ void program(int port, bool listens);
 /* By REST; they fail the run unless the member acknowledges. ttl_s 0: no checks. */
 void enter(int m, int instance, int port, int ttl_s);
 void enter_as(int m, int instance, const char *service); /* the others use the service "web" */
+/* Uses Consul's API, with a TTL of 10 s and a DeregisterCriticalServiceAfter of one minute. */
+void register_with_removal(int m, int instance);
 void leave(int m, int instance);
 void maintain(int m, int instance, bool on);
 bool try_leave(int m, int instance); /* false: the member does not know it */

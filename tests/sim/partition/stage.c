@@ -8,7 +8,13 @@
 
 enum { PORTS = 16, TEXT_BYTES = 2048 };
 
-struct world_setup setup = { .checkpoint_bytes = 64 << 10,
+static void serve_consul(const struct host *h, struct params *p)
+{
+    snprintf(p->listen_consul, sizeof(p->listen_consul), "%s:8500", h->address);
+}
+
+struct world_setup setup = { .adjust = serve_consul,
+                             .checkpoint_bytes = 64 << 10,
                              .keep_bytes = 1 << 20,
                              .watch_queue_bytes = 1 << 20,
                              .segment_bytes = 1 << 20,
@@ -176,14 +182,15 @@ static int post(int m, const char *path, const char *body)
     char text[TEXT_BYTES];
     size_t got = 0;
     long n = TCP_AGAIN;
+    bool consul = span_starts(span_text(path), SPAN("agent/"));
     snprintf(text, sizeof(text),
              "%s /v1/%s HTTP/1.1\r\nhost: %s\r\nconnection: close\r\n"
              "content-type: application/json\r\ncontent-length: %zu\r\n\r\n%s",
-             strcmp(path, "maintenance") == 0 ? "PUT" : "POST", path, member(m)->address,
+             consul || strcmp(path, "maintenance") == 0 ? "PUT" : "POST", path, member(m)->address,
              strlen(body), body);
     trace("%s at %s: %s", path, member(m)->name, body);
     struct span out = span_text(text);
-    int fd = net_dial(home, member(m)->address, 2379, ignore, NULL);
+    int fd = net_dial(home, member(m)->address, consul ? 8500 : 2379, ignore, NULL);
     for (int step = 0; step < 1000 && (n > 0 || n == TCP_AGAIN); step++) {
         pass(5 * MS);
         if (out.len && net_is_open(fd) && (n = tcp_write(fd, out)) > 0)
@@ -227,6 +234,16 @@ void enter_as(int m, int instance, const char *service)
     snprintf(body, sizeof(body), "{\"service\":\"%s\",\"id\":\"%d\",\"port\":%d,\"ttl_s\":0}",
              service, instance, instance);
     EXPECT(post(m, "register", body) == 200);
+}
+
+void register_with_removal(int m, int instance)
+{
+    char body[256];
+    snprintf(body, sizeof(body),
+             "{\"Name\":\"web\",\"ID\":\"%d\",\"Port\":%d,"
+             "\"Check\":{\"TTL\":\"10s\",\"DeregisterCriticalServiceAfter\":\"1m\"}}",
+             instance, instance);
+    EXPECT(post(m, "agent/service/register", body) == 200);
 }
 
 void leave(int m, int instance)

@@ -143,6 +143,21 @@ static void synchronize_clocks(void)
     pass(SECOND);
 }
 
+/* The majority cannot tell a dead instance from one whose heartbeats reach only the minority. */
+static void removal_is_postponed(void)
+{
+    synchronize_clocks();
+    register_with_removal(0, 1), register_with_removal(0, 2);
+    settle();
+    isolate(2);
+    beat_for(2, 1, 150);
+    EXPECT(port_at(0, 1) == OUT && port_at(0, 2) == OUT);
+    settle();
+    pass(8 * SECOND);
+    beat_for(2, 1, 80);
+    EXPECT(port_at(0, 1) == 1 && port_at(0, 2) == ABSENT);
+}
+
 /* No member remembers when the committed writes were accepted. */
 static void all_restart(void)
 {
@@ -462,6 +477,7 @@ const struct story stories[] = {
     STORY(younger_wins),
     STORY(back_after_days),
     STORY(long_ttl),
+    STORY(removal_is_postponed),
     STORY(all_restart),
     STORY(maintenance_and_registration),
     STORY(rename_and_deregistration),
