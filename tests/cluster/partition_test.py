@@ -29,7 +29,8 @@ class PartitionTest(unittest.TestCase):
         self.cluster = Cluster(3, "confman", proxied=True)
         for m in self.cluster.members.values():
             m.consul = free_port()
-            m.args += ["--listen-consul", "127.0.0.1:%d" % m.consul]
+            m.args += ["--listen-consul", "127.0.0.1:%d" % m.consul,
+                       "--trusted-proxies", "127.0.0.1"]
         self.enterContext(self.cluster)
         self.members = [self.cluster.leader(), *self.cluster.followers()]
         for words in ("user add root:secret", "user grant-role root root", "user add guest:guest",
@@ -192,6 +193,29 @@ class PartitionTest(unittest.TestCase):
             "edit": "new", "_node_maintenance": "on", "_service_maintenance:rename1": "on",
             "_service_maintenance:rename2": "on", "_service_maintenance:rename5": "on",
             "rename5": "passing", "rename6": "new"})
+
+    def test_merge_keeps_a_status_despite_a_later_registration(self):
+        a, b, c = self.members
+
+        def register(id, status):
+            self.put(a, "service/register", Name="web", ID=id,
+                     Check={"CheckID": id, "TTL": "1h", "Status": status})
+        # {ID: (first initial status, the minority's update, second initial status)}
+        cases = {"fails": ("passing", "fail", "critical"), "warns": ("passing", "fail", "warning"),
+                 "passes": ("critical", "pass", "passing"), "new": ("warning", "fail", "passing")}
+        for id, (first, _, _) in cases.items():
+            register(id, first)
+        self.wait_for_merges(self.members)
+        self.cluster.separate([c.number], [a.number, b.number])
+        for id, (_, update, _) in cases.items():
+            self.put(c, "check/%s/%s" % (update, id))
+        self.put(a, "service/deregister/new")
+        for id, (_, _, second) in cases.items():
+            register(id, second)
+        self.cluster.proxy.tell("heal")
+        self.wait_for_merges(self.members)
+        self.assertEqual(self.checks(a), {"fails": "critical", "warns": "critical",
+                                          "passes": "passing", "new": "passing"})
 
     def test_merged_writes_keep_their_age(self):
         a, b, c = self.members

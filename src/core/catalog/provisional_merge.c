@@ -159,10 +159,23 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_instan
     return c && age_ms < c->ttl_ms && age_ms < CATALOG_TOMBSTONE_MS;
 }
 
+/* True if a later registration of the instance does not cancel the pending check update. Whether
+ * that registration reset the check's status is not always known. It makes no difference if the
+ * update reports the initial status. A failure is kept too, because losing it would send traffic to
+ * the instance. */
+static bool survives_registration(struct provisional *p, const struct provisional_entry *e,
+                                  const struct provisional_write *b)
+{
+    struct provisional_history h = provisional_writes_read_instance_history(p, e, &b->place);
+    const struct catalog_check *c = catalog_record_find_check(&h.record, b->write.check_id);
+    return c && (b->write.status == c->initial || b->write.status == CATALOG_CRITICAL);
+}
+
 /* True if `e` is an uncommitted update of a health check's status that must be dropped. It must if
  * a later update reported another status, or if `e` is too old. It also must if, since `e`, the
  * instance was registered again and its stored statuses have changed, because the registration may
- * have reset the status. is_outdated handles the other conflicts. */
+ * have reset the status (but see survives_registration). is_outdated handles the other
+ * conflicts. */
 static bool is_stale_update(struct provisional *p, const struct provisional_instance_writes *g,
                             const struct provisional_entry *e, const struct provisional_write *b,
                             bool registered)
@@ -178,7 +191,8 @@ static bool is_stale_update(struct provisional *p, const struct provisional_inst
         return e->estimated && !is_within_ttl(p, g, e, b);
     struct span record =
         provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
-    return !is_within_ttl(p, g, e, b) || was_written_later(p, record, e);
+    return !is_within_ttl(p, g, e, b) ||
+           (was_written_later(p, record, e) && !survives_registration(p, e, b));
 }
 
 /* The registration or deregistration at index `lost` is dropped. This also drops the earlier check
