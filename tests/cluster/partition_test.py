@@ -14,6 +14,7 @@ import consul
 import pytest
 
 from lib.cluster import Cluster, free_port
+from lib.eureka import info
 from lib.node import confman_bin, wait_until
 from lib.web import curl
 
@@ -245,6 +246,39 @@ class PartitionTest(unittest.TestCase):
             {"check": 1, "service": 2, "port": 2, "name": 2},
             {"check": "new", "added": "critical",
              **dict.fromkeys(("service", "port", "name"), "passing")}))
+
+    def test_eureka_writes_reach_every_copy_of_an_instance(self):
+        a, b, c = self.members
+
+        def send(m, host, method, path, body=None):
+            answer = curl(m.url + "/eureka/apps" + path, "-X", method, "-u", "root:secret",
+                          "-H", "content-type: application/json", "-H", "accept: application/json",
+                          "-H", "x-forwarded-for: 192.0.2.%d" % host,
+                          body=body and json.dumps({"instance": body}).encode())
+            self.assertIn(answer.status, (200, 204), answer)
+            return answer
+
+        def listed(id):
+            return [(i["status"], i["metadata"]["zone"])
+                    for i in send(a, 3, "GET", "/SHOP").json["application"]["instance"]
+                    if i["instanceId"] == id]
+        self.wait_for_merges(self.members)
+        self.cluster.separate([c.number], [a.number, b.number])
+        for host, m in enumerate((c, a), 1):
+            for id in ("one", "two"):
+                send(m, host, "POST", "/SHOP", info("shop", "h", instanceId=id))
+        self.cluster.proxy.tell("heal")
+        self.wait_for_merges(self.members)
+
+        send(a, 2, "PUT", "/SHOP/one/status?value=OUT_OF_SERVICE")
+        self.assertEqual(set(listed("one")), {("OUT_OF_SERVICE", "a")})
+        send(a, 3, "DELETE", "/SHOP/one/status")
+        send(a, 3, "PUT", "/SHOP/one/metadata?zone=b")
+        self.assertEqual(set(listed("one")), {("UP", "b")})
+        send(a, 2, "DELETE", "/SHOP/one")
+        self.assertEqual(listed("one"), [])
+        send(a, 2, "POST", "/SHOP", info("shop", "h", instanceId="two", status="DOWN"))
+        self.assertEqual(listed("two"), [("DOWN", "a")])
 
     def delay_traffic_to(self, m, milliseconds):
         """Raises the delay in steps, so that the member never stops hearing from the leader."""

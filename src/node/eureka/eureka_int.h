@@ -58,8 +58,11 @@ struct eureka_query {
     /* Used by writes. */
     struct catalog_record record;
     struct span id; /* the instance's ID in the catalog */
-    /* the host from which the instance was previously registered; empty if none */
-    struct span moved;
+    /* The other hosts from which the instance is registered, and whose copies this request has yet
+     * to change. */
+    struct span *copies;
+    size_t n_copies;
+    struct span copy; /* the host whose copy is being changed; empty during the first write */
     /* The previously unused VIP addresses that this registration claims, separated by commas. */
     struct span claimed;
     const char *why; /* why the record is refused, or NULL */

@@ -1,4 +1,5 @@
-/* Eureka registrations, heartbeats and status overrides. Each is one or two registry writes. */
+/* Eureka registrations, heartbeats and status overrides. Each is one or two registry writes for
+ * each host from which the instance is registered. */
 #include "base/check.h"
 #include "base/format.h"
 #include "node/eureka/eureka_int.h"
@@ -7,8 +8,31 @@
  * write. */
 static const struct catalog_instance *find_instance(struct eureka_query *q)
 {
-    return eureka_find_instance(registry_catalog(q->owner->node), q->call.app, q->call.id, q->agent,
-                                &q->owner->arena, &q->record);
+    return eureka_find_instance(registry_catalog(q->owner->node), q->call.app, q->call.id,
+                                q->copy.len ? q->copy : q->agent, &q->owner->arena, &q->record);
+}
+
+/* Sets q->copies to the hosts, other than `host`, that have the request's instance under the
+ * catalog ID `id`. The host is part of an instance's key. Registrations from two hosts therefore
+ * both succeed if they are concurrent, or reach different sides of a partition. */
+static void find_copies(struct eureka_query *q, struct span id, struct span host)
+{
+    struct node *n = q->owner->node;
+    const struct catalog *c = registry_catalog(n);
+    const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
+    struct catalog_record r;
+    q->n_copies = 0;
+    /* A Eureka ID that is longer than the catalog's has the form HOST:ID, so it has no copies. */
+    if (!s || q->call.id.len > id.len)
+        return;
+    struct catalog_list all = catalog_service_instances_with_id(s, id, SPAN_NONE);
+    q->copies = ARENA_ARRAY(&q->owner->arena, struct span, all.n + 1);
+    for (uint32_t k = 0; k < all.n; k++) {
+        struct span other = all.items[k]->agent->text;
+        if (!span_equal(other, host) &&
+            eureka_find_instance(c, q->call.app, q->call.id, other, &n->turn, &r) == all.items[k])
+            q->copies[q->n_copies++] = arena_copy(&q->owner->arena, other);
+    }
 }
 
 static struct catalog_write make_write(struct eureka_query *q, const struct catalog_instance *i)
@@ -20,11 +44,18 @@ static struct catalog_write make_write(struct eureka_query *q, const struct cata
                                    .service = q->call.app };
 }
 
+static void change_next_copy(struct eureka_query *q);
+
+/* Continues with the instance's next copy, or responds. */
 static void finish(struct call *call, enum err e)
 {
     struct http_answer a = { .status = eureka_of(call)->call.op == EUREKA_REGISTER ? 204 : 200 };
     const char *why = eureka_of(call)->why;
-    if (e == ERR_OK)
+    if (e == ERR_INSTANCE_NOT_FOUND && eureka_of(call)->copy.len)
+        e = ERR_OK; /* The copy has been removed since it was looked up. */
+    if (e == ERR_OK && eureka_of(call)->n_copies)
+        change_next_copy(eureka_of(call));
+    else if (e == ERR_OK)
         call_answer_http(call, &a);
     else
         eureka_refuse(eureka_of(call), e == ERR_CHECK_NOT_FOUND ? ERR_INSTANCE_NOT_FOUND : e,
@@ -92,31 +123,18 @@ static void on_claim_withdrawn(struct call *call, enum err e)
     finish(call, e == ERR_OK || e == ERR_INSTANCE_NOT_FOUND ? ERR_PERMISSION_DENIED : e);
 }
 
-/* Called after removing an instance's old registration from its previous host. "Not found" counts
- * as success, because it means that the registration has been removed since it was looked up. */
-static void on_old_removed(struct call *call, enum err e)
-{
-    finish(call, e == ERR_INSTANCE_NOT_FOUND ? ERR_OK : e);
-}
-
-/* If the same instance was registered from another host, as when a container restarts with a new
- * address, removes the old registration. Two instances with one ID would confuse clients. */
 static void on_registered(struct call *call, enum err e)
 {
     struct eureka_query *q = eureka_of(call);
     struct catalog_write ask = { .op = CATALOG_DEREGISTER,
                                  .ns = SPAN(CATALOG_NS),
-                                 .agent = q->moved,
+                                 .agent = q->agent,
                                  .id = q->id,
                                  .service = q->call.app };
-    if (e == ERR_OK && !call->provisional && lost_claim(q)) {
-        ask.agent = q->agent;
+    if (e == ERR_OK && !call->provisional && lost_claim(q))
         registry_submit_catalog_write(call, &ask, on_claim_withdrawn);
-    } else if (e == ERR_OK && q->moved.len) {
-        registry_submit_catalog_write(call, &ask, on_old_removed);
-    } else {
+    else
         finish(call, e);
-    }
 }
 
 /* Registers q->record. With `anew`, it replaces the old record entirely
@@ -239,8 +257,7 @@ static enum err build_registration(struct call *call, const struct catalog_insta
     struct eureka_info info = q->call.info, before;
     const struct catalog_instance *previous = find_instance(q);
     struct span reason = SPAN_NONE;
-    if (previous && !span_equal(previous->agent->text, q->agent))
-        q->moved = arena_copy(&call->arena, previous->agent->text);
+    find_copies(q, q->id, q->agent);
     if (previous) {
         eureka_info_from_instance(previous, &call->arena, &before);
         if (catalog_instance_is_in_maintenance(previous, &call->arena, &reason) ||
@@ -377,6 +394,35 @@ static enum err merge_metadata(struct call *call, const struct catalog_instance 
     return q->why ? ERR_BAD_REQUEST : ERR_OK;
 }
 
+/* Applies the request to one copy of the instance. A registration removes the copies on other
+ * hosts, as when a container restarts with a new address, because they would confuse clients. */
+static void change(struct eureka_query *q, const struct catalog_instance *i)
+{
+    if (q->call.op == EUREKA_CANCEL || q->call.op == EUREKA_REGISTER) {
+        struct catalog_write ask = make_write(q, i);
+        ask.op = CATALOG_DEREGISTER;
+        registry_submit_catalog_write(q->owner, &ask, finish);
+    } else if (q->call.op == EUREKA_METADATA) {
+        modify(q, i, false, merge_metadata);
+    } else {
+        override(q, i);
+    }
+}
+
+static void change_next_copy(struct eureka_query *q)
+{
+    if (!registry_catalog(q->owner->node)) {
+        finish(q->owner, ERR_UNHEALTHY);
+        return;
+    }
+    q->copy = q->copies[--q->n_copies];
+    const struct catalog_instance *i = find_instance(q);
+    if (i && span_equal(i->agent->text, q->copy))
+        change(q, i);
+    else
+        finish(q->owner, ERR_OK);
+}
+
 void eureka_handle_write(struct eureka_query *q)
 {
     if (q->call.op == EUREKA_REGISTER) {
@@ -388,13 +434,8 @@ void eureka_handle_write(struct eureka_query *q)
         eureka_respond_not_found(q);
     } else if (q->call.op == EUREKA_RENEW) {
         renew(q, i);
-    } else if (q->call.op == EUREKA_CANCEL) {
-        struct catalog_write ask = make_write(q, i);
-        ask.op = CATALOG_DEREGISTER;
-        registry_submit_catalog_write(q->owner, &ask, finish);
-    } else if (q->call.op == EUREKA_METADATA) {
-        modify(q, i, false, merge_metadata);
     } else {
-        override(q, i);
+        find_copies(q, catalog_instance_id(i), i->agent->text);
+        change(q, i);
     }
 }
