@@ -3,6 +3,7 @@ import pytest
 
 from lib.fleet import SECONDS, ask
 from lib.node import Node, confman_only, wait_until
+from lib.races import http, race, server
 
 OFF = {"variants": {"on": True, "off": False}, "defaultVariant": "off"}
 RULES = {"$evaluators": {"vip": {"==": [{"var": "targetingKey"}, "ann"]}}}
@@ -73,3 +74,18 @@ def test_an_overwritten_rollout_is_undone_and_frees_its_draft():
         overwrite(3)
         call("DELETE", draft)
         assert call("POST", second + ":abort", {})["state"] == "undone"
+
+
+@confman_only
+def test_recording_the_end_keeps_a_concurrent_edit_of_the_draft():
+    proposal = {"title": "on", "changes": [
+        {"kind": "flag", "key": "f", "value": dict(OFF, defaultVariant="on")}]}
+    with server("--rollout-step-ms", "60000") as member:
+        http(member, "PUT", "flags/f", OFF, 201)
+        number = http(member, "POST", "drafts", proposal, 201)["id"]
+        rollout = "rollouts/%d" % http(member, "POST", "rollouts", {"draft": number}, 201)["id"]
+        wait_until(lambda: http(member, "GET", rollout)["wave"], SECONDS, "the first wave")
+        http(member, "PUT", "flags/f?now=true", OFF)
+        draft = f"drafts/{number}"
+        assert race(member, ("PUT", draft, proposal), ("POST", rollout + ":abort", {})) == [200] * 2
+        assert http(member, "GET", draft)["state"] == "open"

@@ -5,6 +5,13 @@ import pytest
 
 from lib.fleet import Gates, ask
 from lib.node import Node, confman_only
+from lib.races import http, race, server
+
+
+def flag(n):
+    """Returns a flag that serves n, or one that is switched off if n is 0."""
+    return {"variants": {"v0": 0, "v1": 1, "v2": 2, "v3": 3}, "defaultVariant": f"v{n}",
+            "state": "ENABLED" if n else "DISABLED"}
 
 
 @confman_only
@@ -12,6 +19,8 @@ from lib.node import Node, confman_only
     ([3], {}, 201, [3, 1]),
     ([2], {}, 201, [1]),    # The key has its new value already, so the plan loses it.
     ([2, 3], {}, 429, []),
+    ([0], {}, 409, []),
+    ([2, 0, 0], {}, 409, []),
     ([3], {"if_version": 1}, 412, []),
 ])
 def test_a_key_is_written_during_the_gate_trial(written, condition, status, old_values):
@@ -22,9 +31,6 @@ def test_a_key_is_written_during_the_gate_trial(written, condition, status, old_
                 {"changes": [{"kind": "flag", "key": "a", "value": flag(next(values))}]})
             return 200, {"go": True}
 
-        def flag(n):
-            return {"variants": {"v1": 1, "v2": 2, "v3": 3}, "defaultVariant": f"v{n}"}
-
         gates.hook = hook
         for name in "ab":
             ask(node.endpoint, "PUT", "/v1/flags/" + name, flag(1))
@@ -34,3 +40,16 @@ def test_a_key_is_written_during_the_gate_trial(written, condition, status, old_
         gates.shutdown()
         assert got == status and "superseded" not in answer, answer
         assert [c["from"] for c in answer.get("changes", [])] == [flag(n) for n in old_values]
+
+
+@confman_only
+@pytest.mark.parametrize("written, status", [(3, 201), (0, 409)])
+def test_a_key_is_written_just_before_the_commit(written, status):
+    start = "POST", "rollouts", {"changes": [{"kind": "flag", "key": "a", "value": flag(2)}]}
+    with server() as member:
+        http(member, "PUT", "flags/a", flag(1), 201)
+        assert race(member, ("PUT", "flags/a", flag(written)), start) == [200, status]
+        if status == 409:
+            http(member, *start, 201)   # A flag that was off before the request is no obstacle.
+        rollout, = http(member, "GET", "rollouts")["items"]
+        assert rollout["state"] != "undone"

@@ -261,6 +261,11 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
                               "environment, as an unchanged copy if it is inherited, and switched "
                               "off if it is new",
                               arena));
+        if (flag && x->before->mod_revision > s->first_revision &&
+            flagset_is_flag_switched_off(kv_value(x->before), arena))
+            return refuse(out, ERR_CONFLICT,
+                          key_error_message(
+                              x->key, "it was switched off while the rollout was starting", arena));
         if (other)
             return refuse(out, ERR_ROLLOUT_OVERLAPS,
                           key_error_message(x->key,
@@ -389,6 +394,8 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
     int64_t base = config_id_base(c->world, KV_ERA_VERSIONS) + kv_revision(kv);
     struct kv_txn guards;
     s->rollout = (struct rollout){ .id = (last > base ? last : base) + 1 };
+    if (!s->first_revision)
+        s->first_revision = kv_revision(kv);
     rollout_plan_set_defaults(&s->rollout.plan);
     c->consent->rollout = true;
     if (!read_items(s, kv, arena, out) || !plan_changes(s, arena, out) ||

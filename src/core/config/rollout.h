@@ -15,8 +15,11 @@ struct rollout_start {
     int64_t draft_edit;      /* required edit number of the draft; 0 for any */
     /* True if the cluster version supports a limit on the number of clients in a wave. */
     bool wave_limits;
-    struct rollout rollout;  /* output: the rollout to be started */
-    size_t n_guard_gates;    /* output: the plan's first n_guard_gates gates come from guards */
+    /* The store's revision when the request was first validated. A flag that is switched off after
+     * it makes the start fail, because the rollout would undo that kill switch. */
+    int64_t first_revision;
+    struct rollout rollout; /* output: the rollout to be started */
+    size_t n_guard_gates;   /* output: the plan's first n_guard_gates gates come from guards */
 };
 
 /* Validates the changes as if they were written now, and builds the plan with the waves as
