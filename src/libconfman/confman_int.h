@@ -459,6 +459,9 @@ struct confman_copy {
     VEC(struct rpc *) asking;
     int64_t not_before_ms, save_ms; /* save: 0 no need */
     int failures;
+    /* The pause between loading and subscribing, after a subscription was rate limited. Without it,
+     * each new load would use up the quota that its subscription needs. */
+    int64_t subscribe_delay_ms, subscribe_not_before_ms;
 };
 
 /* ---- labels.c ---- */

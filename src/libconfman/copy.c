@@ -208,6 +208,7 @@ void copy_loaded(struct confman_copy *copy, struct part *configs)
 {
     bool sealed = differs_only_by_seal(copy, configs);
     copy->failures = 0;
+    copy->subscribe_not_before_ms = client_now(copy->client) + copy->subscribe_delay_ms;
     copy->phase = COPY_FOLLOW;
     if (sealed) {
         part_close(configs);
@@ -329,6 +330,7 @@ static void step(struct confman_copy *copy)
     if (copy->phase == COPY_FOLLOW && !copy->watching && c->stream.len)
         follow_create(copy);
     if (copy->phase == COPY_FOLLOW && complete && follow_level(copy)) {
+        copy->subscribe_delay_ms = 0;
         note_level(copy);
         set_state(copy, CONFMAN_LIVE);
     }

@@ -2,6 +2,7 @@
  * copy has a subscription for its configs and one for its flags. What is to be said on it (to
  * subscribe, to acknowledge) goes beside it, as a request each, over the same connection. */
 #include <stdlib.h>
+#include "base/backoff.h"
 #include "libconfman/confman_int.h"
 
 static int64_t id_of(const struct confman_copy *copy, int kind)
@@ -82,6 +83,16 @@ static void encode_resumption(const struct confman_copy *copy, int kind, struct 
     buf_format(b, ",\"revision\":%lld", (long long)copy->seen[kind]);
 }
 
+static void on_subscribe_answered(struct confman *c, struct rpc *call)
+{
+    /* copy_of would miss a copy that the server has already told to reload. */
+    for (struct confman_copy *copy = c->copies; copy && call->http == 429; copy = copy->next)
+        if (copy->id == call->about / OF_KINDS)
+            copy->subscribe_delay_ms =
+                backoff_next_delay_ms(copy->subscribe_delay_ms, BACKOFF_MAX_MS / 2, BACKOFF_MAX_MS);
+    said(c, call);
+}
+
 static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
 {
     struct buf b;
@@ -99,7 +110,7 @@ static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
     }
     buf_format(&b, ",\"runs\":%lld}",
                (long long)(runs < copy->seen[kind] ? runs : copy->seen[kind]));
-    bool sent = follow_say(copy->client, id_of(copy, kind), buf_all(&b));
+    bool sent = send_message(copy->client, id_of(copy, kind), buf_all(&b), on_subscribe_answered);
     buf_close(&b);
     return sent;
 }
@@ -122,7 +133,7 @@ void follow_cancel_replaced(struct confman_copy *copy)
 void follow_create(struct confman_copy *copy)
 {
     struct confman *c = copy->client;
-    if (c->say_not_before_ms > client_now(c))
+    if (c->say_not_before_ms > client_now(c) || copy->subscribe_not_before_ms > client_now(c))
         return;
     copy->id = c->next_copy++;
     copy->watching = true;

@@ -17,6 +17,7 @@ import pytest
 from lib import http2
 from lib.cluster import Cluster
 from lib.etcd_api import pb
+from lib.libconfman import OK, Driver
 from lib.node import Node, confman_only, wait_until
 from lib.pipelined import encode, pipelined, read_answer
 from lib.protocols import add_listeners
@@ -248,6 +249,13 @@ class RateLimits(unittest.TestCase):
         outcomes = [m.get("code", m["type"]) for m in (client.message() for _ in range(50))]
         self.assertEqual(outcomes[:3], ["subscribed"] * 3)
         self.assertEqual(set(outcomes), {"subscribed", "rate_limited"})
+
+    @pytest.mark.check
+    def test_libconfman_subscribes_although_its_read_uses_up_the_quota(self):
+        pipelined(self.node, ("PUT", "/v1/quotas/prefix/confman/config/default/a/", dict(rate=1)))
+        driver = self.enterContext(contextlib.closing(Driver(self.node.endpoint)))
+        driver.ask("copy", "default", "a/", 0)
+        self.assertEqual(driver.ask("wait", 2, 30000), OK)
 
     def test_each_kind_of_subscription_counts_against_its_prefix(self):
         def by_query(client, scope):
