@@ -209,6 +209,17 @@ static bool refuse(struct change_outcome *out, enum err e, const char *why)
     return false;
 }
 
+/* True if the end of the draft's previous rollout must be recorded before another one starts. A
+ * leader of an older release would mark the draft as failed although it is rolling again. */
+static bool awaits_previous_rollout(const struct rollout_start *s)
+{
+    const struct rollout_set *active = rollout_active_set(s->set->world->rollouts);
+    for (size_t i = 0; i < active->n && s->draft && !s->set->world->guards_11; i++)
+        if (active->items[i]->plan.draft == s->draft && active->items[i]->overtaken.len)
+            return true;
+    return false;
+}
+
 static bool read_items(struct rollout_start *s, const struct kv *kv, struct arena *arena,
                        struct change_outcome *out)
 {
@@ -232,6 +243,8 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
         e = authorize_write(c, s->draft > 0, arena);
     if (e != ERR_OK)
         return refuse(out, e, NULL);
+    if (awaits_previous_rollout(s))
+        return refuse(out, ERR_DRAFT_STATE, "its previous rollout is still ending: try again");
     change_set_drop_noops(c, kv, arena);
     if (!c->n && !c->n_faults)
         return refuse(out, ERR_ROLLOUT_INVALID, "it would change nothing");
