@@ -218,6 +218,28 @@ class PartitionTest(unittest.TestCase):
         self.assertEqual(self.checks(a), {"fails": "critical", "warns": "critical",
                                           "passes": "passing", "new": "passing"})
 
+    def test_merge_drops_the_status_of_a_check_that_was_removed_and_added_again(self):
+        a, b, c = self.members
+        expected = {"pass": "critical", "fail": "passing"}
+        for id in (*expected, "manual"):
+            self.put(a, "service/register", Name="web", ID=id, Check={"CheckID": id, "TTL": "1h"})
+            self.put(a, "check/warn/" + id)
+        self.wait_for_merges(self.members)
+        self.cluster.separate([c.number], [a.number, b.number])
+        for id, status in expected.items():
+            self.put(c, "check/%s/%s" % (id, id))
+            self.put(a, "check/deregister/" + id)
+            for initial in (status, "passing"):   # The second registration keeps the status.
+                self.put(a, "service/register", Name="web", ID=id,
+                         Check={"CheckID": id, "TTL": "1h", "Status": initial})
+        self.put(c, "check/pass/manual")
+        node = self.client(a).health.service("web")[1][0]["Node"]
+        self.assertTrue(self.client(a).catalog.register(node["Node"], node["Address"], check={
+            "CheckID": "manual", "Name": "manual", "ServiceID": "manual", "Status": "warning"}))
+        self.cluster.proxy.tell("heal")
+        self.wait_for_merges(self.members)
+        self.assertEqual(self.checks(a), {**expected, "manual": "warning"})
+
     def test_merged_writes_keep_their_age(self):
         a, b, c = self.members
         for id in ("check", "service", "port", "name"):

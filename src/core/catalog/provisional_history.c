@@ -38,13 +38,24 @@ provisional_writes_find_last_registration_version(struct provisional *p, const s
     return v;
 }
 
-bool provisional_writes_history_has_health_check_edit(const struct provisional_history *h,
-                                                      struct span check_id)
+static bool lists_check(const struct provisional_edit *x, struct span check_id)
 {
-    for (const struct provisional_edit *x = h->edits; x; x = x->next)
+    for (; x; x = x->next)
         if (span_equal(x->check, check_id))
             return true;
     return false;
+}
+
+bool provisional_writes_history_has_health_check_edit(const struct provisional_history *h,
+                                                      struct span check_id)
+{
+    return lists_check(h->edits, check_id);
+}
+
+bool provisional_writes_history_has_check_removal(const struct provisional_history *h,
+                                                  struct span check_id)
+{
+    return lists_check(h->removals, check_id);
 }
 
 static struct catalog_record read_or_empty(struct provisional *p, const struct kv_version *v)
@@ -81,6 +92,21 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
         struct provisional_edit *edit = ARENA_NEW(&p->scratch, struct provisional_edit);
         *edit = (struct provisional_edit){ c->id, h->edits };
         h->edits = edit;
+    }
+}
+
+/* Adds to h->removals each check of `old` that `next` lacks. That includes one that was replaced by
+ * a check without a type, whose registration sets its status. */
+static void note_removals(struct provisional *p, const struct catalog_record *old,
+                          const struct catalog_record *next, struct provisional_history *h)
+{
+    for (size_t k = 0; k < old->n_checks; k++) {
+        const struct catalog_check *c = catalog_record_find_check(next, old->checks[k].id);
+        if (c && (c->type.len || !old->checks[k].type.len))
+            continue;
+        struct provisional_edit *edit = ARENA_NEW(&p->scratch, struct provisional_edit);
+        *edit = (struct provisional_edit){ old->checks[k].id, h->removals };
+        h->removals = edit;
     }
 }
 
@@ -160,6 +186,7 @@ provisional_writes_read_instance_history(struct provisional *p, const struct pro
         if (before || kv_create_revision(v) == v->mod_revision) {
             note_edits(p, &old, &next, &h);
             note_edits(p, &next, &old, &h);
+            note_removals(p, &old, &next, &h);
         }
     }
     return h;

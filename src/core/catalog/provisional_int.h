@@ -176,6 +176,7 @@ struct provisional_edit {
 struct provisional_history {
     struct catalog_record record; /* as committed now, with statuses; empty if there is none */
     const struct provisional_edit *edits;
+    const struct provisional_edit *removals; /* checks that were removed, even if added again */
     bool deregistered;
     /* True if the instance's stored check statuses were written after a member accepted the
      * uncommitted write that is being examined. Meaningful only if that write updates a check's
@@ -193,6 +194,8 @@ provisional_write_key_parts_with_committed_service(struct provisional *p,
                                                    struct catalog_key_parts key_parts);
 bool provisional_writes_history_has_health_check_edit(const struct provisional_history *h,
                                                       struct span check_id);
+bool provisional_writes_history_has_check_removal(const struct provisional_history *h,
+                                                  struct span check_id);
 /* Goes back from version `v` of an instance's record, past the versions that only edited health
  * checks. Returns the first version that changed anything else, which can be `v` itself. */
 const struct kv_version *

@@ -134,7 +134,8 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
      * Look for that in the past versions of the instance's registration. The key that stores the
      * check results would not show it, because redefining a check resets its status without writing
      * that key. */
-    if ((h.deregistered && !registered) ||
+    bool removed = h.deregistered || provisional_writes_history_has_check_removal(&h, id);
+    if ((removed && !registered) ||
         (provisional_writes_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
         return true;
     const struct catalog_check *c = catalog_record_find_check(&h.record, id);
