@@ -763,6 +763,9 @@ struct catalog_write {
      * empty if it is allowed to replace an instance of another service that has the same instance
      * ID. */
     struct span service;
+    /* For CATALOG_DEREGISTER: if set, the host to which the instance has moved. The write fails
+     * with ERR_INSTANCE_NOT_FOUND unless the instance is still registered there. */
+    struct span moved_to;
     /* True if the write must fail without a quorum instead of being accepted provisionally. */
     bool strict;
     /* For CATALOG_REGISTER: remove the existing checks that the record omits, and end

@@ -71,6 +71,22 @@ static enum err plan_overwrite(const struct catalog_write_context *x, const stru
     return catalog_add_maintenance_to_txn(x, w->record->name, w->id, w->text, out);
 }
 
+/* Builds a deregistration. The compare on the new host's record keeps two hosts that register one
+ * instance concurrently from removing each other's copy. */
+static enum err plan_deregister(const struct catalog_write_context *x,
+                                const struct catalog_write *w, struct txn *out)
+{
+    enum err e = catalog_build_deregister_txn(x, w->id, out);
+    if (e != ERR_OK || !w->moved_to.len)
+        return e;
+    struct span service = catalog_escape_name(w->service, x->arena);
+    struct span key =
+        catalog_build_key(CATALOG_SERVICES, x->ns, service, w->moved_to, w->id, x->arena);
+    const struct kv_version *v = catalog_get_key_from_overlay_or_store(x->catalog, x->kv, key);
+    txn_require_unchanged(out, x->kv, key);
+    return v && !catalog_is_tombstone(kv_value(v)) ? ERR_OK : ERR_INSTANCE_NOT_FOUND;
+}
+
 enum err catalog_build_write_txn(const struct catalog_write_context *context,
                                  const struct catalog_write *w, struct txn *out)
 {
@@ -86,7 +102,7 @@ enum err catalog_build_write_txn(const struct catalog_write_context *context,
         return catalog_build_register_external_txn(context, w->id, w->record, w->check, w->n_checks,
                                                    out);
     case CATALOG_DEREGISTER:
-        return catalog_build_deregister_txn(context, w->id, out);
+        return plan_deregister(context, w, out);
     case CATALOG_MAINTAIN:
         return catalog_build_set_maintenance_txn(context, w->id, w->on, w->text, out);
     case CATALOG_CHECK_ADD:

@@ -44,7 +44,7 @@ static struct catalog_write make_write(struct eureka_query *q, const struct cata
                                    .service = q->call.app };
 }
 
-static void change_next_copy(struct eureka_query *q);
+static void change_copies(struct eureka_query *q);
 
 /* Continues with the instance's next copy, or responds. */
 static void finish(struct call *call, enum err e)
@@ -54,7 +54,7 @@ static void finish(struct call *call, enum err e)
     if (e == ERR_INSTANCE_NOT_FOUND && eureka_of(call)->copy.len)
         e = ERR_OK; /* The copy has been removed since it was looked up. */
     if (e == ERR_OK && eureka_of(call)->n_copies)
-        change_next_copy(eureka_of(call));
+        change_copies(eureka_of(call));
     else if (e == ERR_OK)
         call_answer_http(call, &a);
     else
@@ -346,7 +346,15 @@ static enum err set_override(struct call *call, const struct catalog_instance *s
     info.status = eureka_status_reported_by_instance(stored, &call->arena);
     info.overridden = wanted_override(eureka_of(call));
     info.forced_up = info.overridden == EUREKA_UP;
-    return build_record(eureka_of(call), &info);
+    enum err e = build_record(eureka_of(call), &info);
+    /* Keep the status of the lease, so that an override does not revive an expired instance. */
+    struct catalog_check *lease = &eureka_of(call)->record.checks[0];
+    struct catalog_record old;
+    catalog_read_instance_record(stored, &call->arena, &old);
+    for (size_t k = 0; k < old.n_checks; k++)
+        if (span_equal(old.checks[k].id, lease->id))
+            lease->status = old.checks[k].status;
+    return e;
 }
 
 static bool changes_override_up(struct eureka_query *q, const struct catalog_instance *i)
@@ -401,12 +409,24 @@ static void change(struct eureka_query *q, const struct catalog_instance *i)
     if (q->call.op == EUREKA_CANCEL || q->call.op == EUREKA_REGISTER) {
         struct catalog_write ask = make_write(q, i);
         ask.op = CATALOG_DEREGISTER;
+        ask.moved_to = q->call.op == EUREKA_REGISTER ? q->agent : SPAN_NONE;
         registry_submit_catalog_write(q->owner, &ask, finish);
     } else if (q->call.op == EUREKA_METADATA) {
         modify(q, i, false, merge_metadata);
     } else {
         override(q, i);
     }
+}
+
+/* True if the request is a registration whose caller is not allowed to remove the current copy. The
+ * registration has already succeeded, so it must not be reported as refused. */
+static bool must_keep_copy(struct eureka_query *q)
+{
+    if (q->call.op != EUREKA_REGISTER)
+        return false;
+    struct call_resource copy = registry_instance_acl_resource(
+        SPAN(CATALOG_NS), q->call.app, q->copy, q->id, &q->owner->node->turn);
+    return !call_may_access_list_item(&q->request, copy);
 }
 
 static void change_next_copy(struct eureka_query *q)
@@ -417,10 +437,25 @@ static void change_next_copy(struct eureka_query *q)
     }
     q->copy = q->copies[--q->n_copies];
     const struct catalog_instance *i = find_instance(q);
-    if (i && span_equal(i->agent->text, q->copy))
+    if (i && span_equal(i->agent->text, q->copy) && !must_keep_copy(q))
         change(q, i);
     else
         finish(q->owner, ERR_OK);
+}
+
+/* Continues with the remaining copies. A write that changes nothing completes at once and calls
+ * this function again. The outer call then continues, so that the stack does not grow. */
+static void change_copies(struct eureka_query *q)
+{
+    q->next_copy_due = true;
+    if (q->changing_copies)
+        return;
+    q->changing_copies = true;
+    while (q->next_copy_due) {
+        q->next_copy_due = false;
+        change_next_copy(q);
+    }
+    q->changing_copies = false;
 }
 
 void eureka_handle_write(struct eureka_query *q)

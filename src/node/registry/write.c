@@ -260,6 +260,7 @@ static void run_provisional(struct call_request *request)
     struct txn t = { 0 };
     enum err e = plan(w, &t);
     if (e == ERR_INSTANCE_NOT_FOUND && w->ask.op == CATALOG_DEREGISTER && w->ask.service.len &&
+        !w->ask.moved_to.len &&
         !catalog_write_has_service_name_mismatch(registry_catalog(w->call->node), &w->ask,
                                                  &w->call->arena))
         e = ERR_OK;
