@@ -6,6 +6,7 @@
 set -u
 cd "$(dirname "$0")/.." || exit 1
 unset MAKEFLAGS MFLAGS MAKELEVEL
+unset PYTHONDONTWRITEBYTECODE # or every pytest worker would compile all tests again
 make="make -j$(nproc) --no-print-directory"
 # Tests of real servers mostly wait, so there are more workers than processors.
 pytest="tests/py -m pytest -q -n $(($(nproc) + 2)) --durations 10"
@@ -69,6 +70,7 @@ in_memory() (
 stage_test() {
     export CONFMAN_BIN=build/quick/confman CONFMAN_DRIVER=build/quick/driver
     export LINEAR_BIN=build/quick/linear
+    tests/py -m pytest --collect-only >/dev/null 2>&1 & # compiles the tests once for all workers
     step build $make MODE=quick "$CONFMAN_BIN" "$CONFMAN_DRIVER" "$LINEAR_BIN" || return
     {
         priority=5 # behind the servers; at 19, other busy processes would starve these steps
@@ -121,13 +123,16 @@ stage_check() {
     # The browser tests mostly wait, so they run while the optimized server is still being built.
     step build_quick $make MODE=quick build/quick/confman &&
         step browser env CONFMAN_BIN=build/quick/confman tests/py -m pytest -q tests/web &
+    browser=$!
     wait "$builds"
-    step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest tests/cluster/scenarios_test.py \
-        tests/server/client_test.py
-    in_memory step races tests/sanitized.sh tsan $pytest -m races
-    # These use the processor that the browser tests leave idle at the end.
-    in_memory step sanitized_regions tests/sanitized.sh asan $pytest \
-        tests/cluster/region_*_test.py tests/server/verb_*_test.py
+    {
+        step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest tests/cluster/scenarios_test.py \
+            tests/server/client_test.py
+        in_memory step races tests/sanitized.sh tsan $pytest -m races
+        in_memory step sanitized_regions tests/sanitized.sh asan $pytest \
+            tests/cluster/region_*_test.py tests/server/verb_*_test.py
+    } &
+    wait "$browser"
     in_memory step sdk tests/sdk/run.sh
     wait
 }

@@ -60,14 +60,15 @@ def wait_until(condition, seconds, what):
     """Polls until condition() is true. The deadline only ends a test that would hang, so it is
     never shorter than WAIT_MIN_SECONDS."""
     seconds = max(seconds, WAIT_MIN_SECONDS)
-    end = time.monotonic() + seconds
+    start = time.monotonic()
     while True:
         value = condition()
         if value:
             return value
-        if time.monotonic() > end:
+        waited = time.monotonic() - start
+        if waited > seconds:
             raise AssertionError("not within %s s: %s" % (seconds, what))
-        time.sleep(0.01)
+        time.sleep(min(0.01 + waited / 20, 0.1))    # a long wait leaves the CPU to other tests
 
 
 def make_certificate(folder):

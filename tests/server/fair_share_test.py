@@ -9,7 +9,7 @@ from lib.oidc import Shared
 
 
 @confman_only
-@pytest.mark.check
+@pytest.mark.soak
 class RenewalTest(Shared):
     def login(self, user: str) -> None:
         answer = Request(self.node.port, "POST", "/v1/login", dict(device_code=user)).result()
