@@ -257,6 +257,20 @@ class Incomplete(unittest.TestCase):
         assert waiting.headers
         self.assertGreater(int(waiting.headers["x-consul-index"]), seen)
 
+    def test_waiting_queries_fail_when_either_region_is_removed(self):
+        eu, us = self.enterContext(Federation(eu=1, us=1)).join()
+        waiting = []
+        for region in (eu, us):
+            register(region, "web")
+        for here, there in ((eu, us), (us, eu)):
+            eventually(lambda: ports(here, "web?region=" + there.name))
+            for route in ("health/service/web", "catalog/service/none", "catalog/services"):
+                path = f"/v1/{route}?dc={there.name}"
+                seen = request(here.consul, "GET", path).headers["x-consul-index"]
+                waiting.append(Request(here.consul, "GET", f"{path}&index={seen}&wait=10m"))
+        eu.cli("region", "remove", "us")
+        self.assertEqual([query.result()[0] for query in waiting], [500] * 6)
+
     def test_a_member_without_a_quorum_reports_the_age(self):
         eu, us = self.enterContext(Federation(eu=1, us=2)).join()
         register(eu, "web")

@@ -100,6 +100,17 @@ static bool datacenter_is_reachable(const struct consul_query *q)
     return span_is(name, n->params.datacenter) || span_equal(name, registry_datacenter(n));
 }
 
+/* True if the request's region or this one has been removed, possibly while the request waited. A
+ * removed region has no copies of the other regions' catalogs, and will get none. */
+static bool datacenter_is_gone(const struct consul_query *q)
+{
+    if (!q->call.datacenter.len)
+        return false;
+    if (is_remote(q))
+        return regions_local_region_removal_reason(q->owner->node->machine.regions);
+    return !datacenter_is_reachable(q);
+}
+
 static const struct catalog_region *region_of(const struct consul_query *q)
 {
     return catalog_find_region(registry_remote_catalogs(q->owner->node), q->call.datacenter);
@@ -216,6 +227,8 @@ bool consul_query_result_has_changed(const struct consul_query *q, const struct 
 {
     if (q->call.kind == CONSUL_KEYS)
         return consul_query_keys_may_have_changed(q);
+    if (datacenter_is_gone(q))
+        return true;
     return c && (q->call.kind != CONSUL_STATE || index_for_client(q, c) != q->call.index);
 }
 
@@ -353,8 +366,7 @@ static void look_at_catalog(struct consul_query *q)
         q->unready_ms = 0;
         q->request.timed_out = false;
     }
-    /* A removed region has no copies of the other regions' catalogs, and will get none. */
-    if (is_remote(q) && regions_local_region_removal_reason(q->owner->node->machine.regions))
+    if (datacenter_is_gone(q))
         refuse_datacenter(q->owner, "No path to datacenter");
     else if (!c)
         wait_for_catalog(q);

@@ -269,10 +269,10 @@ void consul_wake_queries_on_remote_reload(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
     const struct catalog_regions *remote = registry_remote_catalogs(n);
-    if (!remote || registry_is_loading_remote_catalogs(n) ||
-        remote->loaded_revision == w->remote_loaded_revision)
+    int64_t loaded = remote ? remote->loaded_revision : 0; /* A removed region has no copies. */
+    if (registry_is_loading_remote_catalogs(n) || loaded == w->remote_loaded_revision)
         return;
-    w->remote_loaded_revision = remote->loaded_revision;
+    w->remote_loaded_revision = loaded;
     for (size_t i = 0; i < w->topics.cap; i++)
         if (w->topics.slots[i].value)
             set_due(w, w->topics.slots[i].value);
