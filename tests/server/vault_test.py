@@ -200,6 +200,8 @@ class KvTest(unittest.TestCase):
                               body=b'{"reason_required": true}').status, 200)
         with self.assertRaisesRegex(hvac.exceptions.InvalidRequest, "reason"):
             self.kv.read_secret_version("a", mount_point="why")
+        self.assertEqual(curl(self.node.vault + "/v1/why/data/a?reason=").status, 400)
+        self.assertEqual(curl(self.node.vault + "/v1/why/data/a?reason=a%20b").status, 200)
         a = curl(self.node.vault + "/v1/why/data/a", "-H", "X-Confman-Reason: rotation")
         self.assertEqual(a.json["data"]["data"], {"x": 1})
         self.assertEqual(curl(self.node.url + "/v1/secrets/a?namespace=why").status, 400)

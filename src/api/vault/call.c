@@ -134,6 +134,8 @@ static enum err take_query(void *context, struct span name, struct span value)
     if (span_is(name, "confirm_deletions") && !number_read(value, &r->confirm_deletions))
         return http_refuse(&q->why, ERR_BAD_REQUEST,
                            "confirm_deletions must be the number of keys that may be deleted");
+    if (span_is(name, "reason"))
+        r->reason = value;
     r->help = r->help || (span_is(name, "help") && yes);
     return ERR_OK;
 }
@@ -149,7 +151,8 @@ static enum err read_headers(const struct http_request *http, struct arena *aren
 {
     struct span ttl = header(http, "x-vault-wrap-ttl"), space = header(http, "x-vault-namespace");
     struct span type = header(http, "content-type");
-    out->reason = header(http, "x-confman-reason");
+    if (!out->reason.len)
+        out->reason = header(http, "x-confman-reason");
     if (out->reason.len > SECRET_REASON_MAX)
         out->reason.len = SECRET_REASON_MAX;
     if (!policy_parse_duration(ttl, &out->wrap_ttl_s)) {
