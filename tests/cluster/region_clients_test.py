@@ -85,6 +85,22 @@ class TwoRegions(unittest.TestCase):
         self.all = self.enterContext(Federation(eu=1, us=1))
         self.eu, self.us = self.all.ready()
 
+    def test_a_forwarded_write_returns_the_draft_revision_that_conditions_use(self):
+        for i in range(200):    # eu's revisions are far ahead
+            self.eu.do("PUT", "keys/local", str(i))
+        self.all.join()
+        for query in ("", "consistency=home&", "consistency=global_quorum&"):
+            body = dict(title=',"edit":7,"revision":7,',
+                        changes=[dict(key="k", value=dict(q=query, edit=7, revision=7))])
+            first = self.us.do("POST", "drafts?" + query, body).json
+            path = f"drafts/{first['id']}"
+            self.assertEqual(first["revision"], self.us.get(f"{path}?{query}")["revision"])
+            self.assertEqual((first["title"], first["changes"]), (body["title"], body["changes"]))
+            second = self.us.do("PUT", f"{path}?{query}revision={first['revision']}", body).json
+            for revision, status in ((0, 400), (first["revision"], 412), (second["revision"], 200)):
+                a = self.us.ask("POST", f"{path}:publish?{query}revision={revision}", {})
+                self.assertEqual(a.status, status, a)
+
     def test_drafts_outlive_joining_and_a_move(self):
         def propose(region, key):
             return region.do("POST", "drafts", dict(changes=[dict(key=key, value=2)])).json["id"]

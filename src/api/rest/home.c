@@ -4,6 +4,7 @@
 #include "api/rest/service/mesh.h"
 #include "api/rest/service/service.h"
 #include "api/rest/admin/region.h"
+#include "base/number.h"
 
 bool rest_route_accesses_home_region_data(const struct rest_call *c)
 {
@@ -132,4 +133,38 @@ enum err rest_rewrite_for_home_region(const struct rest_call *c, const struct kv
     if (c->route == ROUTE_ROLLBACK && c->change->revision)
         return rollback_by_time(c, kv, arena, http, detail);
     return ERR_OK;
+}
+
+/* Reads the integer between the first `label` and the next comma. Returns its digits, or an empty
+ * span. A label with quotes cannot match inside a JSON string, where quotes are escaped. */
+static struct span number_after(struct span json, struct span label, int64_t *out)
+{
+    const uint8_t *at = memmem(json.data, json.len, label.data, label.len);
+    if (!at)
+        return SPAN_NONE;
+    struct span rest = span_from(json, (size_t)(at - json.data) + label.len);
+    const uint8_t *end = memchr(rest.data, ',', rest.len);
+    struct span digits = span_of(rest.data, end ? (size_t)(end - rest.data) : 0);
+    return number_read(digits, out) ? digits : SPAN_NONE;
+}
+
+/* The body is not parsed, because it may exceed the parser's limits. The three fields precede all
+ * nested objects; see head_write in change/draft_write.c. */
+void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv,
+                                  struct arena *arena, struct http_answer *a)
+{
+    const struct span body = a->body, start = SPAN("{\"id\":");
+    int64_t id = 0, edit = 0, revision = 0;
+    if ((c->route != ROUTE_DRAFTS && c->route != ROUTE_DRAFT) ||
+        c->consistency == CONSISTENCY_HOME || !span_starts(body, start))
+        return;
+    struct span digits = number_after(body, SPAN(",\"revision\":"), &revision);
+    if (!digits.len || !number_after(body, start, &id).len ||
+        !number_after(body, SPAN(",\"edit\":"), &edit).len)
+        return;
+    const struct kv_version *v = kv_get(kv, draft_key(arena, id, ""), 0);
+    revision = v && kv_version(v) == edit ? v->mod_revision : 0;
+    size_t at = (size_t)(digits.data - body.data);
+    struct span local = span_text(arena_format(arena, "%lld", (long long)revision));
+    a->body = ARENA_JOIN(arena, span_of(body.data, at), local, span_from(body, at + digits.len));
 }

@@ -137,6 +137,14 @@ static bool retry_after_catalog_is_published(struct routing_call_state *x)
     return true;
 }
 
+static void send_home_response(struct routing_call_state *x)
+{
+    struct call *call = x->call;
+    if (x->answer && call->rest && !x->reads)
+        rest_localize_draft_revision(call->rest, call->node->machine.kv, &call->arena, x->answer);
+    forward_send_response_to_client(x);
+}
+
 /* Delays the response until the write has been replicated to this region, so that the client can
  * read it back. */
 static void on_home_response(struct routing_call_state *x)
@@ -146,7 +154,7 @@ static void on_home_response(struct routing_call_state *x)
     if (retry_after_catalog_is_published(x))
         return;
     routing_wait_until(x, session_token_wait_is_over, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
-                       forward_send_response_to_client);
+                       send_home_response);
 }
 
 static bool is_moving(const struct routing_call_state *x)

@@ -135,6 +135,11 @@ bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *a
 bool rest_should_shed_request_in_degraded_region(struct rest_call *c);
 /* True if the request changes state. POSTs that only evaluate or validate do not. */
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http);
+/* If the home region's response is a draft, replaces its revision with this region's, which is what
+ * ?revision= is compared with. If this region does not have that edit, the revision becomes 0,
+ * which ?revision= refuses. */
+void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv,
+                                  struct arena *arena, struct http_answer *a);
 /* Prepares a request for forwarding to the home region. Revision numbers differ between regions, so
  * each revision in `http` is replaced by an equivalent version number or timestamp. If there is no
  * equivalent, returns ERR_PRECONDITION or ERR_REGION_ELSEWHERE and sets *detail. */
