@@ -32,7 +32,7 @@
  * guessing. The number is the version of the peer protocol that came with it: a release has one for
  * both. Only tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 29
+#define MACHINE_LEVEL 30
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
@@ -112,6 +112,7 @@ enum {
     /* See region_enable_crdt_puts_awaiting_copy. */
     MACHINE_LEVEL_CRDT_COPIES = 29,
     MACHINE_LEVEL_HOME_UNDO = 29, /* see region_enable_keeping_superseded_home_moves */
+    MACHINE_LEVEL_REPORTS = 30,   /* a drained region can write its rollout reports */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

@@ -221,9 +221,10 @@ static enum err do_drain(struct execution *x)
     bool may_be_leaving = r->drained == REGION_DRAIN_ALL && regions_proposed_table(r);
     if (!x->c->flag)
         r->drained = REGION_DRAIN_NONE;
+    else if (!x->c->number || may_be_leaving)
+        r->drained = REGION_DRAIN_ALL;
     else
-        r->drained =
-            x->c->number && !may_be_leaving ? REGION_DRAIN_EXCEPT_CATALOG : REGION_DRAIN_ALL;
+        r->drained = x->c->number == 1 ? REGION_DRAIN_EXCEPT_CATALOG : REGION_DRAIN_EXCEPT_STATUS;
     x->s->table->version++;
     return ERR_OK;
 }

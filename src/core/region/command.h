@@ -31,7 +31,8 @@ enum region_command_kind {
     REGION_DO_RECORD,
     REGION_DO_MOVE, /* Moves a prefix's home region. bytes: from region_home_move_encode. */
     /* flag: true to refuse writes to shared keys, false to accept them again. number: 1 to keep
-     * publishing the service catalog and the mesh CA record, from cluster version 29 on. */
+     * publishing the service catalog and the mesh CA record, from cluster version 29 on; 2 to keep
+     * writing rollout reports too, from version 30 on. */
     REGION_DO_DRAIN,
     /* Recovers from a wrong clock: writes that no other region has applied yet are replicated again
      * with corrected timestamps. */

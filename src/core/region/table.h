@@ -210,8 +210,13 @@ bool region_table_has_expelled_region(const struct region_table *t);
 bool regions_local_region_is_drained(const struct regions *r);
 /* Which writes to shared keys an operator has stopped. Checkpoints store these numbers. A region
  * can leave the federation only with REGION_DRAIN_ALL. REGION_DRAIN_EXCEPT_CATALOG also leaves the
- * region's mesh CA record writable. */
-enum region_drain { REGION_DRAIN_NONE, REGION_DRAIN_ALL, REGION_DRAIN_EXCEPT_CATALOG };
+ * region's mesh CA record writable. REGION_DRAIN_EXCEPT_STATUS adds its rollout reports. */
+enum region_drain {
+    REGION_DRAIN_NONE,
+    REGION_DRAIN_ALL,
+    REGION_DRAIN_EXCEPT_CATALOG,
+    REGION_DRAIN_EXCEPT_STATUS
+};
 enum region_drain regions_local_drain_mode(const struct regions *r);
 /* True once every region has confirmed that all its members support cluster version 12. Only then
  * may a region write something that an older release would misread. The result never becomes false

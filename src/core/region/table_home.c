@@ -146,9 +146,12 @@ static bool is_paused(const struct regions *r, const struct region_prefix_rule *
            span_equal(r->now.table.target.prefix, rule->prefix);
 }
 
-/* A drained region's services keep running, so their catalog and mesh issuer must stay current. */
-static bool is_published_while_drained(struct span key)
+/* A drained region's services keep running, so their catalog, mesh issuer and rollout reports must
+ * stay current. */
+static bool is_published_while_drained(const struct regions *r, struct span key)
 {
+    if (span_starts(key, keys_prefix(KEYS_ROLLOUT_SEEN)))
+        return r->drained == REGION_DRAIN_EXCEPT_STATUS;
     return span_starts(key, keys_prefix(KEYS_CATALOG)) ||
            span_starts(key, keys_prefix(KEYS_MESH_CA));
 }
@@ -175,7 +178,7 @@ struct region_key_placement region_get_key_placement(const struct regions *r, st
     if (out.may == REGION_WRITABLE && is_paused(r, rule))
         out.may = REGION_JOINING;
     if (out.may == REGION_WRITABLE && r->drained &&
-        (r->drained == REGION_DRAIN_ALL || !is_published_while_drained(key)))
+        (r->drained == REGION_DRAIN_ALL || !is_published_while_drained(r, key)))
         out.may = REGION_DRAINED;
     return out;
 }

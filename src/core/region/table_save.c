@@ -212,7 +212,7 @@ static bool load_status(struct regions *r, struct span *s)
     uint64_t version = r->version;
     r->renewing = decoder_read_byte(&in, REGION_ENDS - 1);
     r->reissuing = decoder_read_byte(&in, 1);
-    r->drained = decoder_read_byte(&in, REGION_DRAIN_EXCEPT_CATALOG);
+    r->drained = decoder_read_byte(&in, REGION_DRAIN_EXCEPT_STATUS);
     r->auth = decoder_read_byte(&in, 1);
     r->proof = decoder_read_u64(&in);
     for (size_t n = decoder_read_item_count(&in, (size_t)REGIONS_MAX * REGION_GROUPS_MAX, 11);

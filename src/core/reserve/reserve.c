@@ -243,6 +243,12 @@ static bool ends_rollout(const struct write *w)
     return false;
 }
 
+/* True if the put reports a failed gate, which a region does at most once for each rollout. */
+static bool reports_failed_gate(const struct write *w)
+{
+    return rollout_encoded_report_stops(w->put->value, w->arena);
+}
+
 /* True if the put pauses a running rollout. Such writes cannot keep growing the store, because a
  * rollout's state logs at most ROLLOUT_LOG_MAX events. */
 static bool pauses_rollout(const struct write *w)
@@ -278,6 +284,8 @@ static const struct rule {
     { KEYS_PENDING, always, RESERVE_EMERGENCY, true },
     { KEYS_ROLLOUT_STATE, ends_rollout, RESERVE_EMERGENCY, true },
     { KEYS_ROLLOUT_STATE, pauses_rollout, RESERVE_EMERGENCY, true },
+    { KEYS_ROLLOUT_SEEN, reports_failed_gate, RESERVE_EMERGENCY, true },
+    { KEYS_ROLLOUT_SEEN, always, RESERVE_UPKEEP, true },
     { KEYS_DRAFT, ends_rollout, RESERVE_EMERGENCY, true },
     { KEYS_DRAFT, rejects_draft, RESERVE_LOGIN, true },
     { KEYS_REVOKED, always, RESERVE_EMERGENCY, true },
@@ -546,6 +554,8 @@ bool writing_key_might_be_kill_switch_or_revocation(const struct kv *kv, struct 
         return flagset_is_flag_switched_off(value, arena);
     case KEYS_ROLLOUT_STATE:
         return rollout_encoded_state_is_finished(value);
+    case KEYS_ROLLOUT_SEEN:
+        return rollout_encoded_report_stops(value, arena);
     case KEYS_SECRET:
         return withdraws_version(kv_get(kv, key, 0), value, arena);
     case KEYS_ACCOUNT:

@@ -363,12 +363,16 @@ static bool replace_departed_pollers(struct step_context *x)
 }
 
 /* Resets the observation period if a client with the new values has restarted in any region,
- * because it has not yet shown that it can run for the whole period. */
+ * because it has not yet shown that it can run for the whole period. Also resets it while a region
+ * cannot report, so that a failure there has time to arrive afterwards. */
 static void rebake_after_restarts(struct step_context *x)
 {
     uint32_t rebakes = x->s->roster.rebakes;
-    for (size_t i = 0; i < x->f->n_regions; i++)
+    for (size_t i = 0; i < x->f->n_regions; i++) {
         rebakes += x->f->regions[i].roster.rebakes;
+        if (x->f->regions[i].blocked)
+            x->m->baking_ms = 0;
+    }
     if (rebakes != x->m->rebakes || x->m->empty_ms)
         x->m->baking_ms = 0;
     x->m->rebakes = rebakes;

@@ -34,6 +34,7 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
         .units = count_in(o, "units_then"),
         .others = count_in(o, "others_then"),
         .why = jdoc_get_text(o, "why"),
+        .survives_drain = jdoc_get_bool(o, "survives_drain"),
         .roster = rollout_decode_client_crash_tracking(o, arena),
     };
     struct rollout_selection *selection = ARENA_NEW(arena, struct rollout_selection);
@@ -45,6 +46,11 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
     if (jdoc_get_bool(o, "stop"))
         s.verdict = ROLLOUT_BREAKS;
     return s;
+}
+
+bool rollout_encoded_report_stops(struct span text, struct arena *arena)
+{
+    return jdoc_get_bool(rollout_parse_json_object(arena_copy(arena, text), arena), "stop");
 }
 
 static bool is_current(const struct rollout_region_report *seen, const struct rollout_state *s)
@@ -152,6 +158,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
     jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
     jsonw_put_text_if_set(&w, "why", span_text(worst.why));
     rollout_write_field_if_true(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
+    rollout_write_field_if_true(&w, "survives_drain", inputs->survives_drain);
     rollout_encode_client_crash_tracking(&w, &s->roster, false);
     jsonw_object_end(&w);
     return arena_take(arena, &b);
@@ -170,6 +177,12 @@ struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout 
             rollout_keep_worse_gate_result(
                 &all,
                 rollout_make_gate_result(ROLLOUT_HOLDS, "region %.*s is silent", SPAN_ARG(name)));
+        /* Without a report, the region may just be about to write its first one. */
+        if (seen->blocked)
+            rollout_keep_worse_gate_result(
+                &all, rollout_make_gate_result(seen->revision ? ROLLOUT_HOLDS : ROLLOUT_PENDING,
+                                               "region %.*s is not reporting: %s", SPAN_ARG(name),
+                                               seen->blocked));
         if (!is_current(seen, &r->state))
             rollout_keep_worse_gate_result(
                 &all, rollout_make_gate_result(ROLLOUT_PENDING,

@@ -664,6 +664,7 @@ struct rollout_inputs {
     size_t n_regions;
     bool tracks;        /* the cluster version supports tracking individual client processes */
     struct span region; /* this cluster's region */
+    bool survives_drain; /* a drain would not stop this region's reports */
 };
 
 /* Evaluates the gates and computes the rollout's next state. Returns true if *next must be written.
@@ -719,7 +720,11 @@ struct rollout_region_report {
     struct span why;
     struct rollout_tracked_processes roster;
     bool silent; /* the region is not responding; set by the node */
+    bool survives_drain; /* the region keeps this report current while it is drained */
+    const char *blocked; /* why the region cannot update this report, or NULL; set by the node */
 };
+/* True if the encoded report says that a gate has failed. */
+bool rollout_encoded_report_stops(struct span text, struct arena *arena);
 struct span rollout_region_report_key(struct span region, int64_t id, struct arena *arena);
 struct rollout_region_report rollout_region_report_load(const struct kv *kv, struct span region,
                                                         int64_t id, int64_t revision,

@@ -185,6 +185,20 @@ int64_t region_read_only_ms(const struct node *n, struct span name)
     return x->writable_ms ? region_now_ms(r) - x->writable_ms : REGION_NEVER_MS;
 }
 
+const char *region_explain_why_reports_are_blocked(const struct node *n, struct span name,
+                                                   bool survives_drain)
+{
+    const struct remote_region *x = remote_region_find(n->state.region, name);
+    if (!x || (x->fault == REGION_FAULT_ONLY_DRAINED && survives_drain))
+        return NULL;
+    if (x->fault >= REGION_FAULT_NO_SPACE && x->fault < REGION_FAULTS)
+        return reported_health(REGION_REPORTED_UP, x->fault).reason;
+    /* A joining region either has no report yet, or is only copying another prefix. */
+    if (x->state == REGION_REPORTED_UP || x->state == REGION_REPORTED_JOINING)
+        return NULL;
+    return reported_health(x->state, x->fault).reason;
+}
+
 /* True if every region can write confman's own keys, and this member receives those writes without
  * delay. An expelled region counts too, because it brings its encryption keys when it rejoins. */
 static bool all_regions_are_in_sync(const struct replication *r, const struct region_table *t)

@@ -35,6 +35,10 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
  * joining, has REGION_DRAIN_ALL or has a wrong clock. Returns 0 once it has accepted them for long
  * enough to publish its services, and REGION_NEVER_MS if this member has never seen that. */
 int64_t region_read_only_ms(const struct node *n, struct span name);
+/* Returns why another region may be unable to write its rollout reports, or NULL. `survives_drain`
+ * is true if the region is known to keep writing them while it is drained. */
+const char *region_explain_why_reports_are_blocked(const struct node *n, struct span name,
+                                                   bool survives_drain);
 /* True if another region has had time to publish its services under its current writer id, and this
  * member has applied those writes. */
 bool region_has_published_services(const struct node *n, const struct region_info *region);

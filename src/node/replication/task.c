@@ -68,13 +68,13 @@ static bool fail_interrupted_drain(struct replication *r, struct region_admin_ta
 }
 
 /* A drained region still writes records for earlier data, while it sends a prefix or changes its
- * writer id. Only the records after those may be ignored as changes of its service catalog. */
+ * writer id. Only the records after those may be ignored as service or rollout status. */
 static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 {
     if (fail_interrupted_drain(r, t))
         return;
     const struct regions *regions = r->n->machine.regions;
-    bool publishes = regions_local_drain_mode(regions) == REGION_DRAIN_EXCEPT_CATALOG;
+    bool publishes = regions_local_drain_mode(regions) >= REGION_DRAIN_EXCEPT_CATALOG;
     uint64_t origin = regions_local_writer_id(regions);
     struct span sending = find_prefix_being_sent(r);
     if (!publishes || sending.len || regions_get_reason_for_new_writer_id(regions)) {
@@ -110,6 +110,8 @@ static void drain_begin(struct replication *r, struct region_admin_task_run *t)
     struct region_command c = { .kind = REGION_DO_DRAIN,
                                 .flag = true,
                                 .number = r->n->machine.level >= MACHINE_LEVEL_DRAINS };
+    if (r->n->machine.level >= MACHINE_LEVEL_REPORTS)
+        c.number = 2;
     if (region_admin_task_fail_if_data_would_be_lost(r, t, region_own_name(r)))
         return;
     t->proposed = region_propose_command(r, &c, &t->proposer.waiter);

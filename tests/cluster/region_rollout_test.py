@@ -1,0 +1,77 @@
+"""Rollouts that reach a region which is drained or has a full store."""
+import contextlib
+
+import pytest
+
+from lib.etcd_api import pb
+from lib.fleet import QUICK, Program
+from lib.regions import PATIENCE, Federation, eventually
+
+pytestmark = pytest.mark.check
+
+
+@contextlib.contextmanager
+def regions(*args):
+    """Yields the home region, another region, and a client of the latter."""
+    with Federation(args=(*QUICK, *args), eu=1, us=1) as federation:
+        eu, us = federation.join()
+        eu.do("PUT", "config/a", dict(value="old"))
+        federation.settle()
+        with contextlib.closing(Program([us.door.endpoint], "default", "shop; host=h")) as client:
+            yield eu, us, client
+
+
+def start(home, bake_s):
+    return "rollouts/%d" % home.do("POST", "rollouts", dict(
+        changes=[dict(key="a", value="new")], bake_s=bake_s,
+        waves=[dict(where=dict(region="us"))])).json["id"]
+
+
+def start_baking(home):
+    path = start(home, 600)
+    eventually(lambda: home.get(path).get("bake_left_ms"))
+    return path
+
+
+def test_a_rollout_finishes_in_a_drained_region() -> None:
+    with regions() as (eu, us, client):
+        us.cli("region", "drain", "us")
+        path = start(eu, 0)
+        eventually(lambda: eu.get(path)["state"] == "done")
+        assert client.values == dict(a="new")
+
+
+@pytest.mark.parametrize("cause", ["drained", "full"])
+def test_a_failed_gate_rolls_back(cause: str) -> None:
+    with regions() as (eu, us, client):
+        path = start_baking(eu)
+        if cause == "drained":
+            us.cli("region", "drain", "us")
+        else:
+            with contextlib.closing(us.door.api()) as api:
+                member = api.Status(pb.StatusRequest(), timeout=PATIENCE).header.member_id
+                api.Alarm(pb.AlarmRequest(action=1, memberID=member, alarm=pb.NOSPACE),
+                          timeout=PATIENCE)
+        us.do("POST", "subscribe/" + client.welcome["stream"],
+              dict(type="ack", revision=client.revision, error="it crashes"))
+        eventually(lambda: eu.get(path)["state"] == "undone")
+        eventually(lambda: client.values == dict(a="old"))
+
+
+def test_a_report_that_cannot_be_updated_holds_the_rollout() -> None:
+    with regions("--hold-level", "29") as (eu, us, _):
+        path = start_baking(eu)
+        us.cli("region", "drain", "us")
+        eventually(lambda: eu.get(path)["state"] == "held")
+        assert "region us is not reporting: an operator has drained it" in eu.get(path)["why"]
+        assert "bake_left_ms" not in eu.get(path)
+        us.cli("region", "rejoin")
+        eventually(lambda: eu.get(path).get("bake_left_ms"))
+
+
+def test_a_drained_region_is_removed_during_a_rollout() -> None:
+    with regions() as (eu, us, _):
+        start_baking(eu)
+        us.cli("region", "drain", "us")
+        us.cli("region", "remove", "us")
+        eventually(lambda: len(eu.get("regions")["regions"]) == 1)
