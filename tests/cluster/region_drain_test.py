@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from lib.etcd_api import pb
-from lib.regions import PATIENCE, Federation, eventually
+from lib.regions import PATIENCE, Federation, eventually, request
 
 pytestmark = pytest.mark.check
 
@@ -98,3 +98,16 @@ def test_writes_do_not_resume_while_the_removal_is_uncommitted() -> None:
         us.ask("POST", "regions:rejoin?wait_ms=500")
         removal.result()
         assert us.ask("PUT", "keys/r/k", "lost").json.get("code") == "region_drained"
+
+
+def test_a_forwarded_vault_write_names_the_drained_home() -> None:
+    with Federation(eu=1, us=1) as federation:
+        eu, us = federation.join()
+
+        def write():
+            return request(us.vault, "POST", "/v1/secret/data/a", dict(data=dict(a=1)))
+
+        eventually(lambda: write().status == 200)
+        eu.cli("region", "drain", "eu")
+        refusal = write()
+        assert refusal.status == 503 and b"the drained region is eu" in refusal.body

@@ -97,6 +97,10 @@ static void on_replicated(struct routing_call_state *x)
                             x->delegated_deletions);
         return;
     }
+    if (reply.err == ERR_REGION_DRAINED) {
+        routing_reject_drained(call, HOME_KEY);
+        return;
+    }
     if (reply.err == ERR_OK && x->rest_of_command.len) {
         CHECK(machine_command_read(x->rest_of_command, &call->arena, &local) == ERR_OK);
         call_propose(call, &local);

@@ -31,11 +31,11 @@ static void refuse_absent(struct call *call, struct span key)
     buf_close(&names);
 }
 
-/* Rejects a write because this region is drained. If this region is the key's home, the error names
+/* Rejects a write because of a drain. If the drained region is the key's home, the error names
  * the region, because the client may have sent the write to a different one. For etcd and Vault
  * clients, the message still starts with the standard error text, by which they recognize the
  * error. */
-static void refuse_drained(struct call *call, struct span key)
+void routing_reject_drained(struct call *call, struct span key)
 {
     const struct regions *regions = call->node->machine.regions;
     struct region_key_placement place = region_get_key_placement(regions, key.len ? key : HOME_KEY);
@@ -61,7 +61,7 @@ static void reject_with_verdict(struct call *call, const struct region_verdict *
     if (v->err == ERR_REGION_ABSENT)
         refuse_absent(call, v->key);
     else if (v->err == ERR_REGION_DRAINED)
-        refuse_drained(call, v->key);
+        routing_reject_drained(call, v->key);
     else if (v->err == ERR_REGION_MIXED)
         routing_reject_mixed_keys(call, v->key, v->other_key);
     else if (v->err == ERR_REGION_ELSEWHERE || v->err == ERR_REGION_MOVING)

@@ -148,6 +148,7 @@ __attribute__((format(printf, 3, 4))) void routing_reject_call(struct call *call
                                                                const char *format, ...);
 /* Like routing_reject_call, but `text` replaces the error's standard text. */
 void routing_reject_with_text(struct call *call, enum err e, const char *text);
+void routing_reject_drained(struct call *call, struct span key);
 /* A response whose body is one JSON object. */
 struct json_response {
     struct buf body;
