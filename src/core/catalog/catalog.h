@@ -815,7 +815,7 @@ enum {
 /* Builds the transaction that hides an instance which has been critical for too long. Deregisters
  * it instead if it has been hidden for too long, or critical for its check's hide_after_ms.
  * Otherwise the transaction is empty. `contact_ms` is how long the leader has been in contact with
- * all members. If it may have missed heartbeats, the deregistration is postponed. */
+ * all members. If it may have missed writes or heartbeats, the deregistration is postponed. */
 enum err catalog_build_expire_instance_txn(const struct catalog_write_context *context,
                                            const struct catalog_instance *i, int64_t contact_ms,
                                            struct txn *out) MUST_CHECK;

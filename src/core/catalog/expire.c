@@ -43,16 +43,15 @@ static bool is_critical_too_long(const struct catalog_instance *i, const struct 
     return c->status == CATALOG_CRITICAL && since && now - since >= critical_limit_ms(c);
 }
 
-/* Returns the time by which to postpone a deregistration that a heartbeat of this check would
- * prevent. A member that is cut off acknowledges heartbeats, but cannot forward them. After it
- * returns, it needs time to merge its writes, and the client needs up to a TTL to send the next
- * heartbeat. The TTL is capped because an agent's checks have a practically infinite one. */
+/* Returns the time by which to postpone a deregistration. A member that is cut off acknowledges
+ * registrations and heartbeats, but cannot forward them. After it returns, it needs time to merge
+ * its writes, and the next result takes up to the TTL or probe interval of `t`, which may be NULL.
+ * That period is capped because an agent's checks have a practically infinite TTL. */
 static int64_t postponement_ms(const struct catalog_check_timer *t, int64_t contact_ms)
 {
     enum { MERGE_MS = 60 * 1000, TTL_MS_MAX = 3600 * 1000 };
-    if (!t || t->active)
-        return 0;
-    int64_t grace_ms = MERGE_MS + (t->ttl_ms < TTL_MS_MAX ? t->ttl_ms : TTL_MS_MAX);
+    int64_t ttl_ms = t ? t->ttl_ms : 0;
+    int64_t grace_ms = MERGE_MS + (ttl_ms < TTL_MS_MAX ? ttl_ms : TTL_MS_MAX);
     return contact_ms < grace_ms ? CATALOG_POSTPONE_MS : 0;
 }
 
@@ -62,7 +61,7 @@ static bool is_hidden_too_long(const struct catalog_instance *i, int64_t now, in
     for (const struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (overdue_ms < postponement_ms(t, contact_ms))
             return false;
-    return overdue_ms >= 0;
+    return overdue_ms >= postponement_ms(NULL, contact_ms);
 }
 
 /* True if the check has been critical for long enough to deregister its instance.

@@ -454,13 +454,16 @@ static bool expires(struct fixture *w, int64_t contact_ms)
            w->plan.n_ops;
 }
 
-TEST(catalog_postpones_deregistration_while_heartbeats_may_be_missed)
+TEST(catalog_postpones_deregistration_while_writes_may_be_missed)
 {
-    for (int hides = 0; hides < 2; hides++) {
+    for (int k = 0; k < 4; k++) {
+        bool hides = k & 1, probed = k & 2;
         struct fixture w;
         struct catalog_check c = { .id = SPAN("a"),
-                                   .type = SPAN("ttl"),
-                                   .ttl_ms = 10000,
+                                   .type = probed ? SPAN("tcp") : SPAN("ttl"),
+                                   .target = probed ? SPAN("127.0.0.1:80") : SPAN_NONE,
+                                   .interval_ms = probed ? 10000 : 0,
+                                   .ttl_ms = probed ? 0 : 10000,
                                    .hide_after_ms = hides ? 0 : CATALOG_HIDE_MS,
                                    .initial = CATALOG_CRITICAL };
         struct catalog_record r = {
