@@ -5,6 +5,8 @@ import http.client
 import json
 import unittest
 
+import pytest
+
 from lib.eureka import info
 from lib.node import Node, confman_only, wait_until
 
@@ -61,6 +63,18 @@ class EurekaCopiesTest(unittest.TestCase):
                 list(pool.map(lambda host: self.register(host, metadata={"a": "b"}), (0, 1)))
                 self.assertIn("UP", self.statuses(), attempt)
 
+    @pytest.mark.check
+    def test_an_override_survives_a_concurrent_change_of_host(self):
+        steps = [("PUT", "?value=OUT_OF_SERVICE", "OUT_OF_SERVICE"), ("DELETE", "", "UP")]
+        self.register(0)
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            for host, (method, query, expected) in enumerate(steps * 40, 1):
+                calls = [(self.register, host),
+                         (self.send, method, "/eureka/apps/SHOP/shop/status" + query)]
+                for future in [pool.submit(*call) for call in calls[::1 if host & 2 else -1]]:
+                    future.result()
+                self.assertEqual(self.statuses(), [expected], host)
+
     def test_many_unchanged_copies_do_not_exhaust_the_stack(self):
         self.register(0)
         self.copy_to(range(1, 3000))
@@ -79,12 +93,21 @@ class EurekaCopiesTest(unittest.TestCase):
             self.send("POST", "/v3/auth/user/add", {"name": name, "password": "secret"})
             self.send("POST", "/v3/auth/role/add", {"name": name})
             self.send("POST", "/v3/auth/user/grant", {"user": name, "role": name})
-        own = PREFIX + address(0)
-        self.send("POST", "/v3/auth/role/grant", {"name": "shop", "perm": {
-            "permType": "READWRITE", "key": encode(own + "/"), "range_end": encode(own + "0")}})
+        for kind in ("service", "health", "maintenance"):
+            own = PREFIX.replace("service", kind) + address(0)
+            self.send("POST", "/v3/auth/role/grant", {"name": "shop", "perm": {
+                "permType": "READWRITE", "key": encode(own + "/"), "range_end": encode(own + "0")}})
         self.send("POST", "/v3/auth/enable", {})
         self.headers["authorization"] = "Basic " + encode("shop:secret")
         self.register(0)
         self.send("DELETE", "/eureka/apps/SHOP/shop", status=403)
         self.headers["authorization"] = "Basic " + encode("root:secret")
         self.assertEqual(self.statuses(), ["UP"])
+        # Move from host 1, first without and then with permission to read its record.
+        for _ in range(2):
+            self.headers["authorization"] = "Basic " + encode("shop:secret")
+            self.register(0)
+            self.headers["authorization"] = "Basic " + encode("root:secret")
+            self.register(1)
+            self.send("POST", "/v3/auth/role/grant", {"name": "shop", "perm": {
+                "permType": "READ", "key": encode(PREFIX + address(1) + "/shop")}})

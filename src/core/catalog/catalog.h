@@ -766,6 +766,9 @@ struct catalog_write {
     /* For CATALOG_DEREGISTER: if set, the host to which the instance has moved. The write fails
      * with ERR_INSTANCE_NOT_FOUND unless the instance is still registered there. */
     struct span moved_to;
+    /* For CATALOG_REGISTER with `anew`: if set, the host from whose copy of the instance this write
+     * was derived. The transaction fails if that copy's record or maintenance mode has changed. */
+    struct span moved_from;
     /* True if the write must fail without a quorum instead of being accepted provisionally. */
     bool strict;
     /* For CATALOG_REGISTER: remove the existing checks that the record omits, and end

@@ -59,6 +59,21 @@ static enum err plan_check_update(const struct catalog_write_context *x,
     return catalog_build_update_check_txn(x, w->check_id, w->status, w->text, true, out);
 }
 
+static enum err require_old_copy_unchanged(const struct catalog_write_context *x,
+                                           const struct catalog_write *w, struct txn *out)
+{
+    struct span service = catalog_escape_name(w->record->name, x->arena);
+    if (out->n_compares + 2 > TXN_MAX)
+        return ERR_CHANGES;
+    txn_require_unchanged(
+        out, x->kv,
+        catalog_build_key(CATALOG_SERVICES, x->ns, service, w->moved_from, w->id, x->arena));
+    txn_require_unchanged(
+        out, x->kv,
+        catalog_build_key(CATALOG_MAINTENANCES, x->ns, service, w->moved_from, w->id, x->arena));
+    return ERR_OK;
+}
+
 /* Builds a registration that replaces the old record. If the request also turns on maintenance,
  * that is done in the same transaction, so that the instance gets no traffic before its maintenance
  * starts. */
@@ -66,6 +81,8 @@ static enum err plan_overwrite(const struct catalog_write_context *x, const stru
                                struct txn *out)
 {
     enum err e = catalog_build_overwrite_instance_txn(x, w->id, w->record, out);
+    if (e == ERR_OK && w->moved_from.len)
+        e = require_old_copy_unchanged(x, w, out);
     if (e != ERR_OK || !w->text.len)
         return e;
     return catalog_add_maintenance_to_txn(x, w->record->name, w->id, w->text, out);

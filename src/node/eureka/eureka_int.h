@@ -63,6 +63,8 @@ struct eureka_query {
     struct span *copies;
     size_t n_copies;
     struct span copy; /* the host whose copy is being changed; empty during the first write */
+    /* For a status override: the host whose copy is changed first. */
+    struct span first_host;
     /* Whether change_copies is running, and whether it can continue with the next copy. */
     bool changing_copies, next_copy_due;
     /* The previously unused VIP addresses that this registration claims, separated by commas. */

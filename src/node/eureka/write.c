@@ -46,11 +46,26 @@ static struct catalog_write make_write(struct eureka_query *q, const struct cata
 
 static void change_copies(struct eureka_query *q);
 
+/* Looks up the other copies after a status override has changed the first, with the result `e`. If
+ * the instance concurrently registers from a new host, that copy either exists by now, or will
+ * inherit the override (see moved_from). The first copy may already have been removed. */
+static enum err find_copies_after_override(struct eureka_query *q, enum err e)
+{
+    if (e != ERR_OK && e != ERR_INSTANCE_NOT_FOUND)
+        return e;
+    if (!registry_catalog(q->owner->node))
+        return ERR_UNHEALTHY;
+    find_copies(q, q->id, q->first_host);
+    return q->n_copies ? ERR_OK : e;
+}
+
 /* Continues with the instance's next copy, or responds. */
 static void finish(struct call *call, enum err e)
 {
     struct http_answer a = { .status = eureka_of(call)->call.op == EUREKA_REGISTER ? 204 : 200 };
     const char *why = eureka_of(call)->why;
+    if (eureka_of(call)->first_host.len && !eureka_of(call)->copy.len)
+        e = find_copies_after_override(eureka_of(call), e);
     if (e == ERR_INSTANCE_NOT_FOUND && eureka_of(call)->copy.len)
         e = ERR_OK; /* The copy has been removed since it was looked up. */
     if (e == ERR_OK && eureka_of(call)->n_copies)
@@ -246,6 +261,23 @@ static bool authorize_vips(struct eureka_query *q, struct span list)
     return true;
 }
 
+/* Returns the host of `previous` if it is not the caller's, and the caller is allowed to read that
+ * copy, as a compare requires. */
+static struct span previous_host(struct eureka_query *q, const struct catalog_instance *previous)
+{
+    static const char *const compared[] = { CATALOG_SERVICES, CATALOG_MAINTENANCES };
+    struct arena *turn = &q->owner->node->turn;
+    if (!previous || span_equal(previous->agent->text, q->agent))
+        return SPAN_NONE;
+    for (size_t k = 0; k < 2; k++) {
+        struct span key = catalog_build_key(compared[k], SPAN(CATALOG_NS), previous->service->key,
+                                            previous->agent->text, q->id, turn);
+        if (!call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_READ, key)))
+            return SPAN_NONE;
+    }
+    return arena_copy(&q->owner->arena, previous->agent->text);
+}
+
 /* Builds the catalog write for a Eureka registration. If an operator has overridden the status of
  * this instance ID (for example with OUT_OF_SERVICE), the override is kept, even if the instance
  * now registers from another host. Otherwise the override in the request applies. Any override
@@ -258,6 +290,7 @@ static enum err build_registration(struct call *call, const struct catalog_insta
     const struct catalog_instance *previous = find_instance(q);
     struct span reason = SPAN_NONE;
     find_copies(q, q->id, q->agent);
+    write->moved_from = previous_host(q, previous);
     if (previous) {
         eureka_info_from_instance(previous, &call->arena, &before);
         if (catalog_instance_is_in_maintenance(previous, &call->arena, &reason) ||
@@ -469,8 +502,12 @@ void eureka_handle_write(struct eureka_query *q)
         eureka_respond_not_found(q);
     } else if (q->call.op == EUREKA_RENEW) {
         renew(q, i);
-    } else {
+    } else if (q->call.op == EUREKA_CANCEL || q->call.op == EUREKA_METADATA) {
         find_copies(q, catalog_instance_id(i), i->agent->text);
         change(q, i);
+    } else {
+        q->id = arena_copy(&q->owner->arena, catalog_instance_id(i));
+        q->first_host = arena_copy(&q->owner->arena, i->agent->text);
+        override(q, i);
     }
 }
