@@ -259,17 +259,23 @@ class Incomplete(unittest.TestCase):
 
     def test_waiting_queries_fail_when_either_region_is_removed(self):
         eu, us = self.enterContext(Federation(eu=1, us=1)).join()
-        waiting = []
+        waiting, port = [], dict(eu=81, us=82)
         for region in (eu, us):
-            register(region, "web")
+            register(region, "web", port[region.name])
         for here, there in ((eu, us), (us, eu)):
             eventually(lambda: ports(here, "web?region=" + there.name))
             for route in ("health/service/web", "catalog/service/none", "catalog/services"):
                 path = f"/v1/{route}?dc={there.name}"
                 seen = request(here.consul, "GET", path).headers["x-consul-index"]
-                waiting.append(Request(here.consul, "GET", f"{path}&index={seen}&wait=10m"))
+                query = Request(here.consul, "GET", f"{path}&index={seen}&wait=10m")
+                waiting.append((query, here, path))
         eu.cli("region", "remove", "us")
-        self.assertEqual([query.result()[0] for query in waiting], [500] * 6)
+        for query, here, path in waiting:
+            answer = query.result()
+            if answer[0] != 500:  # A late catalog update woke the query before the removal.
+                self.assertEqual(answer[0], 200)
+                self.assertNotRegex(str(answer[1]), r"Port\W+%d" % port[here.name])
+                eventually(lambda: request(here.consul, "GET", path).status == 500)
 
     def test_a_member_without_a_quorum_reports_the_age(self):
         eu, us = self.enterContext(Federation(eu=1, us=2)).join()
