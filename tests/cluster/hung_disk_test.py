@@ -36,6 +36,20 @@ class HungDisk(unittest.TestCase):
         wait_until(lambda: ask(leader, "GET", "/v1/config/a").json.get("value") == 2, SECONDS,
                    "it serves the new value")
 
+    def test_a_lease_that_the_leader_has_not_applied_is_not_reported_as_expired(self):
+        def ttl(lease):
+            answer = ask(follower, "POST", "/v3/lease/timetolive", dict(ID=lease))
+            return answer.status == 200 and int(answer.json["TTL"])  # The leader may change.
+
+        cluster = self.enterContext(Cluster(3))
+        leader, follower = cluster.leader(), cluster.followers()[0]
+        self.assertEqual(ask(leader, "PUT", "/v1/config/a", dict(value=1)).status, 201)
+        with hung_disk(leader):
+            granted = ask(follower, "POST", "/v3/lease/grant", dict(ID=7, TTL=3600))
+            self.assertEqual(granted.status, 200)
+            self.assertIn(wait_until(lambda: ttl(7), SECONDS, "a TTL"), range(1, 3700))
+            self.assertEqual(wait_until(lambda: ttl(8), SECONDS, "a TTL"), -1)
+
     def test_a_stalled_follower_records_its_certificate_only_after_it_has_caught_up(self):
         a, b, c = map(self.enterContext(Site()).machine, "abc")
         a.init()

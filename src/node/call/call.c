@@ -682,10 +682,9 @@ void call_read_now(struct call *call, const struct request *r, struct span messa
         arena_reset(&n->apply);
         return;
     }
-    if (r->type == REQUEST_LEASE_LOOK && reply.err == ERR_OK && !replica_is_leader(n)) {
-        reply.look.found = reply.look.found && call->looked_ms >= 0;
-        reply.look.info.remaining_ms = call->looked_ms;
-    }
+    if (r->type == REQUEST_LEASE_LOOK && reply.err == ERR_OK && !replica_is_leader(n))
+        reply.look.info.remaining_ms =
+            call->looked_ms >= 0 ? call->looked_ms : reply.look.info.ttl_s * 1000;
     deliver_reply(call, &reply);
     arena_reset(&n->apply);
 }
@@ -790,20 +789,8 @@ static void on_lease_renewed(struct waiter *t, int64_t lease, enum err e, int64_
 
 static void on_lease_ttl(struct waiter *t, enum err e, int64_t ttl_ms)
 {
-    struct call *call = call_of(t);
-    struct request r;
-    if (!is_still_open(call))
-        return;
-    if (e != ERR_OK && e != ERR_LEASE_NOT_FOUND) {
-        call_fail(call, e);
-        return;
-    }
-    call->looked_ms = e == ERR_OK ? ttl_ms : -1;
-    e = call_rebuild_request_after_wait(call, &r);
-    if (e == ERR_OK)
-        call_read_now(call, &r, buf_all(&call->body));
-    else
-        call_fail(call, e);
+    if (is_still_open(call_of(t)))
+        call_execute_after_lease_ttl(call_of(t), e, ttl_ms);
 }
 
 static struct proposal_observer *note(struct waiter *t, const struct request *r)

@@ -340,6 +340,8 @@ void call_send_grpc_reply(struct call *call, const struct reply *reply);
 bool call_try_encode_reply_on_network_thread(struct call *call, const struct reply *reply);
 
 void call_execute_after_read_index(struct call *call, enum err e);
+/* Continues a follower's LeaseTimeToLive request with the leader's response. */
+void call_execute_after_lease_ttl(struct call *call, enum err e, int64_t ttl_ms);
 /* Rebuilds the request of a call that has waited, using the current state and the caller's current
  * identity. */
 enum err call_rebuild_request_after_wait(struct call *call, struct request *r) MUST_CHECK;

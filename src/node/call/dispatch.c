@@ -335,12 +335,33 @@ void call_execute_after_read_index(struct call *call, enum err e)
         change_members(call, &r, SPAN_NONE);
     else if (request_writes(&r))
         call_propose(call, &r);
-    else if (r.type != REQUEST_LEASE_LOOK || replica_is_leader(n))
+    else if (r.type != REQUEST_LEASE_LOOK || replica_is_leader(n) || call->looked_ms < 0)
         call_read_now(call, &r, buf_all(&call->body));
     else if (forward_can_reach_leader(n))
         forward_get_lease_ttl(n, &call->waiter, r.lease.id);
     else
         call_fail(call, ERR_NO_LEADER);
+}
+
+void call_execute_after_lease_ttl(struct call *call, enum err e, int64_t ttl_ms)
+{
+    struct request r;
+    if (e != ERR_OK && e != ERR_LEASE_NOT_FOUND) {
+        call_fail(call, e);
+        return;
+    }
+    call->looked_ms = e == ERR_OK ? ttl_ms : -1;
+    /* A leader with a slow disk can apply a grant after its followers. If the lease still exists
+     * here after another read index, it has not ended, and its countdown has yet to start. */
+    if (e == ERR_LEASE_NOT_FOUND) {
+        forward_await_read_index(call->node, &call->waiter, 0);
+        return;
+    }
+    e = call_rebuild_request_after_wait(call, &r);
+    if (e == ERR_OK)
+        call_read_now(call, &r, buf_all(&call->body));
+    else
+        call_fail(call, e);
 }
 
 /* No lease has the ID 0, so the response has the TTL 0, as for any other unknown lease. */
