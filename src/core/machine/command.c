@@ -805,16 +805,10 @@ struct span machine_peek_put_key(struct span command)
     uint8_t number;
     bool fenced;
     if (read_number(&r, &number, &put.auth_revision, &id, &put.reserve, &fenced) != ERR_OK ||
-        (number != COMMAND_PUT && number != COMMAND_TXN))
+        number != COMMAND_PUT)
         return SPAN_NONE;
     (void)take_varint(&r, INT64_MAX); /* the time */
     (void)take_bytes(&r);             /* the author */
-    if (number == COMMAND_TXN) {
-        struct kv_compare first = { 0 };
-        if (take_count(&r, KV_OPS_MAX))
-            decode_compare(&r, &first);
-        return r.bad ? SPAN_NONE : first.key;
-    }
     decode_put(&r, &put);
     return r.bad ? SPAN_NONE : put.put.key;
 }

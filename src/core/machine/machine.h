@@ -529,8 +529,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
                        int64_t now_ms, struct arena *arena, struct reply *reply,
                        const struct kv_change **changes, size_t *n_changes) MUST_CHECK;
 
-/* Returns the key that an encoded command probably writes, for prefetching: the key of a put, or of
- * a transaction's first comparison. Returns an empty span for any other command. */
+/* Returns the key of an encoded put, or an empty span for any other command. */
 struct span machine_peek_put_key(struct span command);
 
 /* ---- commands in steps ----
