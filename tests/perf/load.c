@@ -39,7 +39,7 @@ static int usage(void)
 {
     fprintf(
         stderr,
-        "load put|range|page|whole|txn|grant|renew|fill|fanout|idle|resume|http "
+        "load put|range|page|whole|txn|txn-else|grant|renew|fill|fanout|idle|resume|http "
         "--port P[,P...]\n"
         "load evaluate\n"
         "     [--host H] [-c N] [-s N] [-d S] [--keys N] [--key-bytes N] [--value-bytes N]\n"
@@ -173,17 +173,25 @@ static void begin_txn(struct wire_stream *s)
     wire_call(s, "/etcdserverpb.KV/Txn", buf_all(&l.message), true);
 }
 
-/* The revision in the header of a unary answer: what a put made the key's mod_revision. */
-static int64_t header_revision(const struct buf *answer)
+/* Returns the first field with this number, or an empty one. */
+static struct pb_field field_of(struct span message, uint32_t number)
 {
-    struct pb_field f, h;
-    struct span in = answer->len > 5 ? span_from(buf_all(answer), 5) : SPAN_NONE;
-    if (!in.len || !pb_next(&in, &f) || f.tag != (1 << 3 | 2))
-        return 0;
-    while (f.bytes.len && pb_next(&f.bytes, &h))
-        if (h.tag == 3 << 3)
-            return (int64_t)h.number;
-    return 0;
+    struct pb_field f;
+    while (message.len && pb_next(&message, &f))
+        if (f.tag >> 3 == number)
+            return f;
+    return (struct pb_field){ 0 };
+}
+
+/* Returns the key's mod_revision after a transaction: the header's revision if the put ran, and
+ * otherwise the one that the get returned. */
+static int64_t revision_after_txn(const struct buf *answer)
+{
+    struct span txn = answer->len > 5 ? span_from(buf_all(answer), 5) : SPAN_NONE;
+    if (field_of(txn, 2).number)
+        return (int64_t)field_of(field_of(txn, 1).bytes, 3).number;
+    struct span range = field_of(field_of(txn, 3).bytes, 1).bytes;
+    return (int64_t)field_of(field_of(range, 2).bytes, 3).number;
 }
 
 static bool is(const char *workload)
@@ -238,7 +246,9 @@ static void on_end(void *context, struct wire_stream *s, bool ok)
     }
     count(s, ok);
     if (is("txn"))
-        s->revision = header_revision(&s->message);
+        s->revision = revision_after_txn(&s->message);
+    else if (is("txn-else")) /* a revision that the key does not have */
+        s->revision = revision_after_txn(&s->message) + 1;
     if (clock_us() < l.end_us)
         next_call(s);
 }
@@ -609,7 +619,7 @@ static bool take_option(const char *name, const char *value)
 
 int main(int argc, char **argv)
 {
-    static const char *const workloads[] = { "put",   "range", "page",   "txn",  "grant",
+    static const char *const workloads[] = { "put",   "range", "page",   "txn", "txn-else", "grant",
                                              "renew", "fill",  "fanout", "idle", "http",
                                              "resume", "whole" };
     bool known = false;
