@@ -220,12 +220,6 @@ static const struct kv_key *probable_key(const struct kv_index *x, uint64_t hash
     return slot < (hash | ADDRESS) ? key_in(slot) : NULL;
 }
 
-static void prefetch_lines(const void *at, size_t lines)
-{
-    for (size_t i = 0; at && i < lines; i++)
-        __builtin_prefetch((const void *)((uintptr_t)at + 64 * i));
-}
-
 void kv_prefetch_for_get(const struct kv *kv, struct span key)
 {
     /* The key's first value follows it in memory. */
@@ -252,7 +246,12 @@ void kv_prefetch_for_puts(const struct kv *kv, const struct span *keys, size_t n
         if (!found[i]->alone && found[i]->datum)
             prefetch_lines(kv_detail(key_newest(found[i])), 2);
     for (size_t i = 0; i < n_found; i++)
-        prefetch_lines(key_older(found[i]), 2);
+        prefetch_lines(key_older(found[i]), 1);
+    for (size_t i = 0; i < n_found; i++) {
+        const struct kv_older *o = key_older(found[i]);
+        if (o)
+            prefetch_lines(o->items + o->head + o->n, 1);
+    }
 }
 
 void kv_index_add(struct kv_index *x, struct kv_key *key)

@@ -89,6 +89,12 @@ static inline struct kv_version *key_at(const struct kv_key *key, size_t i)
     return o && i < o->n ? o->items[o->head + i] : key_newest(key);
 }
 
+static inline void prefetch_lines(const void *at, size_t lines)
+{
+    for (size_t i = 0; at && i < lines; i++)
+        __builtin_prefetch((const void *)((uintptr_t)at + 64 * i));
+}
+
 static inline uint32_t version_author(const struct kv_version *v)
 {
     return v->embedded ? (uint32_t)v->writer >> KV_SUB_BITS : v->writer;

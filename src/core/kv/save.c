@@ -126,6 +126,7 @@ static void save_version(struct kv_save *s, const struct kv_version *v, struct b
 /* Writes what is left of the key's versions, as far as the room goes; true when that is all. */
 static bool save_key(struct kv_save *s, size_t end, struct buf *out)
 {
+    enum { VERSIONS_AHEAD = 4 };
     size_t n = key_count(s->key);
     for (; s->at < n; s->at++) {
         const struct kv_version *v = key_at(s->key, s->at);
@@ -133,6 +134,8 @@ static bool save_key(struct kv_save *s, size_t end, struct buf *out)
             break;
         if (out->len >= end)
             return false;
+        if (s->at + VERSIONS_AHEAD < n) /* a key's versions are scattered in memory */
+            prefetch_lines(kv_detail(key_at(s->key, s->at + VERSIONS_AHEAD)), 6);
         if (s->kept)
             save_number(s, v, out);
         if (s->kept && s->births && s->at == s->first && !v->tombstone)
