@@ -543,13 +543,8 @@ enum err storage_append(struct storage *s, struct span records, uint64_t last, u
         log_batch_record(&s->batch, &r);
     }
     buf_span(&s->batch, records);
-    log_batch_end(&s->writer, &s->batch, 0);
-    e = file_write(s->file, s->offset, buf_all(&s->batch));
-    /* The segment is preallocated, so even a "disk full" error here means that the disk is
-     * unreliable. */
-    if (e != ERR_OK)
-        return ERR_IO;
-    s->offset += s->batch.len;
+    /* Parse the records while they are in the CPU cache. A failed write ends the use of the log, so
+     * it does not matter that they are tracked before they are durable. */
     while (records.len) {
         struct log_record r;
         enum err known = log_record_next(&records, &r);
@@ -557,6 +552,13 @@ enum err storage_append(struct storage *s, struct span records, uint64_t last, u
         storage_track_log_record(s, &r);
     }
     CHECK(s->last == last);
+    log_batch_end(&s->writer, &s->batch, 0);
+    e = file_write(s->file, s->offset, buf_all(&s->batch));
+    /* The segment is preallocated, so even a "disk full" error here means that the disk is
+     * unreliable. */
+    if (e != ERR_OK)
+        return ERR_IO;
+    s->offset += s->batch.len;
     buf_shrink(&s->batch, BATCH_KEEP);
     return ERR_OK;
 }

@@ -70,9 +70,14 @@ bool replica_lacks_quorum_with_space(const struct node *n)
 
 /* ---- the reserve ---- */
 
-static bool needs_reserve(const struct node *n, int64_t cost)
+/* Returns the cost of a write that only the reserve has space for, and 0 for any other request. */
+static int64_t cost_in_reserve(const struct node *n, const struct request *r)
 {
-    return store_space_is_exhausted(n) || exceeds_backend_quota(n, cost);
+    bool exhausted = store_space_is_exhausted(n);
+    if (!exhausted && !n->params.quota_backend_bytes)
+        return 0;
+    int64_t cost = request_cost(r);
+    return exhausted || exceeds_backend_quota(n, cost) ? cost : 0;
 }
 
 struct request_reserve store_space_get_write_priority_when_full(struct node *n,
@@ -91,14 +96,14 @@ static bool fits_reserve(struct node *n, const struct request *r, int64_t cost)
 
 bool replica_is_over_quota(struct node *n, const struct request *r)
 {
-    int64_t cost = request_cost(r);
+    int64_t cost = n->params.quota_backend_bytes ? request_cost(r) : 0;
     return exceeds_backend_quota(n, cost) && !fits_reserve(n, r, cost);
 }
 
 enum err store_space_admit_write(struct node *n, const struct request *r)
 {
-    int64_t cost = request_cost(r);
-    if (!cost || !needs_reserve(n, cost))
+    int64_t cost = cost_in_reserve(n, r);
+    if (!cost)
         return ERR_OK;
     if (store_space_get_write_priority_when_full(n, r).class)
         return fits_reserve(n, r, cost) ? ERR_OK : ERR_NOSPACE;
@@ -115,15 +120,15 @@ static void refill_reserve(struct node *n)
     int64_t used = (int64_t)kv_used_bytes(n->machine.kv);
     if (!s->was_needed || used < s->floor_bytes)
         s->floor_bytes = used;
-    s->was_needed = needs_reserve(n, 1);
+    s->was_needed = store_space_is_exhausted(n);
     if (s->reserve_used_bytes > used - s->floor_bytes)
         s->reserve_used_bytes = used - s->floor_bytes;
 }
 
 void store_space_track_use_of_emergency_space(struct node *n, const struct request *r)
 {
-    int64_t cost = request_cost(r);
-    if (!cost || !needs_reserve(n, cost) || !store_space_get_write_priority_when_full(n, r).class)
+    int64_t cost = cost_in_reserve(n, r);
+    if (!cost || !store_space_get_write_priority_when_full(n, r).class)
         return;
     /* Record the store's size before the first write that uses the space reserve. Use of the
      * reserve is measured from this size, so recording it only at the next periodic check would

@@ -70,15 +70,21 @@ __attribute__((noinline)) static bool take_any_field(struct span *in, struct pb_
     return (out->tag & 7) == PB_GROUP ? skip_group(in, out->tag >> 3) : take_value(in, out);
 }
 
-/* Most fields have a tag of one byte, and a number or length of one byte. */
+/* Most fields have a tag of one byte, and a number or length of one or two. */
 bool pb_next(struct span *in, struct pb_field *out)
 {
     if (in->len < 2)
         return take_any_field(in, out);
-    uint8_t tag = in->data[0], number = in->data[1];
+    uint32_t tag = in->data[0], number = in->data[1];
     struct span rest = span_from(*in, 2);
-    if ((tag | number) >= 0x80 || !(tag >> 3))
+    if (tag >= 0x80 || !(tag >> 3))
         return take_any_field(in, out);
+    if (number >= 0x80) {
+        if (!rest.len || rest.data[0] >= 0x80)
+            return take_any_field(in, out);
+        number = (number & 0x7f) | (uint32_t)rest.data[0] << 7;
+        rest = span_from(rest, 1);
+    }
     if ((tag & 7) == PB_VARINT)
         *out = (struct pb_field){ .tag = tag, .number = number };
     else if ((tag & 7) == PB_BYTES && number <= rest.len)
