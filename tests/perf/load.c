@@ -619,9 +619,9 @@ static bool take_option(const char *name, const char *value)
 
 int main(int argc, char **argv)
 {
-    static const char *const workloads[] = { "put",   "range", "page",   "txn", "txn-else", "grant",
-                                             "renew", "fill",  "fanout", "idle", "http",
-                                             "resume", "whole" };
+    static const char *const workloads[] = { "put",   "range",  "page", "txn",    "txn-else",
+                                             "grant", "renew",  "fill", "fanout", "idle",
+                                             "http",  "resume", "whole" };
     bool known = false;
     l = (struct load){ .host = "127.0.0.1",
                        .method = "GET",
