@@ -1,4 +1,4 @@
-"""Rollouts that reach a region which is drained or has a full store."""
+"""Rollouts that reach a region which cannot write, and rollouts with two home regions."""
 import contextlib
 
 import pytest
@@ -75,3 +75,53 @@ def test_a_drained_region_is_removed_during_a_rollout() -> None:
         us.cli("region", "drain", "us")
         us.cli("region", "remove", "us")
         eventually(lambda: len(eu.get("regions")["regions"]) == 1)
+
+
+def test_two_homes_agree_on_how_a_rollout_ended() -> None:
+    def act(region, path, verb):
+        def done():
+            region.ask("POST", path + ":next", {})
+            return region.get(path)["state"] == "done"
+        if verb == "finish":
+            eventually(done)
+        else:
+            region.do("POST", f"{path}:{verb}", dict(why="said " + region.name))
+
+    def propose(key):
+        return eu.do("POST", "drafts", dict(changes=[dict(key=key, value="new")])).json["id"]
+
+    def roll(region, **what):
+        return "rollouts/%d" % region.do(
+            "POST", "rollouts", dict(what, bake_s=600, waves=[{}])).json["id"]
+
+    # What the old and the new home do, and the final states of the rollout and the draft.
+    cases = [("abort", "pause", "undone", None), ("abort", "pause", "undone", "failed"),
+             ("abort", "finish", "done", "published"), ("finish", "pause", "done", "published"),
+             ("finish", "abort", "done", "published"), ("pause", "pause", "paused", "rolling")]
+    with Federation(args=QUICK, eu=1, us=1) as federation:
+        eu, us = federation.join()
+        eventually(lambda: eu.get("regions")["upgraded"] and us.get("regions")["upgraded"])
+        client = Program([us.door.endpoint], "default", "shop; host=h")
+        federation.callback(client.close)
+        drafts = [case[3] and propose(f"k{i}") for i, case in enumerate(cases)]
+        paths = [roll(eu, draft=d) if d else roll(eu, changes=[dict(key=f"k{i}", value="new")])
+                 for i, d in enumerate(drafts)]
+        twice = propose("twice")
+        eventually(lambda: all(f"k{i}" in client.values for i in range(len(cases))))
+        federation.settle()
+        with federation.without(eu):
+            us.cli("region", "home", "confman/", "us", "--force")
+            for path, case in zip(paths, cases):
+                act(eu, path, case[0])
+                act(us, path, case[1])
+            lost, won = roll(eu, draft=twice), roll(us, draft=twice)
+        for region in us, eu:
+            for i, (_, _, state, draft_state) in enumerate(cases):
+                eventually(lambda: region.get(paths[i])["state"] == state, str(cases[i]))
+                assert not drafts[i] or region.get(f"drafts/{drafts[i]}")["state"] == draft_state
+                stored = region.ask("GET", f"config/k{i}?stable=true").status == 200
+                assert stored == (state == "done")
+            assert region.get(paths[0])["why"] == "said eu"
+            eventually(lambda: region.get(lost)["state"] == "undone")
+            assert region.get(won)["state"] != "undone"
+        eventually(lambda: not {"k0", "k1"} & set(client.values))

@@ -613,11 +613,10 @@ void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, const s
                               bool done, struct span why, struct arena *arena)
 {
     struct draft d;
-    /* If a direct write ended the rollout, users may have changed the draft's state since. */
-    if (!r->plan.draft || !draft_find(kv, r->plan.draft, arena, &d) || d.rollout != r->id)
+    if (!r->plan.draft || !draft_find(kv, r->plan.draft, arena, &d) ||
+        !draft_follows_end_of_rollout(kv, &d, r, done, arena))
         return;
-    if (!done)
-        add_compare(c, draft_key(arena, d.id, "/state"), d.state_key);
+    add_compare(c, draft_key(arena, d.id, "/state"), d.state_key);
     put_state(c, &d, done ? DRAFT_PUBLISHED : DRAFT_FAILED, 0, why, arena);
 }
 

@@ -78,3 +78,15 @@ void draft_load_rollout(const struct kv *kv, struct draft *d, struct arena *aren
         d->why = rollout_with_pending_end(r, 0, arena)->state.why;
     }
 }
+
+bool draft_follows_end_of_rollout(const struct kv *kv, const struct draft *d,
+                                  const struct rollout *r, bool done, struct arena *arena)
+{
+    if (d->rollout == r->id)
+        return true;
+    /* One home region has aborted the rollout, but another has finished it. The draft's changes are
+     * therefore published, unless it was edited since. */
+    const struct kv_version *plan =
+        kv_get(kv, rollout_build_store_key(KEYS_ROLLOUT, r->id, "", arena), 0);
+    return done && d->state == DRAFT_FAILED && plan && !draft_key_is_newer(d->record, plan);
+}

@@ -753,6 +753,30 @@ static const char *add_mixes(const struct rollout *r, const struct rollout_state
     return check_shared_rules(&r->plan, mixes, kv, arena);
 }
 
+static void add_state_ops(struct change_set *c, const struct rollout *r,
+                          const struct rollout_state *next, const struct kv *kv,
+                          struct arena *arena)
+{
+    c->ops[c->n_ops++] = state_op(r->id, next, arena);
+    c->guards[c->n_guards++] = (struct kv_compare){ .key = c->ops[0].put.key,
+                                                    .target = KV_IF_MOD,
+                                                    .result = KV_IF_EQUAL,
+                                                    .number = r->state_revision };
+    if (next->phase >= ROLLOUT_DONE) {
+        c->ops[c->n_ops++] = delete_op(r->id, "/mix/", "/mix0", arena);
+        draft_mark_rollout_ended(c, kv, r, next->phase == ROLLOUT_DONE, next->why, arena);
+    }
+}
+
+void rollout_build_txn_to_record_done(const struct rollout *r, const struct rollout_state *next,
+                                      const struct kv *kv, struct arena *arena, struct kv_txn *out)
+{
+    struct change_set *c = items_of(r, NULL, arena);
+    CHECK(next->phase == ROLLOUT_DONE);
+    add_state_ops(c, r, next, kv, arena);
+    *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0, NULL };
+}
+
 const char *rollout_build_state_transition_txn(const struct rollout *r,
                                                const struct rollout_state *next,
                                                const struct config_callbacks *world,
@@ -775,15 +799,7 @@ const char *rollout_build_state_transition_txn(const struct rollout *r,
             c->guards[c->n_guards++] = config_build_compare_for_unchanged_prefix(kv, KEYS_SCHEMA);
         }
     }
-    c->ops[c->n_ops++] = state_op(r->id, next, arena);
-    c->guards[c->n_guards++] = (struct kv_compare){ .key = c->ops[0].put.key,
-                                                    .target = KV_IF_MOD,
-                                                    .result = KV_IF_EQUAL,
-                                                    .number = r->state_revision };
-    if (next->phase >= ROLLOUT_DONE) {
-        c->ops[c->n_ops++] = delete_op(r->id, "/mix/", "/mix0", arena);
-        draft_mark_rollout_ended(c, kv, r, done, next->why, arena);
-    }
+    add_state_ops(c, r, next, kv, arena);
     if (done)
         return build_final_txn(r, c, kv, arena, out);
     *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0, NULL };

@@ -39,6 +39,10 @@ const char *rollout_build_state_transition_txn(const struct rollout *r,
                                                const struct config_callbacks *callbacks,
                                                const struct kv *kv, struct arena *arena,
                                                struct kv_txn *out);
+/* Builds the transaction that marks a rollout as done and its draft as published, without writing
+ * the new values. It is used when a former home region has written them already. */
+void rollout_build_txn_to_record_done(const struct rollout *r, const struct rollout_state *next,
+                                      const struct kv *kv, struct arena *arena, struct kv_txn *out);
 /* Replaces the operations of `txn` with a deletion of the rollout's staged values. That aborts the
  * rollout, because it has nothing left to serve. It is used when the store is full and accepts only
  * deletions. */

@@ -187,10 +187,13 @@ static void on_census_done(void *context)
                                 .tracks = n->machine.level >= MACHINE_LEVEL_ROSTER,
                                 .survives_drain = n->machine.level >= MACHINE_LEVEL_REPORTS,
                                 .region = regions_local_name(n->machine.regions) };
+    struct rollout_state next;
     if (r && !d->home) {
         rollout_write_region_report(n, r, &d->memory, &f);
+    } else if (r && rollout_was_ended_by_other_home(n, r, &next)) {
+        if (next.phase == ROLLOUT_UNDONE) /* otherwise, see rollout_record_lost_completions */
+            propose(d, r, &next);
     } else if (r) {
-        struct rollout_state next;
         r = rollout_drop_unauthorized_approvals(
             r, config_make_user_callbacks(n, r->author, &n->turn), n->machine.kv, &n->turn);
         f.n_regions = rollout_load_region_reports(n, r->id, &n->turn, &f.regions);

@@ -28,6 +28,7 @@ struct rollouts {
     /* The rollout requests in progress, not counting commands to a running rollout. */
     const struct call_request *calls[ROLLOUT_CALLS_MAX];
     size_t n_calls;
+    bool conflicts_checked; /* no stored conflict holds an end that has yet to be recorded */
     bool ended;
 };
 
@@ -88,6 +89,17 @@ const char *rollout_build_state_transition_request(struct node *n, const struct 
  * rollout, the entry names one of the clients that reported an error. */
 void rollout_audit_state_transition(struct node *n, const struct request *request,
                                     const struct rollout *r, const struct rollout_census *census);
+
+/* ---- conflicts.c ---- */
+
+/* True if `v` is a stored conflict about a rollout's state. */
+bool rollout_is_state_conflict(const struct kv_version *v);
+/* True if another home region has ended the running rollout `r`. Sets *next to its final state. */
+bool rollout_was_ended_by_other_home(struct node *n, const struct rollout *r,
+                                     struct rollout_state *next);
+/* Marks the rollouts that a former home region has finished as done, even those that were rolled
+ * back here. Called periodically on the home region's leader. */
+void rollout_record_lost_completions(struct node *n);
 
 /* ---- regions.c ---- */
 

@@ -28,10 +28,18 @@ static void close(struct node *n)
 
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
-    (void)d;
+    for (size_t i = 0; i < d->n_changes && n->machine.regions; i++)
+        if (rollout_is_state_conflict(d->changes[i].now))
+            n->state.rollouts->conflicts_checked = false;
     if (rollouts_active_before_last_index_update(config_get_rollout_index(n)) !=
         rollout_active_set(config_get_rollout_index(n)))
         rollout_start_or_stop_control_loops(n);
+}
+
+static void on_state_dropped(struct node *n)
+{
+    n->state.rollouts->conflicts_checked = false;
+    rollout_close_control_loops(n);
 }
 
 static void remove_old(struct node *n)
@@ -57,8 +65,10 @@ static void on_tick(struct node *n)
     if (!replica_is_caught_up_leader(n) || transfer_is_loading_snapshot(n))
         return;
     rollout_delete_old_region_reports(n);
-    if (replica_is_in_config_home_region(n))
-        remove_old(n);
+    if (!replica_is_in_config_home_region(n))
+        return;
+    rollout_record_lost_completions(n);
+    remove_old(n);
 }
 
 static void measure(struct node *n, struct gauges *g)
@@ -78,7 +88,7 @@ const struct subsystem rollouts_subsystem = { .name = "rollouts",
                                               .close = close,
                                               .changed = on_keys_changed,
                                               .ours_alone = true,
-                                              .dropped = rollout_close_control_loops,
+                                              .dropped = on_state_dropped,
                                               .tick = on_tick,
                                               .frame = client_census_exchange_page_with_peer,
                                               .measure = measure };

@@ -1,0 +1,118 @@
+/* Reconciles a rollout that two home regions have driven after a forced move.
+ *
+ * Replication merges key by key. If the new home has written the rollout's state, an end that the
+ * old home recorded survives only as a conflict, although the rest of its transaction takes effect.
+ * The home's leader therefore records that end again. "undone" wins against a running rollout.
+ * "done" wins against every state, because the new values are stored by then. */
+#include "core/region/region.h"
+#include "node/rollout/rollout_int.h"
+
+struct lost_end {
+    const struct rollout *rollout;
+    struct rollout_state next; /* the state that the rollout should have */
+};
+
+bool rollout_is_state_conflict(const struct kv_version *v)
+{
+    struct span start = SPAN("{\"key\":\"");
+    return span_starts(kv_key(v), keys_prefix(KEYS_CONFLICT)) && span_starts(kv_value(v), start) &&
+           span_starts(span_from(kv_value(v), start.len), keys_prefix(KEYS_ROLLOUT_STATE));
+}
+
+static struct kv_range_result unchecked_conflicts(struct node *n)
+{
+    struct kv_range all = { .key = keys_prefix(KEYS_CONFLICT),
+                            .range_end = keys_prefix_end(KEYS_CONFLICT) };
+    struct kv_range_result found = { 0 };
+    if (!n->state.rollouts->conflicts_checked)
+        CHECK(kv_range(n->machine.kv, &all, &n->turn, &found) == ERR_OK);
+    return found;
+}
+
+/* True if the conflict `v` holds the end of a rollout that has yet to be recorded again. */
+static bool read_lost_end(struct node *n, const struct kv_version *v, struct lost_end *out)
+{
+    const struct kv *kv = n->machine.kv;
+    struct region_conflict c;
+    struct rollout_state lost;
+    if (!rollout_is_state_conflict(v) ||
+        region_conflict_decode(kv_value(v), &n->turn, &c) != ERR_OK ||
+        !rollout_encoded_state_is_finished(c.value) ||
+        !rollout_state_decode(c.value, &n->turn, &lost) || !lost.n_log)
+        return false;
+    const struct kv_version *state = kv_get(kv, c.key, 0);
+    const struct rollout *r =
+        state ? rollout_load(kv, rollout_id_from_state_key(state), 0, &n->turn) : NULL;
+    /* Compare the start times, because an ID can be reused after a disk was reverted. */
+    if (!r || r->state.log[0].at_ms != lost.log[0].at_ms || r->state.phase == ROLLOUT_DONE ||
+        r->state.phase == lost.phase)
+        return false;
+    /* The final write of a removed region is discarded as a whole, including the new values. */
+    if (lost.phase == ROLLOUT_DONE && !span_is(c.why, "moved"))
+        return false;
+    struct rollout_event event = lost.log[lost.n_log - 1];
+    event.at_ms = loop_wall_ms(n->loop);
+    *out = (struct lost_end){ r, r->state };
+    if (lost.phase == ROLLOUT_DONE) {
+        event.why = SPAN("the former home region had finished it");
+        out->next.n_waves = lost.n_waves;
+        memcpy(out->next.bounds, lost.bounds, sizeof(lost.bounds));
+    }
+    rollout_enter_phase(&out->next, lost.phase, event);
+    out->next.gate = lost.gate;
+    return true;
+}
+
+/* True if the rollout's draft has a state that does not name the rollout. The other home may have
+ * aborted the rollout, rejected the draft or started a second rollout of it. */
+static bool has_lost_its_draft(struct node *n, const struct rollout *r)
+{
+    const struct kv *kv = n->machine.kv;
+    struct draft d;
+    if (!n->machine.regions || !r->plan.draft || r->overtaken.len)
+        return false;
+    /* Avoid parsing the draft if it still has the state that the rollout's start wrote. */
+    const struct kv_version *state = kv_get(kv, draft_key(&n->turn, r->plan.draft, "/state"), 0);
+    return !(state && state->mod_revision == r->plan_revision) &&
+           draft_find(kv, r->plan.draft, &n->turn, &d) && d.rollout != r->id;
+}
+
+bool rollout_was_ended_by_other_home(struct node *n, const struct rollout *r,
+                                     struct rollout_state *next)
+{
+    struct kv_range_result all = unchecked_conflicts(n);
+    struct lost_end end;
+    for (size_t i = 0; i < all.n; i++)
+        if (read_lost_end(n, all.items[i], &end) && end.rollout->id == r->id) {
+            *next = end.next;
+            return true;
+        }
+    if (!has_lost_its_draft(n, r))
+        return false;
+    struct rollout_event event = { .at_ms = loop_wall_ms(n->loop),
+                                   .what = SPAN("undone"),
+                                   .why = SPAN("another home region changed its draft's state") };
+    *next = r->state;
+    rollout_enter_phase(next, ROLLOUT_UNDONE, event);
+    return true;
+}
+
+void rollout_record_lost_completions(struct node *n)
+{
+    struct kv_range_result all = unchecked_conflicts(n);
+    struct lost_end end;
+    n->state.rollouts->conflicts_checked = true;
+    for (size_t i = 0; i < all.n; i++) {
+        if (!read_lost_end(n, all.items[i], &end))
+            continue;
+        n->state.rollouts->conflicts_checked = false;
+        if (end.next.phase != ROLLOUT_DONE)
+            continue; /* the rollout's driver rolls it back */
+        struct request r = { .type = REQUEST_TXN,
+                             .author = SPAN("rollout"),
+                             .auth_revision = REQUEST_BY_NODE };
+        rollout_build_txn_to_record_done(end.rollout, &end.next, n->machine.kv, &n->turn, &r.txn);
+        if (replica_dry_run(n, &r) == ERR_OK && replica_propose(n, &r, NULL, 0) == ERR_OK)
+            audit_log_internal_write(n, &r, "rollout");
+    }
+}
