@@ -1,5 +1,8 @@
 """Rollouts that reach a region which cannot write, and rollouts with two home regions."""
 import contextlib
+import glob
+import os
+import pathlib
 
 import pytest
 
@@ -67,6 +70,50 @@ def test_a_report_that_cannot_be_updated_holds_the_rollout() -> None:
         assert "bake_left_ms" not in eu.get(path)
         us.cli("region", "rejoin")
         eventually(lambda: eu.get(path).get("bake_left_ms"))
+
+
+def test_each_fault_that_blocks_reports_holds_the_rollout() -> None:
+    def corrupt(on):
+        with contextlib.closing(us.door.api()) as api:
+            member = api.Status(pb.StatusRequest(), timeout=PATIENCE).header.member_id
+            api.Alarm(pb.AlarmRequest(action=1 if on else 2, memberID=member, alarm=pb.CORRUPT),
+                      timeout=PATIENCE)
+
+    def wrong_clock(on):
+        new = pathlib.Path(clock + ".new")
+        new.write_text("-30\n" if on else "+0\n")
+        new.rename(clock)
+
+    def fenced(on):
+        for other in eu, ap:
+            federation.proxy.tell("delay", us.door.number, other.door.number, 2600 * on)
+
+    def no_space(on):
+        us.door.kill()
+        us.door.command = (command + ["--store-bytes-max", "1"] * on).copy
+        us.door.start().wait_ready(PATIENCE)
+
+    with Federation((*QUICK, "--region-failover-seconds=600"), eu=1, us=1, ap=1) as federation:
+        eu, us, ap = federation.ready()
+        clock = us.door.folder + "/clock"
+        library, = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
+        command = ["env", "LD_PRELOAD=" + library, "FAKETIME_DONT_FAKE_MONOTONIC=1",
+                   "FAKETIME_NO_CACHE=1", "FAKETIME_TIMESTAMP_FILE=" + clock,
+                   "ASAN_OPTIONS=verify_asan_link_order=0:" + os.getenv("ASAN_OPTIONS", ""),
+                   *us.door.command()]
+        wrong_clock(False)
+        no_space(False)
+        federation.join()
+        us.cli("region", "share", "orders/", "home")    # Only a home can be fenced.
+        path = start_baking(eu)
+        for fault, why in ((corrupt, "its CORRUPT alarm"), (wrong_clock, "its leader's clock"),
+                           (no_space, "its leader has no space"), (fenced, "it is a home")):
+            fault(True)
+            eventually(lambda: "region us is not reporting: " + why in str(eu.get(path)), why)
+            eventually(lambda: eu.get(path)["state"] == "held")
+            assert "bake_left_ms" not in eu.get(path)
+            fault(False)
+            eventually(lambda: eu.get(path).get("bake_left_ms"))
 
 
 def test_a_drained_region_is_removed_during_a_rollout() -> None:

@@ -71,6 +71,7 @@ enum region_fault {
     /* The sender is a home region, but lacks the home lease that a majority of regions must
      * grant. */
     REGION_FAULT_FENCED,
+    REGION_FAULT_CORRUPT, /* the CORRUPT alarm is raised, so the sender refuses all writes */
     REGION_FAULTS,
     /* The sending cluster is on standby, for example after a restore. It is not acting as its
      * region yet, so its heartbeats must not be taken as the state of that region. */
@@ -81,6 +82,13 @@ enum region_fault {
      * of its own, because older releases must still see the sender as drained. */
     REGION_FAULT_ONLY_DRAINED,
 };
+
+/* True if a region with this fault may be unable to write shared keys. That is also assumed of a
+ * fault that only a later release knows. */
+static inline bool region_fault_blocks_writes(uint8_t fault)
+{
+    return fault >= REGION_FAULT_NO_SPACE && fault < REGION_FAULT_STANDBY;
+}
 
 #define U8(x) uint8_t x;
 #define FLAG(x) bool x;

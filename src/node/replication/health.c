@@ -47,6 +47,8 @@ static uint8_t own_fault(struct replication *r)
         return REGION_FAULT_NO_SPACE;
     if (clock_skew_blocks_writes(r))
         return REGION_FAULT_WRONG_CLOCK;
+    if (alarm_any(&n->machine.alarms, ALARM_CORRUPT))
+        return REGION_FAULT_CORRUPT;
     if (region_now_ms(r) < r->overloaded_until_ms)
         return REGION_FAULT_OVERLOADED;
     return has_disconnected_voter(n) ? REGION_FAULT_MEMBER_DOWN : REGION_FAULT_NONE;
@@ -56,10 +58,14 @@ static uint8_t own_fault(struct replication *r)
 
 static struct region_health_status reported_health(uint8_t state, uint8_t fault)
 {
-    static const char *const faults[REGION_FAULTS] = { "", "a voting member is down",
-                                                       "its leader refuses requests for overload",
-                                                       "its leader has no space",
-                                                       "its leader's clock is wrong" };
+    static const char *const faults[REGION_FAULTS] = {
+        [REGION_FAULT_NONE] = "",
+        [REGION_FAULT_MEMBER_DOWN] = "a voting member is down",
+        [REGION_FAULT_OVERLOADED] = "its leader refuses requests for overload",
+        [REGION_FAULT_NO_SPACE] = "its leader has no space",
+        [REGION_FAULT_WRONG_CLOCK] = "its leader's clock is wrong",
+        [REGION_FAULT_CORRUPT] = "its CORRUPT alarm is raised",
+    };
     if (state == REGION_REPORTED_OUT)
         return (struct region_health_status){ REGION_IS_DOWN, "it was removed" };
     if (fault == REGION_FAULT_FENCED)
@@ -191,7 +197,7 @@ const char *region_explain_why_reports_are_blocked(const struct node *n, struct 
     const struct remote_region *x = remote_region_find(n->state.region, name);
     if (!x || (x->fault == REGION_FAULT_ONLY_DRAINED && survives_drain))
         return NULL;
-    if (x->fault >= REGION_FAULT_NO_SPACE && x->fault < REGION_FAULTS)
+    if (region_fault_blocks_writes(x->fault))
         return reported_health(REGION_REPORTED_UP, x->fault).reason;
     /* A joining region either has no report yet, or is only copying another prefix. */
     if (x->state == REGION_REPORTED_UP || x->state == REGION_REPORTED_JOINING)

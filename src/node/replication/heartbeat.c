@@ -129,7 +129,7 @@ uint64_t region_count_requests_refused_while_partitioned(const struct replicatio
 
 static uint8_t fault_for_other_regions(const struct replication *r)
 {
-    bool publishes = r->state == REGION_REPORTED_DRAINED && r->fault <= REGION_FAULT_OVERLOADED &&
+    bool publishes = r->state == REGION_REPORTED_DRAINED && !region_fault_blocks_writes(r->fault) &&
                      regions_local_drain_mode(r->n->machine.regions) >= REGION_DRAIN_EXCEPT_CATALOG;
     return publishes ? REGION_FAULT_ONLY_DRAINED : r->fault;
 }
