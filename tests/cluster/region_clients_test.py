@@ -101,6 +101,18 @@ class TwoRegions(unittest.TestCase):
                 a = self.us.ask("POST", f"{path}:publish?{query}revision={revision}", {})
                 self.assertEqual(a.status, status, a)
 
+    def test_a_forwarded_publication_returns_the_local_revision(self):
+        value = dict(a=1, published_revision=7, z=1)
+        for i in range(50):
+            self.eu.do("PUT", "keys/local", str(i))
+        self.all.join()
+        for key, query, region in ("here", "", self.us), ("there", "?consistency=home", self.eu):
+            draft = self.us.do("POST", "drafts", dict(changes=[dict(key=key, value=value)]))
+            self.assertIn(b'"published_revision":7,', draft.body)
+            done = self.us.do("POST", f"drafts/{draft.json['id']}:publish{query}", {}).json
+            self.assertEqual(done["published_revision"],
+                             region.get("history/" + key)["items"][0]["revision"])
+
     def test_drafts_outlive_joining_and_a_move(self):
         def propose(region, key):
             return region.do("POST", "drafts", dict(changes=[dict(key=key, value=2)])).json["id"]

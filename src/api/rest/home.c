@@ -4,6 +4,7 @@
 #include "api/rest/service/mesh.h"
 #include "api/rest/service/service.h"
 #include "api/rest/admin/region.h"
+#include "base/format.h"
 #include "base/number.h"
 
 bool rest_route_accesses_home_region_data(const struct rest_call *c)
@@ -148,7 +149,24 @@ static struct span number_after(struct span json, struct span label, int64_t *ou
     return number_read(digits, out) ? digits : SPAN_NONE;
 }
 
-/* The body is not parsed, because it may exceed the parser's limits. The three fields precede all
+static struct span replace_number(struct span json, struct span digits, int64_t number,
+                                  struct arena *arena)
+{
+    size_t at = (size_t)(digits.data - json.data);
+    return ARENA_JOIN(arena, span_of(json.data, at),
+                      arena_format_span(arena, "%lld", (long long)number),
+                      span_from(json, at + digits.len));
+}
+
+/* Returns the revision at which this region applied the draft's publication, or 0. */
+static int64_t published_revision(const struct kv *kv, int64_t id, struct arena *arena)
+{
+    struct draft d;
+    return draft_find(kv, id, arena, &d) && d.state == DRAFT_PUBLISHED ? d.state_key->mod_revision
+                                                                       : 0;
+}
+
+/* The body is not parsed, because it may exceed the parser's limits. The fields precede all
  * nested objects; see head_write in change/draft_write.c. */
 void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv,
                                   struct arena *arena, struct http_answer *a)
@@ -164,7 +182,12 @@ void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv
         return;
     const struct kv_version *v = kv_get(kv, draft_key(arena, id, ""), 0);
     revision = v && kv_version(v) == edit ? v->mod_revision : 0;
-    size_t at = (size_t)(digits.data - body.data);
-    struct span local = span_text(arena_format(arena, "%lld", (long long)revision));
-    a->body = ARENA_JOIN(arena, span_of(body.data, at), local, span_from(body, at + digits.len));
+    a->body = replace_number(body, digits, revision, arena);
+    /* This field is optional, so do not look for it among the draft's values. */
+    const struct span nested = SPAN(",\"approvals\":");
+    const uint8_t *end = memmem(a->body.data, a->body.len, nested.data, nested.len);
+    struct span head = span_of(a->body.data, end ? (size_t)(end - a->body.data) + 1 : 0);
+    digits = number_after(head, SPAN(",\"published_revision\":"), &revision);
+    if (digits.len)
+        a->body = replace_number(a->body, digits, published_revision(kv, id, arena), arena);
 }

@@ -137,7 +137,7 @@ bool rest_should_shed_request_in_degraded_region(struct rest_call *c);
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http);
 /* If the home region's response is a draft, replaces its revision with this region's, which is what
  * ?revision= is compared with. If this region does not have that edit, the revision becomes 0,
- * which ?revision= refuses. */
+ * which ?revision= refuses. Its published_revision is replaced likewise. */
 void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv,
                                   struct arena *arena, struct http_answer *a);
 /* Prepares a request for forwarding to the home region. Revision numbers differ between regions, so
