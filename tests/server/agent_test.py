@@ -344,6 +344,8 @@ class HostTest(AgentTest):
         agent = self.agent(files=WEB)
         self.lock(agent)
         self.assertEqual(list(self.checks()), ["serfHealth"])
+        self.assertEqual(len(self.must("GET", "health/service/web")), 1)
+        self.assertEqual(self.must("GET", "health/service/web?filter=Checks.Type==ttl"), [])
         agent.stop()
         self.wait_for_no_sessions()
         self.assertEqual(self.must("GET", "health/service/web"), [])
@@ -362,6 +364,7 @@ class HostTest(AgentTest):
                        SECONDS, "only the agent's sessions end")
             self.assertEqual(sorted(self.services(member)), ["consul", "direct"])
             self.assertEqual(self.checks(member)["serfHealth"]["Type"], "")
+            self.assertEqual(self.checks(member)["serfHealth"]["ModifyIndex"], 1)   # not stored
 
     def test_a_second_agent_on_the_host_waits_for_the_first(self):
         first, second = self.agent(files=WEB, start=False), self.agent(start=False)

@@ -410,6 +410,9 @@ static void write_checks(struct consul_response_writer *t, const struct consul_p
                                   .status = from->status,
                                   .definition = from,
                                   .modified = health ? health->mod_revision : s->modified };
+        /* An agent's heartbeat is stored as a TTL check, but Consul's "serfHealth" has no type. */
+        if (!s->id.len && from->ttl_ms && span_is(from->id, CONSUL_HOST_CHECK))
+            c.type = SPAN_NONE;
         if (from != except)
             consul_write_check(t, s, &c);
     }
