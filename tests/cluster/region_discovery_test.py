@@ -1,7 +1,9 @@
 """Service discovery across regions, when the copy of a catalog is missing, late or frozen."""
 import contextlib
+import pathlib
 import tempfile
 import unittest
+import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 
 import dns.message
@@ -244,6 +246,22 @@ class Incomplete(unittest.TestCase):
         self.assertGreater(index, seen)
         register(us, "unrelated")
         self.assertEqual(services(), (names, index))
+
+    def test_a_worker_thread_takes_over_an_expensive_filter(self):
+        def lookup(route, pattern):
+            condition = urllib.parse.quote(f'ServiceMeta.a matches "{pattern}" or ServicePort == 2')
+            a = request(us.consul, "GET", f"/v1/catalog/{route}?dc=eu&filter={condition}")
+            return a.json, a.headers["x-consul-index"]
+        eu, us = self.enterContext(Federation(eu=1, us=1)).join()
+        for port in 1, 2:
+            request(eu.consul, "PUT", "/v1/agent/service/register",
+                    dict(Name="web", ID=f"web{port}", Port=port, Meta={"a": "a" * 500 + "!"}))
+        eventually(lambda: ports(us, "web") == [1, 2])
+        for route in "service/web", "services":
+            self.assertEqual(len(lookup(route, "^a+$")[0]), 1)
+            eventually(lambda: lookup(route, "^a*a*.[bc]") == lookup(route, "^a+$"))
+        threads = pathlib.Path(f"/proc/{us.door.process.pid}/task").glob("*/comm")
+        self.assertIn("confman-encode\n", [name.read_text() for name in threads])
 
     def test_a_waiting_query_is_checked_again_after_the_copies_are_reloaded(self):
         eu, us, _ = self.enterContext(Federation(eu=1, us=1, ap=1)).join()

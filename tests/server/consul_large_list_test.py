@@ -13,6 +13,7 @@ import pytest
 
 from lib.node import Node, confman_only
 from lib.protocols import add_listeners, b64
+from lib.web import curl
 
 FILLERS = 4100  # more than CONSUL_LARGE_LIST_ITEMS
 LISTS = ["health/state/any", "health/state/critical", "health/state/any?node-meta=rack:r1",
@@ -161,6 +162,42 @@ class ConsulLargeListTest(unittest.TestCase):
         self.assertEqual(lookup("^a*a*.[bc]"), cheap)
         self.assertTrue(self.has_worker())
         self.assertIn(b"too expensive", lookup("^(a+)+$")[1])
+
+    def test_a_worker_thread_takes_over_the_filter_of_a_list_of_one_node(self) -> None:
+        def lookup(path: str, pattern: str, key: str = "") -> tuple[int, bytes, int]:
+            note, name = fields[path]
+            condition = f'{note} matches "{pattern}" or {name} != other'
+            return self.request(path + "?filter=" + urllib.parse.quote(condition), key=key)
+
+        self.start()
+        text = "a" * 500 + "!"
+        self.ok("agent/check/register", dict(Name="host", TTL="1h", Notes=text))
+        for i, name in enumerate(("web", "web", "db", "other")):
+            self.ok("agent/service/register", dict(Name=name, ID=f"i{i}", Meta={"note": text},
+                                                   Check=dict(TTL="1h", Notes=text)))
+        node = json.loads(self.ok("catalog/service/web"))[0]["Node"]
+        services, checks = ("Meta.note", "Service"), ("Notes", "ServiceName")
+        fields = {"agent/services": services, "agent/checks": checks, "health/node/" + node: checks,
+                  "catalog/node/" + node: services, "catalog/node-services/" + node: services}
+        keys = self.enable_auth()
+        cheap = {(path, key): lookup(path, "^a+$", key) for path in fields for key in keys}
+        self.assertEqual([len(json.loads(cheap["agent/checks", k][1])) for k in keys], [4, 2, 1])
+        self.assertFalse(self.has_worker())
+        for (path, key), expected in cheap.items():
+            self.assertEqual(lookup(path, "^a*a*.[bc]", key), expected, path)
+            self.assertTrue(self.has_worker())
+        for path in fields:
+            self.assertIn(b"too expensive", lookup(path, "^(a+)+$")[1])
+
+    def test_a_filtered_agent_list_is_current_and_belongs_to_its_host(self) -> None:
+        self.start("--trusted-proxies", "127.0.0.1")
+        path = "agent/checks?filter=" + urllib.parse.quote("Status == passing")
+        self.ok("agent/service/register", dict(Name="web", Check=dict(TTL="1h")))
+        self.assertEqual(self.ok(path), b"{}")
+        self.ok("agent/check/pass/service:web", method="PUT")
+        self.assertEqual(list(json.loads(self.ok(path))), ["service:web"])
+        url = f"http://127.0.0.1:{self.node.ports['consul']}/v1/{path}"
+        self.assertEqual(curl(url, "-H", "x-forwarded-for: 192.0.2.1").json, {})
 
     def test_pretty_and_responses_of_the_core_thread_are_limited(self) -> None:
         self.start()

@@ -22,7 +22,7 @@ static bool may_read_record(const struct consul_response_writer *t,
 
 /* True if the caller may read this node. A permission on this single node is enough; agent tokens
  * imported from Consul have such permissions. */
-static bool may_read_node_itself(const struct consul_response_writer *t,
+bool consul_may_read_node_itself(const struct consul_response_writer *t,
                                  const struct catalog_agent *a)
 {
     return consul_may_read_service(t, SPAN_NONE) || may_read_record(t, a->itself);
@@ -52,15 +52,10 @@ static bool is_visible(const struct consul_response_writer *t, const struct cata
     return i->record && may_read_instance(t, i);
 }
 
-static const struct catalog_agent *caller_agent(const struct consul_response_writer *t)
-{
-    return catalog_find_agent(t->view->catalog, t->call->name_space, t->view->agent);
-}
-
 static void answer_agent_services(struct consul_response_writer *t)
 {
     struct consul_parsed_instance s;
-    const struct catalog_agent *a = caller_agent(t);
+    const struct catalog_agent *a = consul_find_requested_node(t);
     jsonw_object(&t->w);
     for (uint32_t i = 0; a && i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
@@ -77,10 +72,10 @@ static void answer_agent_services(struct consul_response_writer *t)
 static void answer_agent_checks(struct consul_response_writer *t)
 {
     struct consul_parsed_instance s;
-    const struct catalog_agent *a = caller_agent(t);
+    const struct catalog_agent *a = consul_find_requested_node(t);
     t->named = t->filters = true;
     jsonw_object(&t->w);
-    if (a && may_read_node_itself(t, a))
+    if (a && consul_may_read_node_itself(t, a))
         consul_write_node_checks(t, a, false);
     for (uint32_t i = 0; a && i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
@@ -95,7 +90,7 @@ static void answer_agent_checks(struct consul_response_writer *t)
  * caller counts as absent. */
 static const struct catalog_instance *find_caller_instance(const struct consul_response_writer *t)
 {
-    const struct catalog_agent *a = caller_agent(t);
+    const struct catalog_agent *a = consul_find_requested_node(t);
     const struct catalog_instance *i = a ? catalog_find_instance(a, t->call->name) : NULL;
     return i && is_visible(t, i) ? i : NULL;
 }
@@ -138,7 +133,7 @@ static void write_instance_health(struct consul_response_writer *t,
     jsonw_name(&t->w, "Service");
     consul_write_service(t, &s, true);
     jsonw_put_array(&t->w, "Checks");
-    if (consul_may_read_service(t, i->service->key) || may_read_node_itself(t, s.agent))
+    if (consul_may_read_service(t, i->service->key) || consul_may_read_node_itself(t, s.agent))
         consul_write_node_checks(t, s.agent, false);
     consul_write_instance_checks(t, &s);
     jsonw_array_end(&t->w);
@@ -197,7 +192,7 @@ static void answer_health_id(struct consul_response_writer *t)
 
 static void answer_health_name(struct consul_response_writer *t)
 {
-    const struct catalog_agent *a = caller_agent(t);
+    const struct catalog_agent *a = consul_find_requested_node(t);
     const struct catalog_service *s =
         catalog_find_service(t->view->catalog, t->call->name_space, t->call->name);
     enum catalog_status worst = CATALOG_PASSING;
@@ -528,7 +523,7 @@ static void answer_services(struct consul_response_writer *t)
 static bool can_read_node(const struct consul_response_writer *t, const struct catalog_agent *a)
 {
     const struct catalog_service *last = NULL;
-    if (may_read_node_itself(t, a))
+    if (consul_may_read_node_itself(t, a))
         return true;
     for (uint32_t i = 0; i < a->instances.n; i++) {
         const struct catalog_service *s = a->instances.items[i]->service;
@@ -576,8 +571,20 @@ static void answer_nodes(struct consul_response_writer *t)
     jsonw_array_end(&t->w);
 }
 
-static const struct catalog_agent *find_node(struct consul_response_writer *t)
+bool consul_node_list_includes(const struct consul_response_writer *t,
+                               const struct catalog_instance *i)
 {
+    if (t->call->kind == CONSUL_LOCAL)
+        return is_visible(t, i);
+    return !i->hidden && consul_may_read_service(t, i->service->key);
+}
+
+const struct catalog_agent *consul_find_requested_node(const struct consul_response_writer *t)
+{
+    if (!t->view->catalog)
+        return t->requested_node;
+    if (t->call->kind == CONSUL_LOCAL)
+        return catalog_find_agent(t->view->catalog, t->call->name_space, t->view->agent);
     const struct catalog_agent *a =
         catalog_find_node(t->view->catalog, t->call->name_space, t->call->name);
     return a && consul_node_is_visible(t, a) ? a : NULL;
@@ -586,7 +593,7 @@ static const struct catalog_agent *find_node(struct consul_response_writer *t)
 static void answer_catalog_node(struct consul_response_writer *t)
 {
     struct consul_parsed_instance s;
-    const struct catalog_agent *a = find_node(t);
+    const struct catalog_agent *a = consul_find_requested_node(t);
     bool named = t->call->op == CONSUL_CATALOG_NODE;
     if (!a) {
         jsonw_raw(&t->w, named ? SPAN("null") : SPAN("{\"Node\":null,\"Services\":null}"));
@@ -598,8 +605,7 @@ static void answer_catalog_node(struct consul_response_writer *t)
     jsonw_name(&t->w, "Services");
     (named ? jsonw_object : jsonw_array)(&t->w);
     for (uint32_t i = 0; i < a->instances.n && consul_response_is_within_limits(t); i++) {
-        if (a->instances.items[i]->hidden ||
-            !consul_may_read_service(t, a->instances.items[i]->service->key))
+        if (!consul_node_list_includes(t, a->instances.items[i]))
             continue;
         consul_parse_stored_instance_json(t, a->instances.items[i], &s);
         struct list_item_start mark = consul_begin_list_item(t);
@@ -618,8 +624,7 @@ void consul_write_checks_of_node_and_its_services(struct consul_response_writer 
     struct consul_parsed_instance s;
     consul_write_node_checks(t, a, true);
     for (uint32_t i = 0; i < a->instances.n && consul_response_is_within_limits(t); i++) {
-        if (a->instances.items[i]->hidden ||
-            !consul_may_read_service(t, a->instances.items[i]->service->key))
+        if (!consul_node_list_includes(t, a->instances.items[i]))
             continue;
         consul_parse_stored_instance_json(t, a->instances.items[i], &s);
         consul_write_instance_checks(t, &s);
@@ -628,7 +633,7 @@ void consul_write_checks_of_node_and_its_services(struct consul_response_writer 
 
 static void answer_health_node(struct consul_response_writer *t)
 {
-    const struct catalog_agent *a = find_node(t);
+    const struct catalog_agent *a = consul_find_requested_node(t);
     t->filters = true;
     jsonw_array(&t->w);
     if (a)
@@ -878,9 +883,8 @@ void consul_write_response_with_callback(struct consul_response_writer *t,
     arena_close(&t->parse);
 }
 
-void consul_write_service_lookup_response(struct consul_response_writer *t)
+void consul_write_route_response(struct consul_response_writer *t)
 {
-    CHECK(t->service);
     answers[t->call->op](t);
 }
 

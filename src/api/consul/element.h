@@ -11,6 +11,8 @@ struct consul_response_writer {
     /* A copy of the requested service, to be used instead of the one in view->catalog; may be
      * NULL. */
     const struct catalog_service *service;
+    /* A copy of the requested node, or NULL. It is used only if view->catalog is NULL. */
+    const struct catalog_agent *requested_node;
     struct arena *arena;
     /* Scratch arenas for the current instance, for short-lived values, and for filtering one
      * element. */
@@ -135,8 +137,16 @@ void consul_respond_health_not_found(struct consul_response_writer *t);
 
 /* ---- parts of the large lists (answer.c) ---- */
 
-/* Writes the response to health/service, health/checks or catalog/service for t->service. */
-void consul_write_service_lookup_response(struct consul_response_writer *t);
+/* Writes the route's response for t->service or t->requested_node. */
+void consul_write_route_response(struct consul_response_writer *t);
+/* Returns the node whose services or checks the request lists, or NULL. For the routes below
+ * agent/, that is the caller's host. */
+const struct catalog_agent *consul_find_requested_node(const struct consul_response_writer *t);
+/* True if the requested list of a node's services or checks includes this instance of the node. */
+bool consul_node_list_includes(const struct consul_response_writer *t,
+                               const struct catalog_instance *i);
+bool consul_may_read_node_itself(const struct consul_response_writer *t,
+                                 const struct catalog_agent *a);
 /* True if the node has a visible instance or a record, and the caller may read the node. */
 bool consul_node_is_visible(const struct consul_response_writer *t, const struct catalog_agent *a);
 /* Writes the checks of the node, and of those of its instances that the caller may read. */

@@ -16,7 +16,20 @@ struct consul_snapshot {
     struct span datacenter;
     struct element *first;                 /* for a list of the whole catalog */
     const struct catalog_service *service; /* for the lookup of one service */
+    const struct catalog_agent *node;      /* for a list of one node; NULL if it was not found */
+    bool may_read_node;                    /* true if the caller may read `node` itself */
 };
+
+static bool lists_services_of_node(enum consul_op op)
+{
+    return op == CONSUL_AGENT_SERVICES || op == CONSUL_CATALOG_NODE ||
+           op == CONSUL_CATALOG_NODE_SERVICES;
+}
+
+static bool is_list_of_one_node(enum consul_op op)
+{
+    return lists_services_of_node(op) || op == CONSUL_AGENT_CHECKS || op == CONSUL_HEALTH_NODE;
+}
 
 static bool is_lookup(enum consul_op op)
 {
@@ -71,10 +84,9 @@ static bool has_many_nodes(const struct catalog *catalog, struct span ns)
     return n > CONSUL_LARGE_LIST_ITEMS;
 }
 
-bool consul_snapshot_supports_request(const struct consul_call *c)
+static bool is_filtered_service_list(const struct consul_call *c)
 {
-    return is_lookup(c->op) || c->op == CONSUL_HEALTH_STATE || c->op == CONSUL_CATALOG_NODES ||
-           (c->op == CONSUL_CATALOG_SERVICES && !consul_is_unfiltered_service_list(c));
+    return c->op == CONSUL_CATALOG_SERVICES && !consul_is_unfiltered_service_list(c);
 }
 
 bool consul_request_is_for_large_list(const struct consul_call *c, const struct catalog *catalog)
@@ -87,8 +99,7 @@ bool consul_request_is_for_large_list(const struct consul_call *c, const struct 
                has_many_nodes(catalog, c->name_space);
     if (c->op == CONSUL_CATALOG_NODES)
         return has_many_nodes(catalog, c->name_space);
-    return consul_snapshot_supports_request(c) &&
-           has_many_or_large_instances(catalog, c->name_space);
+    return is_filtered_service_list(c) && has_many_or_large_instances(catalog, c->name_space);
 }
 
 /* ---- copying ---- */
@@ -168,6 +179,21 @@ static const struct catalog_service *copy_requested_service(struct snapshot_buil
     return copy;
 }
 
+static void copy_requested_node(struct snapshot_builder *b, struct consul_snapshot *s)
+{
+    const struct catalog_agent *a = consul_find_requested_node(&b->reader);
+    if (!a)
+        return;
+    struct catalog_agent *copy = catalog_copy_agent(&b->copier, a);
+    struct catalog_list *to = &copy->instances;
+    to->items = ARENA_ARRAY(b->copier.arena, struct catalog_instance *, a->instances.n);
+    for (uint32_t k = 0; k < a->instances.n; k++)
+        if (consul_node_list_includes(&b->reader, a->instances.items[k]))
+            to->items[to->n++] = catalog_copy_instance(&b->copier, a->instances.items[k]);
+    s->node = copy;
+    s->may_read_node = consul_may_read_node_itself(&b->reader, a);
+}
+
 static struct consul_call copy_request(const struct consul_call *c, struct arena *arena)
 {
     struct span *tags = ARENA_ARRAY(arena, struct span, c->n_tags);
@@ -200,6 +226,8 @@ consul_snapshot_copy_catalog_for_response(const struct consul_call *c,
     map_open(&b.readable, arena->alloc);
     if (is_lookup(c->op)) {
         s->service = copy_requested_service(&b);
+    } else if (is_list_of_one_node(c->op)) {
+        copy_requested_node(&b, s);
     } else {
         add_services(&b);
         if (c->op != CONSUL_CATALOG_SERVICES)
@@ -216,7 +244,16 @@ struct snapshot_writer {
     struct consul_response_writer t; /* must be first */
     const struct element *first;
     size_t bytes_max;
+    bool may_read_node;
 };
+
+/* A snapshot has only services that the caller may read. The empty name stands for the node. */
+static bool may_read(void *context, struct span ns, struct span service)
+{
+    const struct snapshot_writer *w = context;
+    (void)ns;
+    return service.len || w->may_read_node;
+}
 
 static enum err check_size(void *context, size_t bytes)
 {
@@ -266,6 +303,8 @@ static const struct filter_field *filter_fields(enum consul_op op)
         return consul_flat_fields;
     if (op == CONSUL_HEALTH_SERVICE)
         return consul_entry_fields;
+    if (lists_services_of_node(op))
+        return consul_instance_fields;
     return op == CONSUL_CATALOG_NODES ? consul_node_fields : consul_check_fields;
 }
 
@@ -275,18 +314,26 @@ void consul_snapshot_write_list_response(const struct consul_snapshot *s, size_t
 {
     struct consul_call call = s->call;
     bool services = call.op == CONSUL_CATALOG_SERVICES, nodes = call.op == CONSUL_CATALOG_NODES;
-    struct snapshot_writer w = { .first = s->first, .bytes_max = bytes_max };
-    struct consul_view view = { .datacenter = s->datacenter, .charge = check_size, .context = &w };
+    struct snapshot_writer w = { .first = s->first,
+                                 .bytes_max = bytes_max,
+                                 .may_read_node = s->may_read_node };
+    struct consul_view view = {
+        .datacenter = s->datacenter, .may_read = may_read, .charge = check_size, .context = &w
+    };
     if (call.filter_text.len) {
         const char *why;
         call.filter = consul_filter_compile(call.filter_text, filter_fields(call.op), arena, &why);
         CHECK(call.filter); /* The same text was compiled when the request was parsed. */
     }
-    w.t = (struct consul_response_writer){
-        .call = &call, .view = &view, .service = s->service, .arena = arena, .out = out
-    };
+    w.t = (struct consul_response_writer){ .call = &call,
+                                           .view = &view,
+                                           .service = s->service,
+                                           .requested_node = s->node,
+                                           .arena = arena,
+                                           .out = out };
+    bool single = is_lookup(call.op) || is_list_of_one_node(call.op);
     consul_write_response_with_callback(&w.t,
-                                        s->service ? consul_write_service_lookup_response
+                                        single     ? consul_write_route_response
                                         : services ? write_services
                                         : nodes    ? write_nodes
                                                    : write_checks,

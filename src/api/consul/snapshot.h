@@ -1,6 +1,7 @@
 /* snapshot: writes a large list from a copy of the catalog, so that a worker thread can do it.
  * The lists are health/state, catalog/nodes, catalog/services with ?filter or ?node-meta, and the
- * lookups of one service: health/service, health/checks and catalog/service. */
+ * lookups of one service: health/service, health/checks and catalog/service. The lists of one node
+ * never count as large, but are supported too, because their filter can be expensive. */
 #pragma once
 #include "api/consul/consul.h"
 
@@ -14,9 +15,7 @@ enum {
 
 struct consul_snapshot;
 
-/* True if the request is for a list that a worker thread can write (see the top of this file). */
-bool consul_snapshot_supports_request(const struct consul_call *c);
-/* True if, in addition, the list exceeds CONSUL_LARGE_LIST_ITEMS or CONSUL_LARGE_LIST_BYTES. */
+/* True if the requested list exceeds CONSUL_LARGE_LIST_ITEMS or CONSUL_LARGE_LIST_BYTES. */
 bool consul_request_is_for_large_list(const struct consul_call *c, const struct catalog *catalog);
 /* Copies the request, and the part of the catalog that the caller may read, into the arena. */
 const struct consul_snapshot *

@@ -27,6 +27,8 @@ static void write_cache_key(const struct consul_query *q, struct buf *out)
 {
     consul_append_cache_key(&q->call, out);
     buf_sized(out, q->call.datacenter);
+    if (q->call.kind == CONSUL_LOCAL)
+        buf_sized(out, q->agent);
     if (!q->request.auth_enabled)
         return;
     buf_u64(out, auth_revision(q->owner->node->machine.auth));
@@ -43,12 +45,15 @@ static void respond(struct consul_query *q, struct span body, bool zipped, bool 
 {
     struct http_answer a = { .status = 200, .body = body };
     http_answer_add_header(&a, "content-type", SPAN("application/json"));
-    if (q->call.cached)
+    if (q->call.cached && q->call.kind != CONSUL_LOCAL)
         http_answer_add_header(&a, "x-cache", hit ? SPAN("HIT") : SPAN("MISS"));
     http_answer_add_header(&a, "vary", SPAN("accept-encoding"));
     if (zipped)
         http_answer_add_header(&a, "content-encoding", SPAN("gzip"));
-    consul_add_meta_headers(q, consul_keep_index_monotonic(index, q->call.index), &a);
+    if (q->call.kind == CONSUL_LOCAL)
+        consul_add_readable_header(q, &a);
+    else
+        consul_add_meta_headers(q, consul_keep_index_monotonic(index, q->call.index), &a);
     consul_respond(q->owner, &a);
 }
 
@@ -116,6 +121,7 @@ static void start_worker(struct consul_query *q, const struct catalog *c, struct
     struct node *n = q->owner->node;
     struct arena *arena = &q->owner->arena;
     struct consul_view view = consul_catalog_view_for_caller(q, c);
+    uint64_t index = consul_compute_response_index(&q->call, c);
     struct list_encoder *x = ARENA_NEW(arena, struct list_encoder);
     *x = (struct list_encoder){ .encoder = { .encode = encode_list, .close = close_list_encoder },
                                 .api = n->state.consul,
@@ -125,7 +131,7 @@ static void start_worker(struct consul_query *q, const struct catalog *c, struct
                                 .response = ARENA_NEW(arena, struct worker_response),
                                 .answer = ARENA_NEW(arena, struct http_answer),
                                 .key = arena_copy(arena, key),
-                                .index = consul_compute_response_index(&q->call, c) };
+                                .index = consul_limit_remote_index(q, c, index) };
     CHECK(!x->api->encoding);
     x->api->encoding = true;
     x->api->encoding_is_outdated = false;
@@ -140,6 +146,9 @@ static void respond_with_large_list(struct call_request *request)
 {
     struct consul_query *q = request->context;
     struct node *n = q->owner->node;
+    if (consul_refuse_if_datacenter_is_gone(q))
+        return;
+    const struct catalog *c = consul_get_catalog_for_query(q);
     struct buf key;
     buf_open(&key, &n->alloc);
     write_cache_key(q, &key);
@@ -148,12 +157,12 @@ static void respond_with_large_list(struct call_request *request)
     if (s && s->state[0] >= q->min_list_index) {
         bool zipped = wants_gzip(q) && s->zipped.len;
         respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped, true, s->state[0]);
-    } else if (!registry_catalog(n)) {
+    } else if (!c) {
         consul_respond_error(q->owner, ERR_UNHEALTHY);
     } else if (n->state.consul->encoding) {
         call_suspend(request, LIST_RETRY_MS);
     } else {
-        start_worker(q, registry_catalog(n), buf_all(&key));
+        start_worker(q, c, buf_all(&key));
     }
     buf_close(&key);
 }
@@ -177,10 +186,6 @@ static void begin_large_list(struct consul_query *q, uint64_t index)
 static bool encode_on_core_thread(struct consul_query *q, const struct catalog *c, struct buf *body,
                                   struct http_answer *out)
 {
-    if (c != registry_catalog(q->owner->node) || !consul_snapshot_supports_request(&q->call)) {
-        consul_encode_catalog_response(q, c, body, out);
-        return true;
-    }
     if (consul_request_is_for_large_list(&q->call, c))
         return false;
     struct consul_view view = consul_catalog_view_for_caller(q, c);
@@ -210,7 +215,7 @@ void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c
         struct http_answer a;
         if (!encode_on_core_thread(q, c, &s->body, &a)) {
             response_cache_abandon_entry(all, s);
-            begin_large_list(q, state[0]);
+            begin_large_list(q, consul_limit_remote_index(q, c, state[0]));
             return;
         }
         if (a.status != 200) {

@@ -312,15 +312,20 @@ static struct span select_readable(struct consul_query *q, struct span list)
     return arena_take(arena, &b);
 }
 
+void consul_add_readable_header(struct consul_query *q, struct http_answer *a)
+{
+    struct span list;
+    if (q->agent_node.len && http_header_find(&q->owner->http, CONSUL_READABLE_HEADER, &list))
+        http_answer_add_header(a, CONSUL_READABLE_HEADER, select_readable(q, list));
+}
+
 static void read_agent(struct consul_query *q, const struct catalog *c)
 {
     struct http_answer a;
     struct buf body;
     buf_open(&body, &q->owner->node->alloc);
     consul_encode_catalog_response(q, c, &body, &a);
-    struct span list;
-    if (q->agent_node.len && http_header_find(&q->owner->http, CONSUL_READABLE_HEADER, &list))
-        http_answer_add_header(&a, CONSUL_READABLE_HEADER, select_readable(q, list));
+    consul_add_readable_header(q, &a);
     struct span hash = header_of(&a, "x-consul-contenthash");
     if (hash.len && span_equal(hash, q->call.hash) && !q->request.timed_out)
         wait_for_change(q, consul_remaining_blocking_wait_ms(q));
@@ -353,6 +358,14 @@ static void refuse_datacenter(struct call *call, const char *text)
     consul_respond(call, &a);
 }
 
+bool consul_refuse_if_datacenter_is_gone(struct consul_query *q)
+{
+    if (!datacenter_is_gone(q))
+        return false;
+    refuse_datacenter(q->owner, "No path to datacenter");
+    return true;
+}
+
 static void look_at_catalog(struct consul_query *q)
 {
     const struct catalog *c = consul_get_catalog_for_query(q);
@@ -366,14 +379,16 @@ static void look_at_catalog(struct consul_query *q)
         q->unready_ms = 0;
         q->request.timed_out = false;
     }
-    if (datacenter_is_gone(q))
-        refuse_datacenter(q->owner, "No path to datacenter");
-    else if (!c)
+    if (consul_refuse_if_datacenter_is_gone(q))
+        return;
+    if (!c)
         wait_for_catalog(q);
     else if (q->call.kind == CONSUL_STATE)
         read_catalog(q, c);
     else if (q->call.kind == CONSUL_PREPARED)
         consul_execute_prepared_query(q, c);
+    else if (q->call.filter) /* The filter may need the worker thread. */
+        consul_respond_from_catalog(q, c);
     else
         read_agent(q, c);
 }

@@ -172,6 +172,10 @@ void consul_cache_clear_on_state_machine_dropped(struct node *n);
 
 /* ---- consul.c ---- */
 
+/* Answers the CONSUL_READABLE_HEADER of a request from `confman agent`, if it has one. */
+void consul_add_readable_header(struct consul_query *q, struct http_answer *a);
+/* Responds with an error and returns true if the request's region or this one has been removed. */
+bool consul_refuse_if_datacenter_is_gone(struct consul_query *q) MUST_CHECK;
 struct consul_sessions {
     VEC(struct span) released; /* keys whose lock or metadata the leader has yet to clean up */
 };
