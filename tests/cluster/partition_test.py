@@ -329,6 +329,22 @@ class PartitionTest(unittest.TestCase):
         self.wait_for_merges(self.members)
         self.assertEqual(self.found(a), {"one": 3})
 
+    def test_a_merge_over_a_slow_link_keeps_a_repeated_registration(self):
+        a, b, c = self.members
+        self.put_service(a, "one")
+        self.wait_for_merges(self.members)
+        self.cluster.separate([c.number], [a.number, b.number])
+        wait_until(lambda: not self.is_up_to_date(c), SECONDS, "the loss of the quorum")
+        self.put(c, "service/deregister/one")
+        c.kill()
+        self.put_service(a, "one")   # This changes nothing, so it is not in the log.
+        self.cluster.proxy.tell("heal")
+        for m in (a, b):
+            self.cluster.proxy.tell("delay", m.number, c.number, 1050)
+        c.start()
+        wait_until(lambda: not os.path.exists(c.data + "/provisional"), SECONDS, "the merge")
+        self.assertEqual(self.found(a), {"one": 1})
+
     def test_cuts(self):
         a, b, c = self.members
         before = {"steady": 1, "leaves": 2, "moves": 3}

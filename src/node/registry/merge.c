@@ -212,17 +212,20 @@ static int64_t transit_ms(const struct peer_arrivals_dated *reply)
 {
     int64_t now_ms = loop_wall_now_ms();
     uint64_t round_trip_ms = (uint64_t)loop_lasting_ms() - reply->asked_ms;
-    if (reply->wall_ms >= now_ms || round_trip_ms > PARTITION_REPLY_MS)
+    if (reply->wall_ms >= now_ms || round_trip_ms > MERGE_WAIT_MS)
         return 0;
     return reply->wall_ms > now_ms - (int64_t)round_trip_ms ? now_ms - reply->wall_ms
                                                             : (int64_t)round_trip_ms;
 }
 
+/* Records the ages in a reply that was in transit for `since_ms`. Ignores the reply if its round
+ * trip took more than `limit_ms`. The limit is lower for a reply without a timestamp, whose transit
+ * time is unknown. */
 static void receive_ages(struct node *n, uint64_t from, const struct peer_arrivals *a,
-                         int64_t since_ms)
+                         int64_t since_ms, uint64_t limit_ms)
 {
     struct partition_peer *p = registry_find_peer_partition_recovery_state(n, from);
-    if (!p || (a->asked_ms && (uint64_t)loop_lasting_ms() - a->asked_ms > PARTITION_REPLY_MS))
+    if (!p || (a->asked_ms && (uint64_t)loop_lasting_ms() - a->asked_ms > limit_ms))
         return;
     provisional_writes_record_write_ages_from_peer(registry_get_provisional_writes(n), a->ages,
                                                    since_ms);
@@ -236,11 +239,11 @@ bool registry_exchange_write_ages_with_peer(struct node *n, uint64_t from,
     if (f->type == PEER_ARRIVALS_ASK) {
         send_ages(n, from, &f->arrivals_ask);
     } else if (f->type == PEER_ARRIVALS) {
-        receive_ages(n, from, &f->arrivals, 0);
+        receive_ages(n, from, &f->arrivals, 0, PARTITION_REPLY_MS);
     } else if (f->type == PEER_ARRIVALS_DATED) {
         const struct peer_arrivals_dated *d = &f->arrivals_dated;
         struct peer_arrivals a = { .asked_ms = d->asked_ms, .behind = d->behind, .ages = d->ages };
-        receive_ages(n, from, &a, transit_ms(d));
+        receive_ages(n, from, &a, transit_ms(d), MERGE_WAIT_MS);
     } else {
         return false;
     }

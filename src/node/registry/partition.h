@@ -9,7 +9,8 @@ enum {
     /* How long a write waits for a quorum before it is accepted provisionally. */
     PARTITION_WAIT_MS = 1000,
     PARTITION_TICK_MS = 200,
-    /* A peer's reply that takes longer than this is ignored, and the request is sent again. */
+    /* A peer's reply that takes longer than this is ignored, and the request is sent again. A
+     * reply with a timestamp has a higher limit (merge.c). */
     PARTITION_REPLY_MS = 1000,
 };
 
