@@ -8,6 +8,7 @@ import contextlib
 import json
 import os
 import subprocess
+import time
 import unittest
 
 import consul
@@ -253,6 +254,8 @@ class PartitionTest(unittest.TestCase):
         b.kill()
         b.start()   # It forgets the ages of the registrations.
         wait_until(lambda: self.found(b), SECONDS, "the member serves")
+        # Member a may merge its copy of b's writes, whose ages are exact only to a round trip.
+        time.sleep(1)   # PARTITION_REPLY_MS
         self.put_check(c, "check", "check", "new")
         for id in ("service", "port", "name"):
             self.put_service(c, id, port=2)
