@@ -50,6 +50,22 @@ class HungDisk(unittest.TestCase):
             self.assertIn(wait_until(lambda: ttl(7), SECONDS, "a TTL"), range(1, 3700))
             self.assertEqual(wait_until(lambda: ttl(8), SECONDS, "a TTL"), -1)
 
+    def test_a_lease_does_not_expire_while_its_renewal_waits_for_the_leaders_disk(self):
+        def leases():
+            answer = ask(follower, "POST", "/v3/lease/leases", {})
+            return answer.status == 200 and [x["ID"] for x in answer.json.get("leases", [])]
+
+        cluster = self.enterContext(Cluster(3))
+        leader, follower = cluster.leader(), cluster.followers()[0]
+        for lease in 7, 8:
+            ask(leader, "POST", "/v3/lease/grant", dict(ID=lease, TTL=4))
+        with hung_disk(leader):
+            self.assertEqual(ask(follower, "PUT", "/v1/config/a", dict(value=1)).status, 201)
+            renewal = Exchange(follower.port, "POST", "/v3/lease/keepalive", dict(ID=7), {},
+                               SECONDS)
+            wait_until(lambda: leases() == ["7"], SECONDS, "only the other lease expires")
+        renewal.read()
+
     def test_a_stalled_follower_records_its_certificate_only_after_it_has_caught_up(self):
         a, b, c = map(self.enterContext(Site()).machine, "abc")
         a.init()

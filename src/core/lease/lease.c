@@ -409,6 +409,13 @@ enum lease_renewal lease_renew(struct lease_table *t, int64_t id, int64_t now_ms
     return LEASE_RENEWED;
 }
 
+void lease_postpone_expiry(struct lease_table *t, int64_t id, int64_t arrived_ms, int64_t now_ms)
+{
+    struct lease *l = find(t, id);
+    if (l && !l->expiring && arrived_ms < l->deadline_ms && l->deadline_ms <= now_ms)
+        set_deadline(t, l, now_ms + l->ttl_s * 1000, false);
+}
+
 int64_t lease_expire(struct lease_table *t, int64_t now_ms)
 {
     struct tree_node *n = tree_first(&t->waiting);

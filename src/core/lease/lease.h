@@ -122,6 +122,8 @@ enum lease_renewal {
 /* RENEWED fills ttl_s (as granted); NOTED and CLEARING have moved the deadline too, but may not be
  * answered yet. */
 enum lease_renewal lease_renew(struct lease_table *t, int64_t id, int64_t now_ms, int64_t *ttl_s);
+/* Gives an overdue lease another TTL, if a renewal that is still unanswered arrived in time. */
+void lease_postpone_expiry(struct lease_table *t, int64_t id, int64_t arrived_ms, int64_t now_ms);
 
 /* The next lease whose deadline has passed and that is not yet expiring; marks it so. 0: none.
  * Never before its deadline. */

@@ -35,10 +35,27 @@ void leasing_arm_timer(struct node *n)
         loop_timer_set(n->loop, &n->state.replica->lease_timer, at);
 }
 
+/* A renewal waits until the leader has applied its read index. If the leader's disk is slow, that
+ * can take longer than the TTL, while the followers could still commit the lease's revocation. */
+static void keep_leases_with_waiting_renewals(struct node *n, int64_t now_ms)
+{
+    const struct forward *f = &n->state.replica->forward;
+    for (size_t k = 0; k < f->batches.n; k++) {
+        const struct read_batch *b = &f->batches.items[k];
+        for (size_t i = 0; i < b->readers.n; i++) {
+            const struct reader *r = &b->readers.items[i];
+            if (r->lease)
+                lease_postpone_expiry(n->machine.lease, r->lease, r->since_ms, now_ms);
+        }
+    }
+}
+
 /* Proposes the revocation of leases whose deadline has passed. */
 static enum err expire_leases(struct node *n)
 {
     int64_t now = loop_now_ms(n->loop);
+    if (lease_deadline_ms(n->machine.lease) <= now)
+        keep_leases_with_waiting_renewals(n, now);
     for (int i = 0; i < EXPIRE_PER_TURN; i++) {
         int64_t id = lease_expire(n->machine.lease, now);
         if (!id)
