@@ -212,11 +212,14 @@ class Refusals(unittest.TestCase):
     def consul(self):
         return request(self.us.consul, "PUT", "/v1/kv/a?dc=eu", "1", {"X-Consul-Token": self.key})
 
+    def records(self, log, **fields):
+        records = map(json.loads, log.read_text().split("\n")[:-1])
+        return [r for r in records if all(r.get(k) == v for k, v in fields.items())]
+
     def assert_audited(self, answer, result):
         def results(log):
-            records = map(json.loads, log.read_text().split("\n")[:-1])
-            return {r["result"] for r in records
-                    if r.get("request_id") == answer.headers["x-request-id"]}
+            return {r["result"]
+                    for r in self.records(log, request_id=answer.headers["x-request-id"])}
         for log in self.logs:
             eventually(lambda log=log: results(log), log.name + " has logged the request")
             self.assertEqual(results(log), {result}, (log.name, answer))
@@ -237,6 +240,23 @@ class Refusals(unittest.TestCase):
             for _ in range(30):
                 kv.Put(pb.PutRequest(key=b"h/a"), metadata=HOME + [("token", self.key)])
         self.assertIn("grpc-retry-pushback-ms", dict(e.exception.trailing_metadata()))
+        for log in self.logs:
+            eventually(lambda log=log: self.records(log, door="etcd", result="rate_limited"))
+
+    def test_a_failed_condition_in_consuls_api(self):
+        txn = json.dumps([dict(KV=dict(Verb="cas", Key="a", Index=9999))])
+        for path, status in ("kv/a?dc=eu&cas=9999", 200), ("txn?dc=eu", 409):
+            a = request(self.us.consul, "PUT", "/v1/" + path, txn, {"X-Consul-Token": self.key})
+            self.assertEqual(a.status, status)
+            self.assert_audited(a, "precondition")
+
+    def test_every_write_of_a_vault_request_names_the_owner_of_the_token(self):
+        self.vault("sys/mounts/owned", type="kv")
+        self.vault("sys/policy/o", policy='path "owned/*" {capabilities = ["create"]}')
+        child = self.vault("auth/token/create", policies=["o"]).json["auth"]["client_token"]
+        self.vault("owned/a", child)  # The first write creates the mount's encryption key.
+        eventually(lambda: self.records(self.logs[0], put=["confman/secret/owned/a"],
+                                        token_owner="service:app"))
 
     def test_the_rate_limit_of_a_prefix(self):
         self.limit("prefix/confman/secret/", rate=1, burst=1)

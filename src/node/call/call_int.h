@@ -306,6 +306,8 @@ void call_submit_read_barrier_request(struct call *call, struct call_request *re
 void call_reauthorize_suspended_requests(struct node *n);
 /* Called when a call is answered with an error. Writes an audit record if the call is a write. */
 void call_audit_refusal(struct call *call, enum err e);
+/* If another region has forwarded the call, keeps its first error for that region's audit log. */
+void call_record_refusal_for_forwarding_region(struct call *call, enum err e);
 /* Called when a call loses its connection before it is answered. If the call is a write, records
  * the cancellation in the audit log. A write that was already proposed is skipped, because the
  * proposal gets its own audit record. */

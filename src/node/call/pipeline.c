@@ -484,6 +484,7 @@ void call_refuse(struct call_request *request, enum err e)
     CHECK(e != ERR_OK);
     stop_waiting(request);
     leave_retry_queue(request);
+    call_record_refusal_for_forwarding_region(call, e);
     if (request->writes)
         audit_log_rejected_write(call, request->resources, request->n_resources, e);
     if (request->ops->refused)

@@ -98,6 +98,9 @@ enum { RELAY_GRPC_OK = 1000 }; /* offset added to the gRPC status */
 struct forwarded_call {
     /* Called exactly once, even if the node stops. The call is invalid afterwards. */
     void (*answered)(struct forwarded_call *r, const struct http_answer *a);
+    /* Why the call was refused, for the audit log of the forwarding region. The response may not
+     * show it: Consul's API answers a failed condition with 200, and etcd's errors share texts. */
+    enum err refusal;
 };
 /* Creates a call for a user whom another region has authenticated. */
 struct call *call_create_for_forwarded_request(struct node *n, struct forwarded_call *r,

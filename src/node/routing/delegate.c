@@ -137,10 +137,12 @@ static void add_header(struct call *call, struct http_request *request, const ch
     request->headers = h;
 }
 
-static void add_reason_header(struct call *call, struct http_request *request)
+static void add_audit_headers(struct call *call, struct http_request *request)
 {
     if (call->vault_reason)
         add_header(call, request, REASON_HEADER, *call->vault_reason);
+    if (call->token_owner)
+        add_header(call, request, RATE_OWNER_HEADER, *call->token_owner);
 }
 
 /* Reports the write's conflicts, so that it can get a turn. They are left out if the link is too
@@ -165,8 +167,6 @@ static void add_rate_limit_headers(struct routing_call_state *x, struct http_req
     x->charged_at_home = true;
     struct span user = login_set_request_author(call, &who) == ERR_OK ? who.author : SPAN_NONE;
     add_header(call, request, RATE_USER_HEADER, user);
-    if (call->token_owner)
-        add_header(call, request, RATE_OWNER_HEADER, *call->token_owner);
 }
 
 bool routing_can_delegate_vault_write(const struct call *call)
@@ -195,7 +195,7 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     if (splits)
         add_rate_limit_headers(x, &request);
     add_conflicts_header(x, &request);
-    add_reason_header(call, &request);
+    add_audit_headers(call, &request);
     struct region_verdict verdict;
     enum err e = machine_check_region_access(&call->node->machine, &remote, &verdict);
     x->delegated_deletions = e == ERR_REGION_ELSEWHERE ? verdict.deletions : REGION_OPS_MAX;
@@ -270,11 +270,9 @@ static void seal_by_revision(struct call *call, struct kv_txn *t)
 
 static enum err apply_rate_limits(struct call *call, const struct request *r)
 {
-    struct span user, *owner = ARENA_NEW(&call->arena, struct span);
+    struct span user;
     if (!http_header_find(&call->http, RATE_USER_HEADER, &user))
         return ERR_OK;
-    if (http_header_find(&call->http, RATE_OWNER_HEADER, owner))
-        call->token_owner = owner;
     enum err e = call_rate_limit_delegated_write(call, user, r);
     if (e != ERR_OK)
         audit_log_request_outcome(call, r, e);
@@ -290,6 +288,9 @@ void routing_run_write_delegated_by_other_region(struct call *call, enum err ref
     struct span *reason = ARENA_NEW(&call->arena, struct span);
     if (http_header_find(&call->http, REASON_HEADER, reason))
         call->vault_reason = reason;
+    struct span *owner = ARENA_NEW(&call->arena, struct span);
+    if (http_header_find(&call->http, RATE_OWNER_HEADER, owner))
+        call->token_owner = owner;
     replica_note_retry_arrived(call->node, write_id_of(call));
     if (e == ERR_OK)
         e = federation_hooks.head(call, &call->http);

@@ -4,6 +4,7 @@
 #include "base/format.h"
 #include "base/number.h"
 #include "core/secret/secret.h"
+#include "node/config/config.h"
 #include "node/consul/consul.h"
 #include "node/routing/routing_int.h"
 #include "node/secrets/secrets.h"
@@ -299,11 +300,19 @@ void forward_end_blocking_queries(struct node *n)
     }
 }
 
+/* Logs a write that the other region has refused with that region's error code. */
+static void audit_remote_refusal(const struct routing_call_state *x)
+{
+    if (x->call->writes && x->answer && x->answer->problem != ERR_OK)
+        audit_log_rejected_write(x->call, NULL, 0, x->answer->problem);
+}
+
 static void on_consul_response(struct routing_call_state *x)
 {
     bool valid = x->answer && x->answer->status >= 200 && x->answer->status <= 599;
     enum err e = x->reads ? recheck_caller(x->call) : ERR_OK;
     x->call->retry_ms = x->retry_ms;
+    audit_remote_refusal(x);
     if (e != ERR_OK)
         call_end(x->call, e);
     else
@@ -395,6 +404,7 @@ void forward_send_response_to_client(struct routing_call_state *routing)
         call->rest->page = NULL;
         call_answer_http(call, a);
     } else if (code) {
+        audit_remote_refusal(routing);
         call_finish(call, code, arena_text(&call->arena, a->body));
     } else {
         send_grpc_response(routing);
@@ -468,8 +478,9 @@ static void send_response(struct forwarded_call *relay, const struct http_answer
         put_number(&headers, DECLINED_HEADER, 1);
     for (size_t i = 0; i < a->header_count; i++)
         put_header(&headers, a->headers[i].name, a->headers[i].value);
-    if (a->problem != ERR_OK)
-        put_header(&headers, SPAN(ERROR_HEADER), span_text(err_code(a->problem)));
+    enum err problem = a->problem != ERR_OK ? a->problem : relay->refusal;
+    if (problem != ERR_OK)
+        put_header(&headers, SPAN(ERROR_HEADER), span_text(err_code(problem)));
     if (in->call->retry_ms)
         put_number(&headers, RETRY_HEADER, in->call->retry_ms);
     for (size_t i = session_build_response_headers(in->call, state); i-- > 0;)
@@ -562,8 +573,9 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
     struct incoming *in = mem_alloc(&n->alloc, sizeof(*in));
     struct call *call = call_create_for_forwarded_request(n, &in->relay, r->user);
     struct routing_call_state *x = routing_get_call_state(call);
-    *in =
-        (struct incoming){ { send_response }, call, caller, f->incoming, &f->incoming, SPAN_NONE };
+    *in = (struct incoming){
+        { send_response, ERR_OK }, call, caller, f->incoming, &f->incoming, SPAN_NONE
+    };
     if (in->next)
         in->next->link = &in->next;
     f->incoming = in;
