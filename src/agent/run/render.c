@@ -189,7 +189,7 @@ static int check_file(const struct options *o, struct confman *c, const char *ke
     buf_close(&url);
     bool secret = code != CONFMAN_OK || answer->no_store;
     confman_answer_free(answer);
-    if (code == CONFMAN_UNAVAILABLE || code == CONFMAN_UNKNOWN)
+    if (code == CONFMAN_UNAVAILABLE || code == CONFMAN_UNKNOWN || code == CONFMAN_BUSY)
         return cli_error(EXIT_UNREACHABLE, "run: %s: %s", key, e.text);
     return secret ? refuse_disk(path) : EXIT_DONE;
 }
