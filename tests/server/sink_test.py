@@ -72,6 +72,13 @@ class KafkaTest(SinkCase):
 
 @confman_only
 class WebhookTest(SinkCase):
+    def test_a_rate_limit_only_delays_the_sink(self):
+        self.target = self.enterContext(Receiver())
+        put(self.node, "a", 1)
+        ask(self.node, "/v1/quotas/prefix/confman/", dict(rate=5, burst=1), "PUT")
+        self.assertNotIn("confman:", self.sync())
+        self.arrives("a", 1)
+
     def test_story(self):
         self.target = self.enterContext(Receiver())
         self.story()

@@ -922,7 +922,8 @@ static int run(struct runner *r)
                  (status != EXIT_UNREACHABLE || !r->permitted))
             return status;
         if (status == EXIT_REFUSED && r->session.holds) {
-            set_state(r, "failing", "the server refuses the runner's requests; check its role");
+            set_state(r, "failing",
+                      "the server refuses the runner's requests; check its role and quotas");
             report(r, false);
         }
         /* Suppresses further error messages while the server is failing, so that an outage is

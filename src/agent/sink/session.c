@@ -1,6 +1,7 @@
 /* A sink's session with the server: its lease, its status key, and the pages of changes it
  * reads. */
 #include <inttypes.h>
+#include <poll.h>
 #include <unistd.h>
 #include "agent/sink/sink.h"
 #include "base/crc.h"
@@ -89,11 +90,38 @@ static int finish_call(struct sink_session *s, int status)
     return status;
 }
 
+/* A request that a rate limit refuses is repeated by itself until the timeout. Starting over would
+ * never succeed if a step has more requests than the limit's burst. */
+enum { RATE_PAUSE_MS = 250 };
+
+static int call_with_retries(struct sink_session *s, const char *path, const struct buf *request,
+                             struct span *answer)
+{
+    for (int64_t until_ms = loop_lasting_ms() + s->options.timeout_ms;;) {
+        (void)client_expect(s->client, loop_lasting_ms() < until_ms ? ERR_RATE_LIMITED : ERR_OK);
+        int status = client_call(s->client, path, request, answer);
+        if (!client_expect(s->client, ERR_OK))
+            return status;
+        poll(NULL, 0, RATE_PAUSE_MS);
+    }
+}
+
+static int get_with_retries(struct sink_session *s, const char *path, struct span *answer)
+{
+    for (int64_t until_ms = loop_lasting_ms() + s->options.timeout_ms;;) {
+        int status = client_http(s->client, "GET", path, SPAN_NONE, answer);
+        if (status != EXIT_REFUSED || client_http_status(s->client) != 429 ||
+            loop_lasting_ms() >= until_ms)
+            return status;
+        poll(NULL, 0, RATE_PAUSE_MS);
+    }
+}
+
 /* Makes a gRPC call, and closes the request buffer. */
 static int call(struct sink_session *s, const char *path, struct buf *request, struct span *answer)
 {
     int status =
-        ensure_connected(s) ? client_call(s->client, path, request, answer) : EXIT_UNREACHABLE;
+        ensure_connected(s) ? call_with_retries(s, path, request, answer) : EXIT_UNREACHABLE;
     buf_close(request);
     if (status == EXIT_DONE)
         *answer = arena_copy(&s->arena, *answer);
@@ -240,7 +268,7 @@ static int check_sink_limit(struct sink_session *s)
     char why[JSONR_WHY_MAX];
     struct span answer;
     json_t *list;
-    int status = client_http(s->client, "GET", "/v1/sinks", SPAN_NONE, &answer);
+    int status = get_with_retries(s, "/v1/sinks", &answer);
     if (status == EXIT_UNREACHABLE)
         return finish_call(s, status);
     if (status != EXIT_DONE || jsonr_read(answer, &list, why) != ERR_OK)
@@ -390,7 +418,7 @@ static int read_page(struct sink_session *s, const struct feed_cursor *cursor,
         percent_encode(*from, "~", &path);
     }
     buf_u8(&path, 0);
-    int status = client_http(s->client, "GET", (const char *)path.data, SPAN_NONE, &answer);
+    int status = get_with_retries(s, (const char *)path.data, &answer);
     buf_close(&path);
     if (status == EXIT_REFUSED && answer.len)
         status = page_error_status(answer, deletions);
