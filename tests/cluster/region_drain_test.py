@@ -5,6 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from lib.etcd_api import pb
+from lib.region_secrets import vault
 from lib.regions import PATIENCE, Federation, eventually, request
 
 pytestmark = pytest.mark.check
@@ -111,3 +112,17 @@ def test_a_forwarded_vault_write_names_the_drained_home() -> None:
         eu.cli("region", "drain", "eu")
         refusal = write()
         assert refusal.status == 503 and b"the drained region is eu" in refusal.body
+
+
+def test_a_drained_region_forwards_vault_writes_to_the_key_archive() -> None:
+    with Federation(eu=1, us=1) as federation:
+        eu, us = federation.join()
+        vault(us, "sys/mounts/m", type="kv")
+        vault(us, "m/a", password="1")
+        archived = eu.count("confman/keyring/")
+        us.cli("region", "drain", "us")
+        assert vault(us, "sys/mounts/m", "DELETE").status == 204
+        assert eu.count("confman/keyring/") > archived
+        vault(us, "transit/keys/k")
+        vault(us, "transit/keys/k/config", deletion_allowed=True)
+        assert vault(us, "transit/keys/k", "DELETE").status == 204

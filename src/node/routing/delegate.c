@@ -49,6 +49,15 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
     return c;
 }
 
+/* True if the home region must write the key. In a drained region, that includes the keys that any
+ * region may normally write, such as the archived encryption keys of a disabled mount. */
+static bool is_written_at_home(const struct machine *m, struct span key)
+{
+    struct region_key_placement place = region_get_key_placement(m->regions, key);
+    return place.may == REGION_ELSEWHERE ||
+           (place.may == REGION_DRAINED && place.kind == REGION_REPLICATED);
+}
+
 /* Returns one part of a transaction that spans regions. If `remote` is set, that is the comparisons
  * and writes for the other region; otherwise it is the local ones. */
 static struct request split_txn(struct call *call, struct request r, bool remote)
@@ -60,7 +69,7 @@ static struct request split_txn(struct call *call, struct request r, bool remote
     r.txn = (struct kv_txn){ .compares = compares, .success = ops };
     for (size_t i = 0; i < all.n_compares; i++) {
         struct kv_compare c = all.compares[i];
-        if ((region_get_key_placement(m->regions, c.key).may == REGION_ELSEWHERE) == remote)
+        if (is_written_at_home(m, c.key) == remote)
             compares[r.txn.n_compares++] = remote ? by_value(m->kv, c) : c;
     }
     for (size_t i = 0; i < all.n_success; i++) {
@@ -68,7 +77,7 @@ static struct request split_txn(struct call *call, struct request r, bool remote
         struct span key = op->type == KV_OP_PUT      ? op->put.key
                           : op->type == KV_OP_DELETE ? op->del.key
                                                      : SPAN_NONE;
-        if ((region_get_key_placement(m->regions, key).may == REGION_ELSEWHERE) == remote)
+        if (is_written_at_home(m, key) == remote)
             ops[r.txn.n_success++] = *op;
     }
     return r;
