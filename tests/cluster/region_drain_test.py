@@ -126,3 +126,13 @@ def test_a_drained_region_forwards_vault_writes_to_the_key_archive() -> None:
         vault(us, "transit/keys/k")
         vault(us, "transit/keys/k/config", deletion_allowed=True)
         assert vault(us, "transit/keys/k", "DELETE").status == 204
+
+
+def test_a_removed_region_finds_its_services_by_its_own_name() -> None:
+    with Federation(eu=1, us=1) as federation:
+        eu, us = federation.join()
+        us.do("POST", "register", dict(service="web", port=80, ttl_s=0))
+        us.cli("region", "drain", "us")
+        eu.cli("region", "remove", "us")
+        eventually(lambda: us.ask("GET", "services?region=eu").status == 404)
+        assert b"web" in us.do("GET", "services?region=us").body

@@ -102,6 +102,7 @@ static void respond_from_catalog(struct call_request *request)
                          "try again");
         return;
     }
+    view.own_region = call->node->machine.regions ? registry_datacenter(call->node) : SPAN_NONE;
     view.regions = registry_remote_catalogs(call->node);
     enum err e = charge_explanation(call, view.catalog);
     if (e != ERR_OK) {

@@ -551,7 +551,7 @@ static bool choose_region(struct response_writer *t)
             catalog_find_failover_region(t->view->catalog, all, a->ns, a->name, a->tags, a->n_tags);
     t->from = other ? *other : (struct catalog_region){ .catalog = t->view->catalog };
     return other || !a->region.len || span_is(a->region, "*") ||
-           (all && span_equal(a->region, all->self));
+           span_equal(a->region, t->view->own_region);
 }
 
 /* Writes the services of the region t->from. If the request is for all regions ("*"), also writes
