@@ -51,6 +51,27 @@ class MemberChangeTest(unittest.TestCase):
         wait_until(lambda: cluster.leader() is moved, 60, "the moved member leads")
         away.start().wait_ready()
 
+    def test_members_that_missed_their_removal_exit_after_the_others_have_restarted(self):
+        cluster = self.enterContext(Cluster(3))
+        removed = [cluster.followers()[0], cluster.join_member(4, "--learner")]
+        wait_until(removed[1].status, 60, "the learner responds")
+        wait_until(lambda: b'"name":"%s"' % removed[1].name.encode()
+                   in curl(removed[1].url + "/v1/cluster").body, 60, "the learner has caught up")
+        for member in removed:
+            member.id = member.status(30).header.member_id
+            member.stop()
+        for member in removed:
+            cluster.etcdctl("member", "remove", "%x" % member.id)
+        for member in cluster.running():
+            member.stop()
+            member.start().wait_ready()
+        for member in removed:
+            member.start()
+        for member in removed:
+            self.assertEqual(member.process.wait(60), 1)
+            self.assertIn("this member was removed", member.log())
+            member.kill()
+
     def test_a_cancelled_removal_is_not_reported_as_done(self):
         cluster = self.enterContext(Cluster(3, args=["--election-timeout-ms", "2000"]))
         leader = cluster.leader()

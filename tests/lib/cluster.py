@@ -285,14 +285,14 @@ class Cluster:
         self.etcdctl("member", "remove", "%x" % m.id)
         del self.members[m.number]
 
-    def join_member(self, number):
+    def join_member(self, number, *options):
         """A new member with an empty disk, added and started."""
         via = self.leader()
         known = [(o.name, o.peer) for o in self.members.values()]
         m = self.add(number)
         m.first_members = known + [(m.name, m.peer)]
         m.joins = via.peer
-        self.etcdctl("member", "add", m.name, "--peer-urls", "http://" + m.peer)
+        self.etcdctl("member", "add", m.name, "--peer-urls", "http://" + m.peer, *options)
         return m.start()
 
     def log_tails(self):

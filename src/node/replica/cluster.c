@@ -119,6 +119,42 @@ void cluster_on_raft_update(struct node *n, const struct raft_update *u)
         c->leaderless_ms = loop_now_ms(n->loop);
 }
 
+/* ---- members that missed their removal ----
+ *
+ * The peer layer forgets removals at a restart, and then accepts a removed member as one that it
+ * has yet to learn of. A pre-vote request distinguishes the two: its sender is a member according
+ * to its own log. If we have applied at least as much of the log, our membership is the newer one.
+ */
+
+static void refuse_sender_if_removed(struct node *n, const struct raft_message *m)
+{
+    if (m->type == RAFT_PREVOTE && m->index <= n->machine.applied_index &&
+        m->index_term <= n->machine.applied_term && replica_leader_id(n) &&
+        raft_is_level(n->state.replica->raft))
+        peers_remove_guest(n, m->from);
+}
+
+/* A learner holds no elections, so it sends pre-vote requests only to find out whether it was
+ * removed. They name no new term, and Raft ignores their votes. */
+static void ask_whether_learner_was_removed(struct node *n)
+{
+    const struct replica *r = n->state.replica;
+    if (!cluster_is_learner(n) || !cluster_is_leaderless(n))
+        return;
+    uint64_t last = raft_last_index(r->raft);
+    struct peer_frame f = { .type = PEER_RAFT };
+    f.raft.message = (struct raft_message){ .type = RAFT_PREVOTE,
+                                            .from = n->header.member_id,
+                                            .term = r->update.term,
+                                            .index = last,
+                                            .index_term = raft_term_at(r->raft, last) };
+    for (size_t i = 0; i < r->cluster.n; i++) {
+        f.raft.message.to = r->cluster.members[i].id;
+        if (r->cluster.members[i].votes)
+            (void)peers_send(n, f.raft.message.to, &f);
+    }
+}
+
 /* ---- membership changes ---- */
 
 enum err cluster_propose_members(struct node *n, uint64_t base, const struct raft_member *members,
@@ -280,6 +316,7 @@ void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
         CHECK(e == ERR_OK);
         if (n->state.replica->update.role == RAFT_FOLLOWER)
             replica_recompute_staleness(n);
+        refuse_sender_if_removed(n, &f->raft.message);
     } else if (f->type == PEER_DIGEST) {
         digest_on_leader_frame(n, from, &f->digest);
     } else if (f->type == PEER_ABOUT) {
@@ -376,6 +413,7 @@ void cluster_tick(struct node *n)
     if (n->state.replica->cluster.removals_wait)
         refresh_members(n);
     report_self(n);
+    ask_whether_learner_was_removed(n);
     replica_check_for_stall(n);
     member_health_tick(n);
     leader_priority_report_or_transfer_leadership(n);

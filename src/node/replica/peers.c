@@ -406,6 +406,14 @@ void peers_set_members(struct node *n, const struct raft_member *members, size_t
     }
 }
 
+void peers_remove_guest(struct node *n, uint64_t id)
+{
+    struct peers *p = n->state.replica->peers;
+    struct peer_out *o = peer_out_find(p, id);
+    if (p->members_known && o && !o->member && !o->gone)
+        remove_member(p, o);
+}
+
 enum err peers_request_join(struct node *n, const char *url)
 {
     CHECK(n->state.replica->peers && !n->state.replica->peers->o.member);

@@ -86,6 +86,8 @@ void peers_close(struct node *n);
  * and no member is dropped. */
 void peers_set_members(struct node *n, const struct raft_member *members, size_t count,
                        bool drop_unlisted);
+/* Treats a connected node as a removed member, unless it is in the membership. */
+void peers_remove_guest(struct node *n, uint64_t id);
 
 /* Asks the member at url for this node's cluster id and member id, and retries until the `joined`
  * callback runs. Returns ERR_BAD_REQUEST if url is not a valid address. */
