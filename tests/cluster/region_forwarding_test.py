@@ -230,6 +230,16 @@ class Refusals(unittest.TestCase):
         self.assertEqual((a.status, a.headers.get("retry-after")), (429, "1"), a)
         self.assert_audited(a, "rate_limited")
 
+    def test_a_refused_consul_transaction_is_audited_only_if_it_writes(self):
+        def refused(*verbs):
+            ops = json.dumps([dict(KV=dict(Verb=verb, Key="a")) for verb in verbs])
+            a = request(self.us.consul, "PUT", "/v1/txn?dc=eu", ops, {"X-Consul-Token": "wrong"})
+            self.assertEqual(a.status, 403)
+            return a.headers["x-request-id"]
+        read, write = refused("get", "check-not-exists"), refused("get", "delete")
+        eventually(lambda: write in self.logs[1].read_text())
+        self.assertNotIn(read, self.logs[1].read_text())
+
     def test_the_rate_limit_of_a_user(self):
         self.vault("sys/policy/p", policy='path "secret/*" {capabilities = ["create", "update"]}')
         child = self.vault("auth/token/create", policies=["p"]).json["auth"]["client_token"]

@@ -711,6 +711,8 @@ static void decode(struct call *call)
         consul_respond(call, &a);
         return;
     }
+    if (q->call.op == CONSUL_TXN) /* A transaction uses PUT even if it only reads. */
+        call->writes = consul_keys_has_write_op(&q->call);
     if (!datacenter_is_reachable(q)) {
         if (is_remote(q))
             forward_to_datacenter(q);

@@ -236,6 +236,8 @@ void consul_handle_catalog_write(struct call *call); /* handles catalog/register
 
 /* ---- keys and sessions ---- */
 
+/* True if one of the request's operations can change a key. */
+bool consul_keys_has_write_op(const struct consul_call *c);
 /* Sets the resources and consistency in q->request. */
 void consul_keys_set_acl_resources(struct consul_query *q);
 void consul_keys_handle_request(struct consul_query *q);

@@ -618,6 +618,14 @@ static enum call_verb verb_of(enum consul_kv_verb verb)
     return deletes ? CALL_DELETE : CALL_READ;
 }
 
+bool consul_keys_has_write_op(const struct consul_call *c)
+{
+    for (size_t i = 0; i < c->n_ops; i++)
+        if (verb_of(c->ops[i].verb) != CALL_READ)
+            return true;
+    return false;
+}
+
 static void describe_ops(struct consul_query *q)
 {
     struct arena *arena = &q->owner->arena;
@@ -631,9 +639,9 @@ static void describe_ops(struct consul_query *q)
         bool tree = op->verb == COORDINATE_DELETE_TREE || op->verb == COORDINATE_GET_TREE;
         all[i] = tree ? call_acl_resource_for_prefix(verb, key, arena)
                       : call_acl_resource_for_key(verb, key);
-        q->request.writes |= verb != CALL_READ;
         q->request.unmetered &= op->verb == COORDINATE_UNLOCK;
     }
+    q->request.writes = consul_keys_has_write_op(&q->call);
     q->request.resources = all;
     q->request.n_resources = q->call.n_ops;
     if (!q->request.writes && q->call.consistency == CONSUL_STALE)

@@ -354,7 +354,7 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
         call_end(call, e);
         return;
     }
-    x->reads = span_is(call->http.method, "GET");
+    x->reads = !call->writes;
     x->target = arena_copy(&call->arena, region);
     x->answered = on_consul_response;
     x->consul_done = done;
