@@ -2,11 +2,13 @@
 import json
 import os
 import shutil
+import threading
 import unittest
 
 import pytest
 
 from lib.node import Node, confman_only, free_port, make_certificate, wait_until
+from lib.protocols import Exchange
 from lib.sink_case import FLAG, MARKER, SinkCase, raw_put, values
 from lib.sink_targets import (SECONDS, MockKafka, Postgres, Receiver, Redis, Runner, ask, cli,
                               files_with, private_file, put, status_of)
@@ -78,6 +80,32 @@ class WebhookTest(SinkCase):
         ask(self.node, "/v1/quotas/prefix/confman/", dict(rate=5, burst=1), "PUT")
         self.assertNotIn("confman:", self.sync())
         self.arrives("a", 1)
+
+    def test_a_rate_limited_sink_keeps_its_lease_and_can_be_stopped(self):
+        def exhaust():
+            while not done.is_set():
+                Exchange(self.node.port, "GET", "/v1/config/a", None, {}, SECONDS).read()
+
+        def leases():
+            answer = ask(self.node, "/v3/lease/leases", {}, "POST")
+            return [x["ID"] for x in answer.get("leases", [])]
+
+        self.target = self.enterContext(Receiver())
+        put(self.node, "a", 1)
+        runner = self.enterContext(
+            Runner(self.node, "one", self.target, "--set", "lease_s=3", "--timeout", "600"))
+        self.arrives("a", 1)
+        held = leases()
+        done, competitor = threading.Event(), threading.Thread(target=exhaust)
+        competitor.start()
+        self.addCleanup(competitor.join)
+        self.addCleanup(done.set)
+        ask(self.node, "/v1/quotas/prefix/confman/", dict(rate=1, burst=1), "PUT")
+        ask(self.node, "/v3/lease/grant", dict(ID=7, TTL=4))
+        wait_until(lambda: "7" not in leases(), SECONDS, "a longer lease expires")
+        self.assertEqual(leases(), held)
+        runner.stop()
+        self.assertEqual(leases(), [])
 
     def test_story(self):
         self.target = self.enterContext(Receiver())

@@ -51,7 +51,7 @@ enum {
     /* After failing for this long, the process releases its lease, so that a standby can take over
      * the sink. */
     YIELD_MS = 60000,
-    STOP_MS = 3000, /* time for the target to finish after a signal */
+    STOP_MS = 3000, /* time for requests to finish after a signal */
     LARGE_BATCH_PAGES = 8,
     /* A step of the main loop returns an exit status, SESSION_COMPACTED, or one of these values. */
     TARGET_FAILED = SESSION_COMPACTED + 1,
@@ -110,6 +110,13 @@ static void sleep_ms(struct runner *r, int64_t ms)
 {
     for (int64_t end = loop_lasting_ms() + ms; ms > 0 && !r->stop_ms; ms = end - loop_lasting_ms())
         tick(r, ms);
+}
+
+static bool wait_for_rate_limit(void *context, int64_t ms)
+{
+    struct runner *r = context;
+    tick(r, ms);
+    return !r->stop_ms || loop_lasting_ms() - r->stop_ms <= STOP_MS;
 }
 
 static void run_job(struct job *job)
@@ -898,6 +905,12 @@ static void target_failed(struct runner *r)
     }
 }
 
+static bool is_permanent_server_error(const struct runner *r, int status)
+{
+    return status != EXIT_DONE && !r->waiting && !r->stop_ms &&
+           (status != EXIT_UNREACHABLE || !r->permitted);
+}
+
 /* The main loop. A sink started by a user exits at once on a permanent error. A sink started by a
  * cluster member keeps retrying, and reports the error in its status. */
 static int run(struct runner *r)
@@ -918,8 +931,7 @@ static int run(struct runner *r)
         }
         if (status == TARGET_FAILED)
             target_failed(r);
-        else if (status != EXIT_DONE && gives_up && !r->waiting &&
-                 (status != EXIT_UNREACHABLE || !r->permitted))
+        else if (gives_up && is_permanent_server_error(r, status))
             return status;
         if (status == EXIT_REFUSED && r->session.holds) {
             set_state(r, "failing",
@@ -945,6 +957,8 @@ int sink_run(const struct options *o, const struct sink_settings *settings, stru
     r->resync = option_flag(o, "resync");
     sink_session_init(&r->session, o, settings, arena);
     r->session.runner = option_text_or(o, "runner", arena_format(arena, "%s:%d", host, getpid()));
+    r->session.wait = wait_for_rate_limit;
+    r->session.context = r;
     sink_target_init(&r->target, settings, o->args[1]);
     arena_open(&r->arena, &cli_heap);
     arena_open(&r->ahead_arena, &cli_heap);

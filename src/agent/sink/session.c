@@ -94,6 +94,16 @@ static int finish_call(struct sink_session *s, int status)
  * never succeed if a step has more requests than the limit's burst. */
 enum { RATE_PAUSE_MS = 250 };
 
+/* Returns false if the runner must stop, or has lost its connection or its lease meanwhile. */
+static bool wait_to_retry(struct sink_session *s)
+{
+    bool held = s->holds;
+    if (s->wait)
+        return s->wait(s->context, RATE_PAUSE_MS) && s->client && s->holds == held;
+    poll(NULL, 0, RATE_PAUSE_MS);
+    return true;
+}
+
 static int call_with_retries(struct sink_session *s, const char *path, const struct buf *request,
                              struct span *answer)
 {
@@ -102,7 +112,8 @@ static int call_with_retries(struct sink_session *s, const char *path, const str
         int status = client_call(s->client, path, request, answer);
         if (!client_expect(s->client, ERR_OK))
             return status;
-        poll(NULL, 0, RATE_PAUSE_MS);
+        if (!wait_to_retry(s))
+            return EXIT_UNREACHABLE;
     }
 }
 
@@ -113,7 +124,8 @@ static int get_with_retries(struct sink_session *s, const char *path, struct spa
         if (status != EXIT_REFUSED || client_http_status(s->client) != 429 ||
             loop_lasting_ms() >= until_ms)
             return status;
-        poll(NULL, 0, RATE_PAUSE_MS);
+        if (!wait_to_retry(s))
+            return EXIT_UNREACHABLE;
     }
 }
 
@@ -318,9 +330,13 @@ int sink_session_renew_lease(struct sink_session *s)
     buf_open(&request, &cli_heap);
     pb_lease_keep_alive_request_encode(&(struct pb_lease_keep_alive_request){ .id = s->lease },
                                        &request);
-    int status = call(s, "/etcdserverpb.Lease/LeaseKeepAlive", &request, &answer);
+    /* No retries here, because wait_to_retry itself renews the lease. */
+    const char *path = "/etcdserverpb.Lease/LeaseKeepAlive";
+    int status =
+        ensure_connected(s) ? client_call(s->client, path, &request, &answer) : EXIT_UNREACHABLE;
+    buf_close(&request);
     if (status != EXIT_DONE)
-        return status;
+        return finish_call(s, status);
     if (pb_lease_keep_alive_response_decode(answer, &s->arena, &r) != ERR_OK)
         return malformed();
     s->renewed_ms = now_ms;

@@ -177,6 +177,10 @@ struct sink_session {
     bool holds;
     bool was_failing; /* the status report that was last read has an error */
     struct sink_report report;
+    /* If set, is called instead of sleeping before a retry, to renew the lease and to receive
+     * signals. Returns false to abandon the request. */
+    bool (*wait)(void *context, int64_t ms);
+    void *context;
 };
 
 /* Returned instead of an exit status if the changes after the cursor have been compacted. */
