@@ -268,6 +268,20 @@ class Refusals(unittest.TestCase):
         eventually(lambda: self.records(self.logs[0], put=["confman/secret/owned/a"],
                                         token_owner="service:app"))
 
+    def test_a_vault_deletion_is_logged_once_even_if_it_changes_nothing(self):
+        def results(answer):
+            return [r["result"] for log in self.logs
+                    for r in self.records(log, request_id=answer.headers["x-request-id"])]
+
+        for region in self.eu, self.us:
+            self.vault("secret/data/there")
+            for path in ("secret/metadata/there", "secret/data/none", "secret/metadata/none",
+                         "sys/mounts/none", "sys/policy/none"):
+                a = request(region.vault, "DELETE", "/v1/" + path, None,
+                            {"X-Vault-Token": self.key})
+                self.assertEqual(a.status, 204)
+                self.assertEqual(eventually(lambda a=a: results(a), path + " is logged"), ["ok"])
+
     def test_the_rate_limit_of_a_prefix(self):
         self.limit("prefix/confman/secret/", rate=1, burst=1)
         self.assertEqual(self.vault().status, 200)

@@ -284,9 +284,26 @@ static void refused(struct call_request *request, enum err e)
 }
 
 /* The audit log names the key, or else the path. An unknown path might contain a token. */
-static void send_error(struct vault_work *w)
+static void set_audited_key(struct vault_work *w)
 {
     w->resource.key = span_text(w->key ? w->key : w->route ? w->request.path : "");
+}
+
+/* Other requests that write nothing are not logged, because many reads use POST. */
+static void audit_no_op_deletion(struct vault_work *w)
+{
+    if (!w->judged || w->begun || w->applied || w->answer.status != 204)
+        return;
+    enum vault_op op = w->route->op;
+    if (w->request.method == VAULT_DEL || op == VAULT_DELETE || op == VAULT_DESTROY) {
+        set_audited_key(w);
+        call_audit_no_op_write(&w->pipeline);
+    }
+}
+
+static void send_error(struct vault_work *w)
+{
+    set_audited_key(w);
     if (w->pipeline.call)
         call_refuse(&w->pipeline, w->err_status == 403 ? ERR_PERMISSION_DENIED : w->err);
     else
@@ -338,14 +355,16 @@ void vault_run_handler(struct vault_work *w, bool (*handler)(struct vault_work *
     w->txn = NULL;
     if (w->waits)
         return;
-    if (w->err != ERR_OK)
+    if (w->err != ERR_OK) {
         send_error(w);
-    else if (w->delegated)
+    } else if (w->delegated) {
         secrets_execute_request(w->call);
-    else if (t.n_ops)
+    } else if (t.n_ops) {
         commit(w, &t);
-    else
+    } else {
+        audit_no_op_deletion(w);
         send_answer(w);
+    }
 }
 
 /* Replaces the placeholder at the end of a new token with the log index of its write, so that other
