@@ -4,12 +4,10 @@ import shutil
 import socket
 import subprocess
 import tempfile
-import threading
 
 import pytest
 
 from lib.node import confman_bin, free_port, wait_until
-from lib.protocols import Exchange
 from lib.seal import make_key
 from lib.secret_kit import APPLICATION, SecretsCase, read_lines
 
@@ -68,27 +66,6 @@ class RunSafetyTest(SecretsCase):
         self.assertFalse(os.path.exists(path + ".secrets"), "it would be out of date")
         self.assertEqual(self.once(*cache, "--map", self.id_ + "/password=", offline=True)[:2],
                          (0, "new -"))
-
-    def test_cached_secrets_are_used_while_a_rate_limit_is_exhausted(self):
-        def exhaust():
-            while not done.is_set():
-                Exchange(self.node.port, "GET", path, None, {}, 60).read()
-
-        path = "/v1/config/%s/password" % self.id_
-        options = ("--cache-file", os.path.join(self.folder, "cache"),
-                   "--cache-key-file", make_key(self.folder))
-        self.rotate("hunter2")
-        self.config("password", self.reference())
-        self.assertEqual(self.once(*options)[:2], (0, "- hunter2"))
-        self.call("PUT", "/v1/quotas/prefix/confman/config/", dict(rate=1, burst=1))
-        self.addCleanup(self.call, "DELETE", "/v1/quotas/prefix/confman/config/")
-        self.call("GET", path)
-        done, competitor = threading.Event(), threading.Thread(target=exhaust)
-        competitor.start()
-        self.addCleanup(competitor.join)
-        self.addCleanup(done.set)
-        status, output, messages = self.once(*options, "--timeout", "1")
-        self.assertEqual((status, output), (0, "- hunter2"), messages)
 
     def test_a_cached_secret_is_kept_when_the_config_that_leads_to_it_is_deleted(self):
         options = ("--cache-file", os.path.join(self.folder, "cache"),

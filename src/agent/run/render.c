@@ -253,7 +253,7 @@ static int check_resolved(const struct confman_config *k, const struct rendered_
     if (k->secret && !k->value_size) /* it comes from the cache file */
         return cli_error(EXIT_UNREACHABLE,
                          "run: %s contains a secret, which is not in the cache file; "
-                         "--cache-key-file keeps secrets for the next outage",
+                         "--cache-key-file keeps secrets for when no server answers",
                          k->key);
     r->unavailable = k->sealed;
     if (k->sealed)

@@ -705,8 +705,7 @@ static int follow(struct running *r, struct arena *arena)
         warn_of_unknown_environment(r, arena);
         return EXIT_DONE;
     }
-    bool rate_limited = strcmp(e.reason, err_code(ERR_RATE_LIMITED)) == 0;
-    r->offline = (e.code == CONFMAN_UNAVAILABLE || rate_limited) && !confman_copy_changes(r->copy);
+    r->offline = e.code == CONFMAN_UNAVAILABLE && !confman_copy_changes(r->copy);
     if (confman_copy_state(r->copy) == CONFMAN_EMPTY && e.code == CONFMAN_DENIED && !what.prefix)
         return cli_error(EXIT_REFUSED, "run: %s; without --prefix, all configs are read", e.text);
     if (confman_copy_state(r->copy) == CONFMAN_EMPTY)
