@@ -131,6 +131,9 @@ def test_two_homes_agree_on_how_a_rollout_ended() -> None:
             return region.get(path)["state"] == "done"
         if verb == "finish":
             eventually(done)
+        elif verb == "overwrite":
+            act(region, path, "abort")
+            region.do("PUT", f"config/k{paths.index(path)}", dict(value="direct"))
         else:
             region.do("POST", f"{path}:{verb}", dict(why="said " + region.name))
 
@@ -144,7 +147,8 @@ def test_two_homes_agree_on_how_a_rollout_ended() -> None:
     # What the old and the new home do, and the final states of the rollout and the draft.
     cases = [("abort", "pause", "undone", None), ("abort", "pause", "undone", "failed"),
              ("abort", "finish", "done", "published"), ("finish", "pause", "done", "published"),
-             ("finish", "abort", "done", "published"), ("pause", "pause", "paused", "rolling")]
+             ("finish", "abort", "done", "published"), ("pause", "pause", "paused", "rolling"),
+             ("finish", "overwrite", "undone", "failed")]
     with Federation(args=QUICK, eu=1, us=1) as federation:
         eu, us = federation.join()
         eventually(lambda: eu.get("regions")["upgraded"] and us.get("regions")["upgraded"])
@@ -158,7 +162,8 @@ def test_two_homes_agree_on_how_a_rollout_ended() -> None:
         federation.settle()
         with federation.without(eu):
             us.cli("region", "home", "confman/", "us", "--force")
-            for path, case in zip(paths, cases):
+            # In reverse, so that the cases that must not change are replicated first.
+            for path, case in reversed(list(zip(paths, cases))):
                 act(eu, path, case[0])
                 act(us, path, case[1])
             lost, won = roll(eu, draft=twice), roll(us, draft=twice)
@@ -166,8 +171,8 @@ def test_two_homes_agree_on_how_a_rollout_ended() -> None:
             for i, (_, _, state, draft_state) in enumerate(cases):
                 eventually(lambda: region.get(paths[i])["state"] == state, str(cases[i]))
                 assert not drafts[i] or region.get(f"drafts/{drafts[i]}")["state"] == draft_state
-                stored = region.ask("GET", f"config/k{i}?stable=true").status == 200
-                assert stored == (state == "done")
+                stored = region.ask("GET", f"config/k{i}?stable=true").json.get("value")
+                assert (stored == "new") == (state == "done")
             assert region.get(paths[0])["why"] == "said eu"
             eventually(lambda: region.get(lost)["state"] == "undone")
             assert region.get(won)["state"] != "undone"

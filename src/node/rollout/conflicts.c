@@ -3,7 +3,7 @@
  * Replication merges key by key. If the new home has written the rollout's state, an end that the
  * old home recorded survives only as a conflict, although the rest of its transaction takes effect.
  * The home's leader therefore records that end again. "undone" wins against a running rollout.
- * "done" wins against every state, because the new values are stored by then. */
+ * "done" does too, and it wins against "undone" if any of the new values is in effect. */
 #include "core/region/region.h"
 #include "node/rollout/rollout_int.h"
 
@@ -29,6 +29,18 @@ static struct kv_range_result unchecked_conflicts(struct node *n)
     return found;
 }
 
+/* True if the newest version of one of the rollout's keys is from the transaction `final`. Times
+ * are compared, because a tombstone has no replication stamp. */
+static bool has_value_in_effect(const struct kv *kv, const struct rollout *r,
+                                const struct region_writer *final)
+{
+    const struct kv_version *v;
+    for (size_t i = 0; i < r->plan.n_changes; i++)
+        if (kv_versions(kv, r->plan.changes[i].key, 0, &v, 1) && kv_updated_ms(v) == final->time_ms)
+            return true;
+    return false;
+}
+
 /* True if the conflict `v` holds the end of a rollout that has yet to be recorded again. */
 static bool read_lost_end(struct node *n, const struct kv_version *v, struct lost_end *out)
 {
@@ -49,6 +61,8 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
         return false;
     /* The final write of a removed region is discarded as a whole, including the new values. */
     if (lost.phase == ROLLOUT_DONE && !span_is(c.why, "moved"))
+        return false;
+    if (r->state.phase == ROLLOUT_UNDONE && !has_value_in_effect(kv, r, &c.lost))
         return false;
     struct rollout_event event = lost.log[lost.n_log - 1];
     event.at_ms = loop_wall_ms(n->loop);
