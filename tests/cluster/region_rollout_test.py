@@ -157,7 +157,7 @@ def test_two_homes_agree_on_how_a_rollout_ended() -> None:
         drafts = [case[3] and propose(f"k{i}") for i, case in enumerate(cases)]
         paths = [roll(eu, draft=d) if d else roll(eu, changes=[dict(key=f"k{i}", value="new")])
                  for i, d in enumerate(drafts)]
-        twice = propose("twice")
+        twice, edited = propose("twice"), propose("edited")
         eventually(lambda: all(f"k{i}" in client.values for i in range(len(cases))))
         federation.settle()
         with federation.without(eu):
@@ -167,6 +167,8 @@ def test_two_homes_agree_on_how_a_rollout_ended() -> None:
                 act(eu, path, case[0])
                 act(us, path, case[1])
             lost, won = roll(eu, draft=twice), roll(us, draft=twice)
+            us.do("PUT", f"drafts/{edited}", dict(changes=[dict(key="edited", value="newer")]))
+            outdated = roll(eu, draft=edited)
         for region in us, eu:
             for i, (_, _, state, draft_state) in enumerate(cases):
                 eventually(lambda: region.get(paths[i])["state"] == state, str(cases[i]))
@@ -176,4 +178,6 @@ def test_two_homes_agree_on_how_a_rollout_ended() -> None:
             assert region.get(paths[0])["why"] == "said eu"
             eventually(lambda: region.get(lost)["state"] == "undone")
             assert region.get(won)["state"] != "undone"
+            eventually(lambda: region.get(outdated)["state"] == "undone")
+            assert region.get(f"drafts/{edited}")["state"] == "failed"
         eventually(lambda: not {"k0", "k1"} & set(client.values))

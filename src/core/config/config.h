@@ -885,7 +885,7 @@ struct draft {
     const struct jdoc *earlier_authors; /* the authors of its earlier edits; may be NULL */
     enum draft_state state;
     int64_t at_ms; /* scheduled publication time */
-    /* The draft's edit number when it was scheduled; 0 if an older release scheduled it. */
+    /* The draft's edit number when it was scheduled or rolled out; 0 if an older release did so. */
     int64_t scheduled_edit;
     int64_t rollout;            /* the rollout that its stored state names, or 0 */
     struct draft_event *events; /* filled in by draft_load_events */

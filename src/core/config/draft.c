@@ -238,7 +238,7 @@ static void put_state(struct change_set *c, const struct draft *d, enum draft_st
     jsonw_object(&w);
     jsonw_put_text(&w, "state", draft_state_name(state));
     jsonw_put_number_if_set(&w, "at_ms", at_ms);
-    if (state == DRAFT_SCHEDULED)
+    if (state == DRAFT_SCHEDULED || state == DRAFT_ROLLING)
         jsonw_put_number(&w, "edit", kv_version(d->record));
     jsonw_put_text_if_set(&w, "why", why);
     jsonw_object_end(&w);

@@ -78,21 +78,31 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
 }
 
 /* True if the rollout's draft has a state that does not name the rollout. The other home may have
- * aborted the rollout, rejected the draft or started a second rollout of it. */
-static bool has_lost_its_draft(struct node *n, const struct rollout *r)
+ * aborted the rollout, rejected the draft or started a second rollout of it. Also true if it edited
+ * the open draft, which writes no state. */
+static bool has_lost_its_draft(struct node *n, const struct rollout *r, int64_t *checked_revision)
 {
     const struct kv *kv = n->machine.kv;
     struct draft d;
     if (!n->machine.regions || !r->plan.draft || r->overtaken.len)
         return false;
-    /* Avoid parsing the draft if it still has the state that the rollout's start wrote. */
+    const struct kv_version *record = kv_get(kv, draft_key(&n->turn, r->plan.draft, ""), 0);
     const struct kv_version *state = kv_get(kv, draft_key(&n->turn, r->plan.draft, "/state"), 0);
-    return !(state && state->mod_revision == r->plan_revision) &&
-           draft_find(kv, r->plan.draft, &n->turn, &d) && d.rollout != r->id;
+    if (!record)
+        return false;
+    /* Avoid parsing the draft if it has not changed since the last check. */
+    if (state && state->mod_revision <= *checked_revision &&
+        record->mod_revision <= *checked_revision)
+        return false;
+    if (draft_find(kv, r->plan.draft, &n->turn, &d) &&
+        (d.rollout != r->id || (d.scheduled_edit && d.scheduled_edit != kv_version(record))))
+        return true;
+    *checked_revision = kv_revision(kv);
+    return false;
 }
 
 bool rollout_was_ended_by_other_home(struct node *n, const struct rollout *r,
-                                     struct rollout_state *next)
+                                     int64_t *draft_checked_revision, struct rollout_state *next)
 {
     struct kv_range_result all = unchecked_conflicts(n);
     struct lost_end end;
@@ -101,11 +111,11 @@ bool rollout_was_ended_by_other_home(struct node *n, const struct rollout *r,
             *next = end.next;
             return true;
         }
-    if (!has_lost_its_draft(n, r))
+    if (!has_lost_its_draft(n, r, draft_checked_revision))
         return false;
     struct rollout_event event = { .at_ms = loop_wall_ms(n->loop),
                                    .what = SPAN("undone"),
-                                   .why = SPAN("another home region changed its draft's state") };
+                                   .why = SPAN("another home region changed its draft") };
     *next = r->state;
     rollout_enter_phase(next, ROLLOUT_UNDONE, event);
     return true;

@@ -23,6 +23,7 @@ struct driver {
     struct rollout_gate_query asks[ROLLOUT_GATES_MAX];
     /* The rollout's state_revision when we last proposed a step, and the time of that proposal. */
     int64_t proposed_on, proposed_ms;
+    int64_t draft_checked_revision;
     bool overdue; /* the overdue warning has been logged */
 };
 
@@ -190,7 +191,7 @@ static void on_census_done(void *context)
     struct rollout_state next;
     if (r && !d->home) {
         rollout_write_region_report(n, r, &d->memory, &f);
-    } else if (r && rollout_was_ended_by_other_home(n, r, &next)) {
+    } else if (r && rollout_was_ended_by_other_home(n, r, &d->draft_checked_revision, &next)) {
         if (next.phase == ROLLOUT_UNDONE) /* otherwise, see rollout_record_lost_completions */
             propose(d, r, &next);
     } else if (r) {

@@ -94,9 +94,10 @@ void rollout_audit_state_transition(struct node *n, const struct request *reques
 
 /* True if `v` is a stored conflict about a rollout's state. */
 bool rollout_is_state_conflict(const struct kv_version *v);
-/* True if another home region has ended the running rollout `r`. Sets *next to its final state. */
+/* True if another home region has ended the running rollout `r`. Sets *next to its final state.
+ * The caller keeps *draft_checked_revision between calls; it starts at 0. */
 bool rollout_was_ended_by_other_home(struct node *n, const struct rollout *r,
-                                     struct rollout_state *next);
+                                     int64_t *draft_checked_revision, struct rollout_state *next);
 /* Marks the rollouts that a former home region has finished as done, even those that were rolled
  * back here. Called periodically on the home region's leader. */
 void rollout_record_lost_completions(struct node *n);
