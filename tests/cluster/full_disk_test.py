@@ -251,7 +251,7 @@ class FullDisks(unittest.TestCase):
         resize(full, ROOMY)  # A request that waited would now succeed.
         self.assertEqual(request.read().status, 503)
 
-    def the_leader_cannot_commit(self, full):
+    def the_leader_cannot_commit(self, full, instance):
         leader = self.cluster.leader()
         other = next(m for m in self.cluster.members.values() if m not in (leader, full))
         ask(leader, "POST", "/v3/lease/grant", dict(ID=1, TTL=3))
@@ -262,6 +262,7 @@ class FullDisks(unittest.TestCase):
         await_metric([leader], "confman_stalled", 1)  # The lease's expiry is not committed.
         self.assertIn(b"timed out", ask(leader, "POST", "/v3/lease/keepalive", dict(ID=1)).body)
         self.assertEqual(evaluate(leader).status, 200)
+        self.a_heartbeat_needs_no_disk(full, instance)
         other.start().wait_ready()
         await_event(lambda: b'"port"' in ask(other, "GET", "/v1/services/late").body,
                     "the provisional registration is committed")
@@ -433,8 +434,9 @@ class FullDisks(unittest.TestCase):
         self.the_follower_stalls(full)
         self.the_command_line_knows_of_the_stall(full)
         self.changes_that_need_the_stalled_member_are_refused(full)
-        self.a_heartbeat_needs_no_disk(full, instance.json["instance_id"])
-        self.the_leader_cannot_commit(full)
+        heartbeat = dict(instance_id=instance.json["instance_id"])
+        self.assertEqual(ask(full, "POST", "/v1/heartbeat", heartbeat).status, 503)
+        self.the_leader_cannot_commit(full, instance.json["instance_id"])
         resize(full, ROOMY)
         await_event(full.ready, "the member is ready again")
         await_event(lambda: b"DISABLED" in evaluate(full).body, "it serves the flag as disabled")

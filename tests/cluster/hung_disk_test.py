@@ -1,6 +1,7 @@
 """A member whose disk hangs must not act on its old data while the others go on."""
 import json
 import os
+import time
 import unittest
 
 import pytest
@@ -9,7 +10,7 @@ from lib.cluster import Cluster
 from lib.hung_disk import hung_disk
 from lib.machines import Site
 from lib.node import confman_only, wait_until
-from lib.protocols import Exchange
+from lib.protocols import Exchange, add_listeners
 
 SECONDS = 60
 
@@ -65,6 +66,53 @@ class HungDisk(unittest.TestCase):
                                SECONDS)
             wait_until(lambda: leases() == ["7"], SECONDS, "only the other lease expires")
         renewal.read()
+
+    def test_a_stalled_follower_refuses_registry_writes_while_the_others_have_a_quorum(self):
+        def register(member, name, **more):
+            return ask(member, "POST", "/v1/register", dict(service=name, id=name, port=80, **more))
+
+        def passing(name):
+            return bool(ask(leader, "GET", "/v1/services/" + name).json)
+
+        def only_the_failing_instance_has_expired():
+            for body in alive, dict(failing, status="critical"):
+                # Do not wait for the response, which is slow until the stall is detected.
+                sent.append(Exchange(stalled.port, "POST", "/v1/heartbeat", body, {}, SECONDS))
+            time.sleep(0.3)  # Paces the heartbeats.
+            self.assertTrue(passing("alive"))
+            return not passing("failing")
+
+        cluster, sent = Cluster(3), []
+        for m in cluster.members.values():
+            add_listeners(m)
+        self.enterContext(cluster)
+        leader, (stalled, other) = cluster.leader(), cluster.followers()
+        register(stalled, "plain")
+        web, alive, failing = (
+            dict(instance_id=register(stalled, name, ttl_s=ttl).json["instance_id"])
+            for name, ttl in (("web", 60), ("alive", 4), ("failing", 5)))
+        with hung_disk(stalled):
+            self.assertEqual(ask(leader, "POST", "/v1/deregister", web).status, 204)
+            new = dict(instance_id=register(leader, "new", ttl_s=60).json["instance_id"])
+            # After this change, the stalled member's writes of the instance fail their compares.
+            register(leader, "failing", ttl_s=5, tags=["changed"])
+            wait_until(only_the_failing_instance_has_expired, SECONDS, "the TTL runs out")
+            self.assertEqual([x.read().status for x in sent][-2:], [503, 503])
+            for request in (("POST", "/v1/heartbeat", web), ("POST", "/v1/heartbeat", new),
+                            ("POST", "/v1/deregister", new), ("PUT", "/eureka/apps/WEB/web"),
+                            ("PUT", "/eureka/apps/PLAIN/plain"), ("DELETE", "/eureka/apps/NEW/new"),
+                            ("DELETE", "/eureka/apps/WEB/web/status")):
+                self.assertEqual(ask(stalled, *request).status, 503, request)
+            for name in "web", "late":
+                self.assertEqual(register(stalled, name, ttl_s=60).status, 503)
+            for path in ("check/pass/service:web", "service/deregister/new",
+                         "service/maintenance/web?enable=false"):
+                answer = Exchange(stalled.ports["consul"], "PUT", "/v1/agent/" + path, None, {},
+                                  SECONDS).read()
+                self.assertEqual((answer.status, answer.body), (500, b"No cluster leader"), path)
+            other.kill()
+            wait_until(lambda: register(stalled, "late").status < 300, SECONDS,
+                       "the member accepts registrations without a quorum")
 
     def test_a_stalled_follower_records_its_certificate_only_after_it_has_caught_up(self):
         a, b, c = map(self.enterContext(Site()).machine, "abc")

@@ -135,6 +135,12 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     CHECK(request->stage == CALL_RUNNING);
     if (consistency == CALL_LOCAL || call->current)
         return true;
+    /* A write that is decided on this member's old state would not reach the others until the stall
+     * ends. They have a quorum, so make the client move to one of them. */
+    if (consistency == CALL_AVAILABLE && request->writes && replica_is_stalled_behind_quorum(n)) {
+        call_refuse(request, ERR_UNHEALTHY);
+        return false;
+    }
     if (consistency == CALL_AVAILABLE && (request->barrier_skipped || is_cut_off(n)))
         return true;
     if (replica_can_skip_read_index(n)) {

@@ -70,7 +70,7 @@ bool status_is_ready_or_electing(const struct node *n);
 enum call_consistency {
     CALL_STRICT, /* Sees every acknowledged write, or fails. */
     /* Linearizable while there is a quorum; without one, reads this member's possibly stale
-     * state. */
+     * state. A stalled member refuses a write if the other members have a quorum. */
     CALL_AVAILABLE,
     /* Uses this member's state. The request can still wait, for example to meet the client's
      * staleness limit, so its handler may run after call_submit has returned. */

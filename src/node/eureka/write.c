@@ -345,7 +345,7 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
         refuse_renewal(q, "the client has changed it: register it again");
     else if (ask.check_id.len)
         registry_submit_catalog_write(q->owner, &ask, finish);
-    else
+    else if (call_pass_or_await_read_barrier(&q->request, CALL_AVAILABLE))
         finish(q->owner, ERR_OK); /* the instance has no TTL check */
 }
 

@@ -446,7 +446,10 @@ static bool heartbeat_is_current(struct registry_work *w)
     struct node *n = w->call->node;
     if (w->call->current || (w->ask.status == CATALOG_PASSING && read_barrier_is_unnecessary(n)))
         return true;
-    if (authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)
+    /* A stalled member refuses the heartbeat. "Passing" still extends the TTL, for clients that
+     * know no other member. A refused failure report must not keep a check passing. */
+    bool extends_ttl = w->ask.status == CATALOG_PASSING || !replica_is_stalled_behind_quorum(n);
+    if (extends_ttl && authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)
         record_heartbeat(n, &w->ask);
     return call_pass_or_await_read_barrier(&w->commit, CALL_AVAILABLE);
 }
@@ -543,8 +546,11 @@ static void run(struct call_request *request)
 
 static enum call_consistency consistency_of(const struct registry_work *w)
 {
-    if (w->ask.op == CATALOG_CHECK_UPDATE ||
-        (registry_catalog(w->call->node) && must_be_provisional(w)))
+    if (w->ask.op == CATALOG_CHECK_UPDATE)
+        return CALL_LOCAL;
+    if (may_be_provisional(w) && replica_is_stalled_behind_quorum(w->call->node))
+        return CALL_AVAILABLE; /* The read barrier refuses the write. */
+    if (registry_catalog(w->call->node) && must_be_provisional(w))
         return CALL_LOCAL;
     return may_be_provisional(w) ? registry_consistency_level_for_writes(w->call->node)
                                  : CALL_STRICT;

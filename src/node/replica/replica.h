@@ -230,6 +230,9 @@ bool replica_refuses_writes_for_lack_of_space(const struct node *n);
 bool replica_lacks_quorum_with_space(const struct node *n);
 /* True if nothing can be committed, because too many voters are down or do not store entries. */
 bool replica_quorum_is_stalled(const struct node *n);
+/* True if this member is stalled, and a majority of the voters has recently told it that they are
+ * not. A member that gets no replies may be in a partition, and does not count. */
+bool replica_is_stalled_behind_quorum(const struct node *n);
 /* True if the write fits neither within --quota-backend-bytes nor in the reserve that a full store
  * keeps for emergency writes. */
 bool replica_is_over_quota(struct node *n, const struct request *r);

@@ -179,6 +179,21 @@ bool replica_quorum_is_stalled(const struct node *n)
     return working <= voters / 2 || n->state.replica->age.cannot_commit;
 }
 
+bool replica_is_stalled_behind_quorum(const struct node *n)
+{
+    const struct cluster *c = &n->state.replica->cluster;
+    size_t voters = 0, working = 0;
+    if (!replica_is_stalled(n))
+        return false;
+    for (const struct member *m = c->members; m < c->members + c->n; m++) {
+        const struct member_vitals *v = answer_of(n, m->id, FITNESS_VALID_MS);
+        voters += (m->votes & RAFT_VOTER) != 0;
+        working +=
+            is_other_voter(n, m) && peers_connected(n, m->id) && v && v->fitness != UNFIT_STALLED;
+    }
+    return working > voters / 2;
+}
+
 static int64_t estimate_log_bytes_left(const struct node *n, const struct member *m)
 {
     const struct replica *r = n->state.replica;
