@@ -192,12 +192,13 @@ class FullDisks(unittest.TestCase):
         self.assertEqual(ask(leader, "GET", "/v1/keys/k").status, 200)
         for answer in (evaluate(full), *(ask(full, "GET", path) for path in (
                 "/v1/flags/checkout", "/v1/config", "/v1/config?consistency=linearizable",
+                "/v1/search?q=checkout", "/v1/timeline",
                 "/spring/shop/default", "/v1/watch?prefix=shop/", "/readyz", "/health"))):
             self.assertEqual(answer.status, 503, answer.body)
         self.assertIn(b"has stopped following", ask(full, "GET", "/v1/doctor").body)
         while stream.next():
             pass
-        for path in ("/livez", "/v1/status", "/v1/services",
+        for path in ("/livez", "/v1/status", "/v1/services", "/v1/search?kind=service",
                      "/v1/flags/checkout?max_staleness_ms=3600000"):
             self.assertEqual(ask(full, "GET", path).status, 200, path)
 

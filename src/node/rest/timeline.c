@@ -63,6 +63,8 @@ static void run(struct call_request *request)
     struct node *n = request->call->node;
     if (x->timeline) {
         respond(x);
+    } else if (replica_is_stalled(n)) {
+        call_refuse(request, ERR_UNHEALTHY);
     } else if (n->state.looks->items.n >= SCANS_MAX) {
         call_refuse(request, ERR_TOO_MANY_REQUESTS);
     } else {

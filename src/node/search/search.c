@@ -372,6 +372,10 @@ static void run(struct call_request *request)
     struct search *s = request->context;
     struct call *call = request->call;
     const struct catalog *catalog = registry_catalog(call->node);
+    if (s->kind != SEARCH_SERVICE && replica_is_stalled(call->node)) {
+        call_refuse(request, ERR_UNHEALTHY);
+        return;
+    }
     request->consistency = CALL_LOCAL; /* only the first step waits for a read index */
     s->budget = STEP_COST;
     while (s->budget > 0 && !s->full && s->kind <= s->query->last) {
