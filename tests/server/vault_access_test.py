@@ -401,6 +401,57 @@ class LoginTest(Case):
         for kv in self.stored(b"confman/"):
             self.assertNotIn(b"the-reviewer", base64.b64decode(kv.get("value", "")))
 
+    def prepare_logins(self, root):
+        """Returns the path and body of a login for each auth method and kind of token."""
+        issuer, account = self.issuer(), "system:serviceaccount:shop:web"
+        jwt = issuer.token(sub=account)
+        for kind in "jwt", "kubernetes", "approle", "userpass":
+            root.write("sys/auth/my-" + kind, type=kind)
+        root.write("auth/my-jwt/config", jwks_url=issuer.url + "/keys")
+        root.write("auth/my-kubernetes/config", token_reviewer_jwt="the-reviewer",
+                   **self.api_server({jwt: account}))
+        logins = [("userpass/login/root", dict(password="pw"))]
+        for name, value in dict(token_num_uses=9, token_type="batch", token_period=600,
+                                token_bound_cidrs="127.0.0.0/8").items():
+            fields = {name: value, "token_policies": "app"}
+            root.write("auth/my-jwt/role/" + name, user_claim="sub", bound_audiences="confman",
+                       **fields)
+            root.write("auth/my-kubernetes/role/" + name, bound_service_account_names="web",
+                       bound_service_account_namespaces="shop", **fields)
+            root.write("auth/my-userpass/users/" + name, password="x", **fields)
+            logins += [("my-jwt/login", dict(role=name, jwt=jwt)),
+                       ("my-kubernetes/login", dict(role=name, jwt=jwt)),
+                       ("my-userpass/login/" + name, dict(password="x"))]
+            logins += [(mount + "/login",
+                        root.approle(name + str(uses), mount, secret_id_num_uses=uses, **fields))
+                       for mount in ("approle", "my-approle") for uses in (0, 2, 5)]
+        return logins
+
+    def test_logins_in_a_full_store(self):
+        root = Confman(args=["--quota-backend-bytes", "2000000"])
+        self.addCleanup(root.close)
+        nobody, wrap = Client(root.port), {"X-Vault-Wrap-TTL": "60"}
+        logins = self.prepare_logins(root)
+        wait_until(lambda: root.ask("PUT", "cubbyhole/a", dict(a="x" * 60000))[0] == 507, 30,
+                   "the store is full")
+        for path, body in logins:
+            nobody.login(path, **body).read(SELF)
+            status, answer = nobody.ask("PUT", "auth/" + path, body, wrap)
+            self.assertEqual(status, 200, (path, answer))
+            wrapped = dict(token=answer["wrap_info"]["token"])
+            self.refused(root, "sys/wrapping/rewrap", "space exceeded", **wrapped)
+            auth = nobody.write("sys/wrapping/unwrap", **wrapped)
+            for verb in ("renew", "revoke") if auth["renewable"] else ():
+                Client(root.port, auth["client_token"]).write("auth/token/%s-self" % verb)
+        parent = root.login("token/create-orphan")
+        child = parent.login("token/create")
+        root.write("auth/token/revoke-orphan", token=parent.token)
+        root.write("auth/token/revoke-accessor", accessor=child.read(SELF)["accessor"])
+        self.assertEqual([parent.status(SELF), child.status(SELF)], [403, 403])
+        self.assertEqual(root.ask("PUT", "sys/wrapping/wrap", dict(a="x" * 9000), wrap)[0], 507)
+        self.refused(root, "cubbyhole/response", "space exceeded", a="x")
+        self.refused(root, "auth/approle/role/token_type5/secret-id", "space exceeded")
+
 
 class EngineTest(Case):
     def test_mounts(self):

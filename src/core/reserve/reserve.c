@@ -11,6 +11,8 @@
 
 /* Bytes by which a stored record may grow when one boolean or timestamp field changes. */
 enum { FIELD_BYTES = 32 };
+/* Enough for the response to a login. Larger ones would quickly use up the space for logins. */
+enum { WRAPPED_BYTES_MAX = 8 << 10 };
 
 /* One put of the transaction that is being classified. */
 struct write {
@@ -62,6 +64,22 @@ static bool disables_mount(const struct write *w)
             return true;
     }
     return !w->old;
+}
+
+/* True if the put counts one use of an AppRole's secret ID. */
+static bool uses_secret_id(const struct write *w)
+{
+    return span_starts(w->put->key, SPAN(KEYS_SECRET_IDS)) && changes_a_field(w);
+}
+
+/* True if the transaction only stores a wrapping token and its small response. Rewrapping must not
+ * qualify: it can be repeated, and its deletion of a token has the highest log priority. */
+static bool wraps_response(const struct write *w)
+{
+    const struct kv_op *first = &w->txn->success[0];
+    return w->txn->n_success == 2 && first->type == KV_OP_PUT &&
+           span_starts(first->put.key, keys_prefix(KEYS_TOKEN)) &&
+           w->put->value.len <= WRAPPED_BYTES_MAX;
 }
 
 static bool deregisters(const struct write *w)
@@ -318,6 +336,8 @@ static const struct rule {
     { KEYS_TRANSIT_COUNT, always, RESERVE_UPKEEP, true },
     { KEYS_TOKEN, overwrites, RESERVE_UPKEEP, true },
     { KEYS_TOKEN, always, RESERVE_LOGIN, false },
+    { KEYS_CUBBYHOLE, wraps_response, RESERVE_LOGIN, false },
+    { KEYS_VAULT, uses_secret_id, RESERVE_LOGIN, true },
     { KEYS_APPROLE, changes_a_field, RESERVE_LOGIN, false },
 };
 
