@@ -240,6 +240,29 @@ class Reserve(CommandTest):
             self.refused("rest", "PUT", ACCOUNT, body)
         self.ok("rest", "DELETE", ACCOUNT)
 
+    def test_edits_of_vault_access_leave_space_for_emergencies(self):
+        self.start("--quota-backend-bytes", "2000000")
+        self.prepare_the_rest()
+        user, policy = "/v1/auth/userpass/users/u", "/v1/sys/policy/app"
+        deny = dict(policy='path "secret/*" { capabilities = ["deny"] }')
+        self.ok("vault", "POST", user, dict(password="x"))
+        self.ok("vault", "POST", policy, dict(policy=deny["policy"].replace("deny", "read")))
+        read, token = ("vault", "GET", "/v1/secret/data/db"), {"X-Vault-Token": self.role_token}
+        self.fill()
+        self.ok(*read, **token)
+        edits = {user: dict(password="y"), policy: deny,
+                 "/v1/auth/approle/role/r": dict(secret_id_bound_cidrs="127.0.0.1/32")}
+        for path, body in edits.items():
+            self.ok("vault", "POST", path, body)
+            self.refused("vault", "POST", path + "-new", body)
+        self.assertEqual(self.ask(*read, **token).status, 403)
+        self.ok("vault", "POST", "/v1/auth/userpass/login/u", dict(password="y"))
+        self.ok("vault", "POST", "/v1/sys/policy/default", deny)
+        self.use_reserve(range(80))
+        for path, body in edits.items():
+            self.refused("vault", "POST", path, body)
+            self.ok("vault", "DELETE", path)
+
     def test_only_secret_edits_that_withdraw_a_version_are_emergencies(self):
         self.start("--quota-backend-bytes", "2000000")
         self.cli("secret", "put", "db", "password=x")

@@ -82,6 +82,18 @@ static bool wraps_response(const struct write *w)
            w->put->value.len <= WRAPPED_BYTES_MAX;
 }
 
+/* True if the put changes an existing user, role or configuration of a Vault auth method. */
+static bool edits_auth_method(const struct write *w)
+{
+    return w->old && span_starts(w->put->key, SPAN("confman/vault/data/"));
+}
+
+/* The policy "default" exists before it is first stored. */
+static bool edits_policy(const struct write *w)
+{
+    return w->old || span_is(span_from(w->put->key, keys_prefix(KEYS_POLICY).len), "default");
+}
+
 static bool deregisters(const struct write *w)
 {
     return w->old && span_is(w->put->value, CATALOG_GONE);
@@ -338,7 +350,10 @@ static const struct rule {
     { KEYS_TOKEN, always, RESERVE_LOGIN, false },
     { KEYS_CUBBYHOLE, wraps_response, RESERVE_LOGIN, false },
     { KEYS_VAULT, uses_secret_id, RESERVE_LOGIN, true },
-    { KEYS_APPROLE, changes_a_field, RESERVE_LOGIN, false },
+    /* These edits may revoke access, but a client can repeat them indefinitely. */
+    { KEYS_APPROLE, overwrites, RESERVE_LOGIN, false },
+    { KEYS_VAULT, edits_auth_method, RESERVE_LOGIN, false },
+    { KEYS_POLICY, edits_policy, RESERVE_LOGIN, false },
 };
 
 static const struct rule *find_rule(const struct write *w, int keys)
