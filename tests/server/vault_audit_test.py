@@ -82,6 +82,24 @@ class VaultAuditTest(unittest.TestCase):
         self.assertEqual(self.new_records("request", "result"),
                          [("secret_read", "permission_denied")])
 
+    def test_a_search_by_key_finds_every_access_to_a_secret(self) -> None:
+        rest, body = Client(self.root.node.port), {"data": {"a": "1"}}
+        self.root.native("PUT", "service-accounts/none", roles=[])
+        key = self.root.native("POST", "service-accounts/none?action=key")["key"]
+        self.root.read("secret/data/app")
+        self.new_records()
+        for token in self.root.token, key:
+            for client, path in (rest, "secrets/b/s"), (self.nobody, "secret/data/b/s"):
+                for method in "PUT", "GET", "DELETE":
+                    client.ask(method, path, body if method == "PUT" else None,
+                               {"Authorization": "Bearer " + token})
+        self.root.ask("PUT", "secret/data/b/s", dict(body, options={"cas": 9}))
+        logged = self.new_records("request_id")
+        self.assertEqual(len(logged), 13)
+        for prefix in "b/", "b/s":
+            found = self.root.native("GET", "audit?prefix=confman/secret/secret/" + prefix)
+            self.assertEqual([(r["request_id"],) for r in reversed(found["items"])], logged)
+
     def test_sealing_and_unsealing(self) -> None:
         self.root.write("sys/seal")
         self.nobody.write("sys/unseal")

@@ -606,6 +606,10 @@ static void log_unproposed(struct call *call, const char *request,
         write_resources(&w, resources, count);
     else if (call->rest && call->rest->request.type == REQUEST_TXN)
         write_requested_keys(&w, &call->rest->request.txn);
+    else if (call->rest && call->rest->secret && call->rest->request.type == REQUEST_RANGE)
+        /* A write to a secret starts as a read of its key. */
+        write_resources(
+            &w, &(struct call_resource){ CALL_PUT, .key = call->rest->request.range.key }, 1);
     const struct reply unchanged = { .revision = kv_revision(call->node->machine.kv) };
     audit_end(call->node, note, e, e == ERR_OK ? &unchanged : NULL, NULL);
 }

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include "base/check.h"
 #include "api/rest/access/audit.h"
+#include "core/secret/secret.h"
 #include "io/file/file.h"
 #include "node/config/config_int.h"
 #include "wire/jdoc/jdoc.h"
@@ -39,12 +40,20 @@ static bool any_starts(const struct jdoc *list, struct span prefix)
     return any;
 }
 
-static bool matches(const struct audit_query *q, const struct jdoc *line)
+/* Returns the single key that a record is about, if any. */
+static struct span key_of(const struct jdoc *line, struct arena *arena)
+{
+    if (!span_is(jdoc_get_text(line, "request"), "secret_read"))
+        return jdoc_get_text(line, "key");
+    return secret_store_key(jdoc_get_text(line, "namespace"), jdoc_get_text(line, "path"), arena);
+}
+
+static bool matches(const struct audit_query *q, const struct jdoc *line, struct arena *arena)
 {
     bool owns_token = q->user.len && span_equal(jdoc_get_text(line, "token_owner"), q->user);
     if (q->has_user && !owns_token && !span_equal(jdoc_get_text(line, "user"), q->user))
         return false;
-    return !q->prefix.len || span_starts(jdoc_get_text(line, "key"), q->prefix) ||
+    return !q->prefix.len || span_starts(key_of(line, arena), q->prefix) ||
            any_starts(jdoc_member(line, SPAN("put")), q->prefix) ||
            any_starts(jdoc_member(line, SPAN("asked")), q->prefix) ||
            any_starts(jdoc_member(line, SPAN("deleted")), q->prefix);
@@ -89,7 +98,7 @@ static void examine_line(struct audit_search *s, struct span line)
         return;
     }
     copy_time(s->seen, time);
-    if (!matches(q, v))
+    if (!matches(q, v, &s->arena))
         return;
     if (s->found >= q->limit && !span_is(time, s->told)) {
         stop_at(s, s->told);
