@@ -152,6 +152,28 @@ class LockTest(Locks):
         self.assertEqual(other.wait(SECONDS), 0)
 
     @confman_only
+    def test_etcdctl_releases_over_a_rate_limit(self):
+        name, lease = self.name("limited"), self.lease()
+        quota = self.node.url + "/v1/quotas/prefix/" + name
+        others = [b"%s-other/%d" % (name.encode(), i) for i in range(20)]
+        for key in others:
+            self.api.Put(pb.PutRequest(key=key, lease=lease), timeout=SECONDS)
+        for command in ["lock", name], ["elect", name, "me"]:
+            holder = self.enterContext(subprocess.Popen(
+                ["etcdctl", "--endpoints", self.node.endpoint, *command],
+                env=dict(os.environ, ETCDCTL_API="3"), stdout=subprocess.PIPE, text=True))
+            self.addCleanup(holder.kill)
+            self.assertIn(name, holder.stdout.readline())
+            curl(quota, "-X", "PUT", body=b'{"rate": 1, "burst": 1}')
+            with self.assertRaisesRegex(grpc.RpcError, "too many requests"):
+                while others:
+                    self.api.DeleteRange(pb.DeleteRangeRequest(key=others.pop()), timeout=SECONDS)
+            holder.terminate()
+            self.assertEqual(holder.wait(SECONDS), 0)
+            curl(quota, "-X", "DELETE")
+            self.assertEqual(self.keys(name.encode()), [])
+
+    @confman_only
     def test_over_http_as_json(self):
         name = base64.b64encode(self.name("lock").encode()).decode()
         body = json.dumps({"name": name, "lease": str(self.lease())}).encode()

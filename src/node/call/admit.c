@@ -143,6 +143,31 @@ static bool is_rate_limited(const struct request *r)
     return bounded[r->type];
 }
 
+/* True if `d` deletes one existing key whose name ends with the ID of its own lease, which is how
+ * etcd's clients name the keys of locks and elections. */
+static bool deletes_lock_key(struct node *n, const struct kv_delete *d)
+{
+    const struct kv_version *v =
+        d->range_end.len || d->prev_kv ? NULL : kv_get(n->machine.kv, d->key, 0);
+    if (!v || !kv_lease(v))
+        return false;
+    struct span end = span_text(arena_format(&n->turn, "/%llx", (unsigned long long)kv_lease(v)));
+    return d->key.len >= end.len && span_equal(span_from(d->key, d->key.len - end.len), end);
+}
+
+/* True for the requests that etcd's Go client sends instead of Unlock and Resign: a delete, and a
+ * delete with one compare. They qualify only if they would remove the key, whose creation has
+ * counted against the rate limits. */
+static bool releases_lock(struct node *n, const struct request *r)
+{
+    const struct kv_txn *t = &r->txn;
+    bool unlocks = r->type == REQUEST_DELETE && deletes_lock_key(n, &r->del);
+    bool resigns = r->type == REQUEST_TXN && t->n_compares == 1 && !t->compares[0].range_end.len &&
+                   t->n_success == 1 && !t->n_failure && t->success[0].type == KV_OP_DELETE &&
+                   deletes_lock_key(n, &t->success[0].del) && kv_compares_hold(n->machine.kv, t);
+    return r->plain && (unlocks || resigns) && !admit_will_be_denied(n, r);
+}
+
 /* ---- limit on the keys that a transaction scans ---- */
 
 /* A transaction runs without yielding, and nesting allows tens of thousands of ranges. It may
@@ -352,7 +377,7 @@ enum err admit_request(struct call *call, const struct request *r)
         admit_count_refusal(call);
     if (e != ERR_OK)
         return e;
-    if (!limit_rates(call->node->machine.limit))
+    if (!limit_rates(call->node->machine.limit) || releases_lock(call->node, r))
         return check_overload(call->node);
     struct rated_keys keys = keys_to_charge(call, r);
     return admit_key_access(call, r->author, keys.items, keys.n);
