@@ -35,7 +35,8 @@ def health(member: Member) -> dict[str, int]:
 def proxied_cluster(tmp_path: Path) -> Iterator[Cluster]:
     cluster = Cluster(3, proxied=True, args=(
         "--seal-key-file", make_key(str(tmp_path)), "--raft-keep-bytes", "1048576",
-        "--checkpoint-log-bytes", "1048576", "--snapshot-bytes-per-second", "1000000"))
+        "--checkpoint-log-bytes", "1048576", "--snapshot-bytes-per-second", "1000000",
+        "--consul-config-prefix", "configs"))
     for member in cluster.members.values():
         member.args = [*member.args, "--listen-consul", "127.0.0.1:%d" % free_port(),
                        "--vault-listen", "127.0.0.1:%d" % free_port()]
@@ -83,6 +84,7 @@ def test_a_stalled_member_is_unhealthy_and_ends_its_streams(cluster: Cluster) ->
     leader, follower = cluster.leader(), cluster.followers()[0]
     consul = port_of(follower, "--listen-consul")
     assert Request(consul, "PUT", "/v1/kv/a", 1).result()[0] == 200
+    assert Request(follower.port, "PUT", "/v1/config/a", {"value": 1}).result()[0] == 201
     first = Request(consul, "GET", "/v1/kv/a")
     first.result()
     query = Request(consul, "GET", "/v1/kv/a?index=" + first.headers["x-consul-index"])
@@ -101,6 +103,10 @@ def test_a_stalled_member_is_unhealthy_and_ends_its_streams(cluster: Cluster) ->
 
             assert health(follower) == UNHEALTHY
             assert query.result() == (500, "No cluster leader")
+            for key in ("a", "configs/default/a", "configs/default:json/"):
+                for options in ("stale", "max_stale=2m", "max_stale=2m&index=1&wait=5m"):
+                    assert Request(consul, "GET", f"/v1/kv/{key}?{options}").result()[0] == 200
+            assert Request(consul, "GET", "/v1/kv/configs/default/a").result()[0] == 500
             with closing(mesh_kit.Stream(channel)) as late:
                 late.send(mesh_kit.CLUSTERS)
                 for stream in (observer, xds.call, late.call):

@@ -19,7 +19,7 @@ from lib.web import Answer, curl
 
 @pytest.fixture(name="cluster")
 def proxied_cluster() -> Iterator[Cluster]:
-    cluster = Cluster(3, proxied=True)
+    cluster = Cluster(3, proxied=True, args=("--consul-config-prefix", "configs"))
     for member in cluster.members.values():
         member.consul_port = free_port()
         member.args = [*member.args, "--listen-consul", "127.0.0.1:%d" % member.consul_port]
@@ -66,6 +66,8 @@ def test_a_read_with_a_staleness_limit_waits_for_a_delayed_write(cluster: Cluste
     assert (status, json.loads(body)["value"]) == (200, 2)
     write(cluster, 3)
     assert get(follower.consul_port, "/v1/kv/a?raw&max_stale=500ms")[2] == b"3"
+    write(cluster, 4)
+    assert get(follower.consul_port, "/v1/kv/configs/default/a?raw&max_stale=500ms")[2] == b"4"
 
 
 @pytest.mark.check

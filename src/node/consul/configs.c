@@ -171,6 +171,8 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     struct config_query *c = (struct config_query *)p;
     struct call *call = p->request.call;
     const struct consul_call *asked = &consul_of(call)->call;
+    if (!consul_enforce_max_stale(consul_of(call), &p->request))
+        return true;
     bool ahead = asked->index > (uint64_t)kv_revision(call->node->machine.kv);
     if (ahead && !call_pass_or_await_read_barrier(&p->request, CALL_STRICT))
         return true;
@@ -247,15 +249,6 @@ static bool parse_key(struct consul_query *q, struct config_query *c)
            (!c->is_document || document_parse_format(format, &c->format));
 }
 
-/* True if the query allows stale reads, and this member's state will still be within ?max_stale
- * after the longest possible wait. */
-static bool may_read_locally(const struct consul_query *q)
-{
-    const struct consul_call *c = &q->call;
-    int64_t age_ms = replica_staleness_ms(q->owner->node) + (c->blocks ? c->wait_ms : 0);
-    return c->consistency == CONSUL_STALE && (!c->max_stale_ms || age_ms <= c->max_stale_ms);
-}
-
 bool consul_try_read_configs_through_kv_api(struct consul_query *q)
 {
     const struct consul_call *asked = &q->call;
@@ -263,7 +256,8 @@ bool consul_try_read_configs_through_kv_api(struct consul_query *q)
         !is_below_prefix(q->owner->node, asked->name, asked->recurse || asked->keys))
         return false;
     struct config_query *c = ARENA_NEW(&q->owner->arena, struct config_query);
-    c->poll.request.consistency = may_read_locally(q) ? CALL_LOCAL : CALL_STRICT;
+    c->poll.accepts_stale = asked->consistency == CONSUL_STALE;
+    c->poll.request.consistency = c->poll.accepts_stale ? CALL_LOCAL : CALL_STRICT;
     c->poll.without_secrets = true;
     c->poll.wait_ms = asked->blocks ? asked->wait_ms : 0;
     c->poll.respond = respond;

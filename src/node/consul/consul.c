@@ -395,11 +395,9 @@ static void look_at_catalog(struct consul_query *q)
 
 /* ---- calls ---- */
 
-/* If this member's state is older than ?max_stale allows, the read needs a read index. Returns
- * false if the read now waits for one, or has been refused. */
-static bool is_fresh_enough(struct consul_query *q)
+bool consul_enforce_max_stale(struct consul_query *q, struct call_request *request)
 {
-    if (q->confirming || !q->call.max_stale_ms || q->request.consistency != CALL_LOCAL) {
+    if (q->confirming || !q->call.max_stale_ms || request->consistency != CALL_LOCAL) {
         q->confirming = false;
         return true;
     }
@@ -408,7 +406,7 @@ static bool is_fresh_enough(struct consul_query *q)
         return true;
     q->owner->current = false;
     q->confirming = true;
-    if (!call_pass_or_await_read_barrier(&q->request, CALL_STRICT))
+    if (!call_pass_or_await_read_barrier(request, CALL_STRICT))
         return false;
     q->confirming = false;
     return true;
@@ -418,7 +416,7 @@ static void run(struct call_request *request)
 {
     struct consul_query *q = request->context;
     consul_unregister_blocking_query(q);
-    if (!is_fresh_enough(q))
+    if (!consul_enforce_max_stale(q, request))
         return;
     if (q->call.entry)
         consul_handle_catalog_write(q->owner);

@@ -209,6 +209,9 @@ struct consul_api {
     struct consul_session_checks session_checks;
 };
 
+/* If this member's state is older than ?max_stale allows, the read needs a read index. Returns
+ * false if the read now waits for one, or has been refused. */
+bool consul_enforce_max_stale(struct consul_query *q, struct call_request *request) MUST_CHECK;
 /* Returns a view of the catalog that is filtered by the caller's permissions. The view's list of
  * cluster members is left unset. */
 struct consul_view consul_catalog_view_for_caller(struct consul_query *q, const struct catalog *c);

@@ -95,7 +95,7 @@ static enum err describe(struct call_request *request)
         all[i] = p->exact ? call_acl_resource_for_key(CALL_READ,
                                                       find_effective_key(p, p->text, &p->arena))
                           : prefix_resource(p, p->levels[i]);
-    if (replica_is_stalled(n) && !request->call->bounded)
+    if (replica_is_stalled(n) && !p->accepts_stale)
         return ERR_UNHEALTHY;
     return region_require_complete_config_replica(n->machine.region);
 }

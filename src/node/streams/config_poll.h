@@ -35,6 +35,7 @@ struct config_poll {
     /* If set, omit the configs that the caller may not read, instead of denying the whole request.
      * Requires without_secrets. */
     bool filterable;
+    bool accepts_stale; /* the client accepts old data, so a stalled member may answer */
     int64_t wait_ms;
     /* Called after each read. It returns false to wait for a change, but must not do so after an
      * error or if result->expired is set. It returns true once it has handled the request, as a

@@ -95,6 +95,7 @@ void config_document_handle_rest(struct call *call)
                                .environment = rest->environment,
                                .text = rest->prefix,
                                .labels = rest->labels,
+                               .accepts_stale = call->bounded,
                                .wait_ms = rest->document->wait_ms,
                                .respond = respond };
     call->tells_age = rest->request.serializable;
