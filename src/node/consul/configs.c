@@ -259,7 +259,8 @@ bool consul_try_read_configs_through_kv_api(struct consul_query *q)
     c->poll.accepts_stale = asked->consistency == CONSUL_STALE;
     c->poll.request.consistency = c->poll.accepts_stale ? CALL_LOCAL : CALL_STRICT;
     c->poll.without_secrets = true;
-    c->poll.wait_ms = asked->blocks ? asked->wait_ms : 0;
+    c->poll.wait_ms =
+        asked->blocks ? consul_limit_wait_after_checkpoint(q->owner->node, asked->wait_ms) : 0;
     c->poll.respond = respond;
     if (parse_key(q, c))
         config_poll_submit_request(q->owner, &c->poll);

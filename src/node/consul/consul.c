@@ -850,6 +850,7 @@ static bool turn(struct node *n)
 
 static void installed(struct node *n)
 {
+    n->state.consul->waits.installed_ms = loop_now_ms(n->loop);
     consul_session_checks_rebuild(n);
     consul_wake_all_queries(n);
 }

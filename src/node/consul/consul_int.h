@@ -112,6 +112,7 @@ struct consul_blocking_queries {
     /* The store's revision when a checkpoint was last loaded; see
      * consul_reset_key_change_tracking. */
     int64_t loaded;
+    int64_t installed_ms; /* when a checkpoint from the leader was last installed; 0 if never */
 };
 
 /* Suspends a blocking query. It runs again when its result may have changed, or after wait_ms. */
@@ -152,6 +153,12 @@ uint64_t consul_limit_remote_index(const struct consul_query *q, const struct ca
                                    uint64_t index);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
+/* Limits a blocking query's wait to the time since a checkpoint was installed, but not below 1 s.
+ *
+ * Loading a checkpoint ends all blocking queries, so they miss the permission changes that it
+ * brings. The index does not reflect permissions, so a retry looks like an up-to-date query. With
+ * this limit a retry soon gets the current result, and the waits double until they are normal. */
+int64_t consul_limit_wait_after_checkpoint(struct node *n, int64_t wait_ms);
 /* Wakes the blocking queries of users whose permissions have changed. Results are filtered by
  * permission, so they may differ now even though the data has not changed. */
 void consul_wake_queries_on_acl_change(struct node *n);

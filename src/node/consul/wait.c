@@ -82,6 +82,15 @@ static struct span truncate_prefix(struct span key)
     return span_of(key.data, key.len < CONSUL_TREE_MAX ? key.len : CONSUL_TREE_MAX);
 }
 
+int64_t consul_limit_wait_after_checkpoint(struct node *n, int64_t wait_ms)
+{
+    if (!waits_of(n)->installed_ms || !cluster_can_serve_reads(n) || !auth_enabled(n->machine.auth))
+        return wait_ms;
+    int64_t since_ms = loop_now_ms(n->loop) - waits_of(n)->installed_ms;
+    int64_t limit_ms = since_ms > AUTH_CHECK_MS ? since_ms : AUTH_CHECK_MS;
+    return wait_ms < limit_ms ? wait_ms : limit_ms;
+}
+
 void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kind about,
                                    struct span ns, struct span name, int64_t wait_ms)
 {
@@ -103,7 +112,7 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
      * quorum. */
     if (q->call.kind != CONSUL_KEYS && q->request.consistency == CALL_STRICT)
         call->current = false;
-    call_suspend(&q->request, wait_ms > 0 ? wait_ms : 1);
+    call_suspend(&q->request, wait_ms > 0 ? consul_limit_wait_after_checkpoint(n, wait_ms) : 1);
 }
 
 static int64_t remaining_ms(struct consul_query *q, int64_t total_ms)
