@@ -1,6 +1,7 @@
 """A member that cannot serve says so at every health check, and makes waiting clients move."""
+import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 
@@ -12,7 +13,7 @@ from lib.cluster import Cluster, Member
 from lib.discovery import Request
 from lib.dns_client import connects
 from lib.etcd_api import pb
-from lib.node import free_port, wait_until
+from lib.node import confman_bin, free_port, wait_until
 from lib.seal import make_key
 
 pytestmark = pytest.mark.check
@@ -80,11 +81,26 @@ def test_a_member_is_healthy_again_after_a_partition(cluster: Cluster) -> None:
     wait_until(lambda: all(health(m) == HEALTHY for m in cluster.running()), SECONDS, "recovery")
 
 
-def test_a_stalled_member_is_unhealthy_and_ends_its_streams(cluster: Cluster) -> None:
+def follow(request: pytest.FixtureRequest, member: Member, *args: str) -> Callable[[], str]:
+    """Runs a command until the test ends. The result returns what it has printed so far."""
+    path = Path(member.folder, args[0] + ".out")
+    with path.open("w") as out:
+        process = subprocess.Popen([confman_bin(), *args, "--endpoint", member.endpoint],
+                                   stdout=out, stderr=out)
+    request.addfinalizer(process.wait)
+    request.addfinalizer(process.kill)
+    return path.read_text
+
+
+def test_a_stalled_member_is_unhealthy_and_ends_its_streams(
+        cluster: Cluster, request: pytest.FixtureRequest) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]
     consul = port_of(follower, "--listen-consul")
     assert Request(consul, "PUT", "/v1/kv/a", 1).result()[0] == 200
     assert Request(follower.port, "PUT", "/v1/config/a", {"value": 1}).result()[0] == 201
+    keys = follow(request, follower, "watch", "confman/kv/a", "--revision", "1")
+    services = follow(request, follower, "service", "watch", "web")
+    wait_until(lambda: "PUT" in keys() and "none" in services(), SECONDS, "both commands watch")
     first = Request(consul, "GET", "/v1/kv/a")
     first.result()
     query = Request(consul, "GET", "/v1/kv/a?index=" + first.headers["x-consul-index"])
@@ -113,8 +129,13 @@ def test_a_stalled_member_is_unhealthy_and_ends_its_streams(cluster: Cluster) ->
                     with pytest.raises(grpc.RpcError) as ended:
                         next(stream)
                     assert ended.value.code() == grpc.StatusCode.UNAVAILABLE
+    wait_until(lambda: "request ID" in services(), SECONDS, "service watch is refused")
     cluster.proxy.tell("delay", leader.number, follower.number, 0)
     wait_until(lambda: health(follower) == HEALTHY, SECONDS, "the follower recovers")
+    assert Request(consul, "PUT", "/v1/kv/a", 2).result()[0] == 200
+    wait_until(lambda: keys().count("PUT") == 2, SECONDS, "watch resumes")
+    assert 0 < keys().count("unhealthy") < 200  # Without a backoff, there are thousands.
+    wait_until(lambda: services().count("none") > 1, SECONDS, "service watch resumes")
 
 
 def test_an_empty_member_that_requires_authentication_is_unavailable(tmp_path: Path) -> None:

@@ -1,6 +1,7 @@
 #include <signal.h>
 #include <time.h>
 #include <unistd.h>
+#include "base/backoff.h"
 #include "base/check.h"
 #include "cli/client.h"
 #include "cli/cmd/cmd.h"
@@ -8,6 +9,9 @@
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/refusal.h"
+#include "io/loop/loop.h"
+
+enum { RETRY_FIRST_MS = 100, RETRY_MAX_MS = 1000 };
 
 /* Every event was flushed when it came, so nothing is lost here. */
 static void on_interrupt(int signal_number)
@@ -109,21 +113,32 @@ static int follow(const struct options *o, struct client *c, int64_t *next)
     return status;
 }
 
+/* Waits before the next attempt, and returns the delay. The backoff starts again after a connection
+ * that has lasted. */
+static int64_t back_off(int64_t previous_ms, int64_t lasted_ms)
+{
+    int64_t ms = backoff_next_delay_ms(lasted_ms > RETRY_MAX_MS ? 0 : previous_ms, RETRY_FIRST_MS,
+                                       RETRY_MAX_MS);
+    nanosleep(&(struct timespec){ ms / 1000, ms % 1000 * 1000000 }, NULL);
+    return ms;
+}
+
 static int run_watch(const struct options *o, struct arena *arena)
 {
     struct span key = span_text(o->args[0]), end = range_end_of(o, &key, arena);
-    int64_t next = option_number(o, "revision");
+    int64_t next = option_number(o, "revision"), delay_ms = 0, began_ms = 0;
     int status = EXIT_UNREACHABLE;
     signal(SIGINT, on_interrupt);
     signal(SIGTERM, on_interrupt);
     for (bool first = true; first || status == EXIT_UNREACHABLE; first = false) {
+        if (!first)
+            delay_ms = back_off(delay_ms, loop_lasting_ms() - began_ms);
+        began_ms = loop_lasting_ms();
         struct client *c = client_open(o);
         if (!c && first)
             return EXIT_UNREACHABLE;
-        if (!c) { /* it was there before: wait for it to come back */
-            nanosleep(&(struct timespec){ 1, 0 }, NULL);
+        if (!c) /* it was there before: wait for it to come back */
             continue;
-        }
         struct pb_watch_create_request create = { .key = key,
                                                   .range_end = end,
                                                   .start_revision = next,
