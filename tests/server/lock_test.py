@@ -174,6 +174,38 @@ class LockTest(Locks):
             self.assertEqual(self.keys(name.encode()), [])
 
     @confman_only
+    def test_only_lock_keys_are_deleted_over_a_rate_limit(self):
+        name = self.name("limited").encode()
+        others = [b"%s-other/%d" % (name, i) for i in range(40)]
+        others = [(key, self.api.Put(pb.PutRequest(key=key), timeout=SECONDS).header.revision)
+                  for key in others]
+        self.api.LeaseGrant(pb.LeaseGrantRequest(ID=-26, TTL=600), timeout=SECONDS)
+        held = [self.api.Campaign(pb.CampaignRequest(name=b"%s/%d" % (name, i), lease=lease),
+                                  timeout=SECONDS).leader
+                for i, lease in enumerate([self.lease(), -26] * 3)]
+        quota = self.node.url + "/v1/quotas/prefix/" + name.decode()
+        curl(quota, "-X", "PUT", body=b'{"rate": 1, "burst": 1}')
+        self.addCleanup(curl, quota, "-X", "DELETE")
+
+        def unlock(key, _):
+            self.api.Unlock(pb.UnlockRequest(key=key), timeout=SECONDS)
+
+        def resign(key, revision):
+            leader = dict(name=name, key=key, rev=revision)
+            self.api.Resign(pb.ResignRequest(leader=leader), timeout=SECONDS)
+
+        for release in unlock, resign:
+            with self.assertRaisesRegex(grpc.RpcError, "too many requests"):
+                while others:
+                    release(*others.pop())
+            for leader in [held.pop(), held.pop()] * 3:
+                release(leader.key, leader.rev)
+        for leader in held:
+            self.api.DeleteRange(pb.DeleteRangeRequest(key=leader.key), timeout=SECONDS)
+        curl(quota, "-X", "DELETE")
+        self.assertEqual(self.keys(name), [])
+
+    @confman_only
     def test_over_http_as_json(self):
         name = base64.b64encode(self.name("lock").encode()).decode()
         body = json.dumps({"name": name, "lease": str(self.lease())}).encode()

@@ -151,7 +151,10 @@ static bool deletes_lock_key(struct node *n, const struct kv_delete *d)
         d->range_end.len || d->prev_kv ? NULL : kv_get(n->machine.kv, d->key, 0);
     if (!v || !kv_lease(v))
         return false;
-    struct span end = span_text(arena_format(&n->turn, "/%llx", (unsigned long long)kv_lease(v)));
+    bool minus = kv_lease(v) < 0; /* Go prints a negative ID with a sign. */
+    unsigned long long id = (unsigned long long)kv_lease(v);
+    struct span end =
+        span_text(arena_format(&n->turn, "/%s%llx", minus ? "-" : "", minus ? 0 - id : id));
     return d->key.len >= end.len && span_equal(span_from(d->key, d->key.len - end.len), end);
 }
 
@@ -366,8 +369,26 @@ bool call_admit_user(struct node *n, struct span user)
     return !limited;
 }
 
+/* Unlock and Resign delete whichever key they are given, so they count like a delete if that key is
+ * not a lock's. A repeated or late call finds no key, and is exempt. So is a call that will be
+ * denied, or the rate limit would reveal whether the key exists. */
+static enum err admit_unlock(struct call *call, const struct request *r)
+{
+    struct node *n = call->node;
+    struct request as_delete = { .type = REQUEST_DELETE,
+                                 .plain = true,
+                                 .del = { .key = r->election.key } };
+    if (!limit_rates(n->machine.limit) || !kv_get(n->machine.kv, r->election.key, 0) ||
+        deletes_lock_key(n, &as_delete.del) ||
+        authorize_user_kv_request(n, r->author, &as_delete) != ERR_OK)
+        return ERR_OK;
+    return admit_check_rate_limit(call, r->author, &r->election.key, 1);
+}
+
 enum err admit_request(struct call *call, const struct request *r)
 {
+    if (r->type == REQUEST_UNLOCK || r->type == REQUEST_RESIGN)
+        return admit_unlock(call, r);
     if (r->type == REQUEST_OBSERVE)
         return call_admit_stream(call, r);
     if (!is_rate_limited(r))
