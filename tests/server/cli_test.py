@@ -334,6 +334,29 @@ class CliTest(ServerTest):
         self.assertIn("lease not found",
                       self.run_cli("put", k, "v", "--lease", lease).stderr)
 
+    def keep_alive(self, ttl):
+        """Returns a new lease, and a process that has renewed it once."""
+        lease = self.json("lease", "grant", ttl)["id"]
+        process = self.enterContext(subprocess.Popen(
+            [confman_bin(), "lease", "keep-alive", lease, "--endpoint", self.node.endpoint],
+            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True))
+        self.addCleanup(process.kill)
+        self.assertIn("renewed", process.stdout.readline())
+        return lease, process
+
+    def test_lease_keep_alive_reconnects_within_the_ttl(self):
+        _, short = self.keep_alive("3")
+        lease, long = self.keep_alive("20")
+        self.node.stop()
+        try:
+            errors = short.communicate(timeout=60)[1]
+        finally:
+            self.node.start()
+        self.assertIn("renewed", long.stdout.readline())
+        self.assertEqual(short.returncode, 3)
+        self.assertIn("may have expired", errors)
+        self.cli("lease", "revoke", lease)
+
     def test_lease_status_compact(self):
         self.assertTrue(self.cli("lease", "grant", "60"))
         status = self.json("status")

@@ -10,6 +10,7 @@
 #include "cli/options.h"
 #include "cli/output.h"
 #include "cli/table.h"
+#include "io/loop/loop.h"
 
 struct lease_call {
     const struct options *o;
@@ -181,28 +182,28 @@ static int list(const struct options *o, struct arena *arena)
     return EXIT_DONE;
 }
 
-/* Renews every third of the TTL until the lease is gone or somebody interrupts. */
-static int keep_alive(const struct options *o, struct arena *arena)
+/* Renews every third of the TTL over one connection, until that fails. Sets *expires_ms to the
+ * earliest time at which the lease can expire. */
+static int renew(struct lease_call *c, int64_t id, int64_t *expires_ms)
 {
-    int64_t id;
-    if (!read_id(o, &id))
-        return EXIT_USAGE;
-    struct lease_call *c = begin(o, arena);
-    struct pb_lease_keep_alive_request m = { .id = id };
     struct client *client = client_open(c->o);
     if (!client)
         return EXIT_UNREACHABLE;
-    pb_lease_keep_alive_request_encode(&m, &c->request);
     int status = client_begin(client, "/etcdserverpb.Lease/LeaseKeepAlive");
     while (status == EXIT_DONE) {
         struct pb_lease_keep_alive_response r = { 0 };
         struct span message = SPAN_NONE;
+        int64_t sent_ms = loop_lasting_ms();
         status = client_send(client, &c->request);
         if (status == EXIT_DONE)
             status = client_next(client, false, &message);
-        if (status != EXIT_DONE || !message.data)
+        if (status != EXIT_DONE)
             break;
-        if (pb_lease_keep_alive_response_decode(message, c->arena, &r) != ERR_OK)
+        if (!message.data)
+            status = cli_error(EXIT_UNREACHABLE, "%s: the server ended the stream",
+                               client_endpoint(client));
+        else if (pb_lease_keep_alive_response_decode(message, c->arena, &r) != ERR_OK ||
+                 r.ttl > (INT64_MAX - sent_ms) / 1000)
             status = cli_report_malformed_response();
         else if (r.ttl <= 0)
             status = cli_error(EXIT_REFUSED,
@@ -212,10 +213,31 @@ static int keep_alive(const struct options *o, struct arena *arena)
             tell(c->o, r.id, "ttl", r.ttl, "renewed for");
         if (status != EXIT_DONE || option_flag(c->o, "once"))
             break;
+        *expires_ms = sent_ms + r.ttl * 1000;
         nanosleep(&(struct timespec){ r.ttl / 3 > 0 ? r.ttl / 3 : 1, 0 }, NULL);
     }
-    buf_close(&c->request);
     client_close(client);
+    return status;
+}
+
+/* Reconnects only until the TTL has passed, so the caller learns that the lease may be lost. */
+static int keep_alive(const struct options *o, struct arena *arena)
+{
+    enum { RETRY_MS = 500 };
+    int64_t id, expires_ms = 0;
+    if (!read_id(o, &id))
+        return EXIT_USAGE;
+    struct lease_call *c = begin(o, arena);
+    struct pb_lease_keep_alive_request m = { .id = id };
+    pb_lease_keep_alive_request_encode(&m, &c->request);
+    int status;
+    while ((status = renew(c, id, &expires_ms)) == EXIT_UNREACHABLE &&
+           loop_lasting_ms() + RETRY_MS < expires_ms)
+        nanosleep(&(struct timespec){ 0, RETRY_MS * 1000000L }, NULL);
+    buf_close(&c->request);
+    if (status == EXIT_UNREACHABLE && expires_ms)
+        return cli_error(status, "lease %llx was not renewed within its TTL, and may have expired",
+                         (unsigned long long)id);
     return status;
 }
 
@@ -232,7 +254,8 @@ static const struct cli_verb lease_verbs[] = {
       .would = "grant a lease with the TTL $1" },
     { "revoke ID", VERB_DESTROYS, revoke, .text = "revoke a lease, and delete its keys",
       .would = "revoke lease $1 and delete its keys" },
-    { "keep-alive ID", VERB_WRITES, keep_alive, .text = "renew a lease until interrupted",
+    { "keep-alive ID", VERB_WRITES, keep_alive,
+      .text = "renew a lease until interrupted; reconnects until the TTL has passed",
       .options = { &opt_once } },
     { "timetolive ID", VERB_READS, time_to_live, .text = "show a lease's remaining time",
       .options = { &opt_keys } },
