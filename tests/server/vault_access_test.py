@@ -449,6 +449,7 @@ class LoginTest(Case):
         root.write("auth/token/revoke-accessor", accessor=child.read(SELF)["accessor"])
         self.assertEqual([parent.status(SELF), child.status(SELF)], [403, 403])
         self.assertEqual(root.ask("PUT", "sys/wrapping/wrap", dict(a="x" * 9000), wrap)[0], 507)
+        self.assertEqual(root.ask("PUT", "sys/wrapping/wrap", dict(a="x" * 7000), wrap)[0], 507)
         self.refused(root, "cubbyhole/response", "space exceeded", a="x")
         self.refused(root, "auth/approle/role/token_type5/secret-id", "space exceeded")
 

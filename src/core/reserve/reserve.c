@@ -72,17 +72,22 @@ static bool uses_secret_id(const struct write *w)
     return span_starts(w->put->key, SPAN(KEYS_SECRET_IDS)) && changes_a_field(w);
 }
 
-/* True if the transaction only stores a wrapping token and its small response. Rewrapping must not
- * qualify: it can be repeated, and its deletion of a token has the highest log priority. */
+/* True if the transaction only stores a wrapping token and an auth method's small response. Other
+ * paths must not qualify, because the default policy lets every token wrap data of its choice. Nor
+ * must rewrapping: it can be repeated, and its deletion of a token has the highest log priority. */
 static bool wraps_response(const struct write *w)
 {
     const struct kv_op *first = &w->txn->success[0];
+    struct bearer_token token;
     return w->txn->n_success == 2 && first->type == KV_OP_PUT &&
            span_starts(first->put.key, keys_prefix(KEYS_TOKEN)) &&
-           w->put->value.len <= WRAPPED_BYTES_MAX;
+           w->put->value.len <= WRAPPED_BYTES_MAX &&
+           bearer_token_read(first->put.value, &token) == ERR_OK &&
+           span_starts(token.path, SPAN("auth/"));
 }
 
-/* True if the put changes an existing user, role or configuration of a Vault auth method. */
+/* True if the put changes an existing user, role or configuration of a Vault auth method. The
+ * mark of an imported secret matches too, but the put of the secret must qualify by itself. */
 static bool edits_auth_method(const struct write *w)
 {
     return w->old && span_starts(w->put->key, SPAN("confman/vault/data/"));
