@@ -317,6 +317,20 @@ class BoundTest(Locks):
         self.api.Unlock(pb.UnlockRequest(key=held.key), timeout=SECONDS)
         waiting[1].result(SECONDS)
 
+    def test_the_holder_is_served_while_the_waiters_are_at_the_limit(self):
+        node = self.enterContext(Node(args=["--lock-waiters-max", "1"]))
+        api = Api(node.endpoint)
+        self.addCleanup(api.close)
+        leader = api.Campaign(pb.CampaignRequest(name=b"e"), timeout=SECONDS).leader
+        held = api.Lock(pb.LockRequest(name=b"l"), timeout=SECONDS)
+        waiter = api.Lock.future(pb.LockRequest(name=b"l"), timeout=60)
+        wait_until(lambda: b"\nconfman_lock_waiters 1\n" in curl(node.url + "/metrics").body,
+                   SECONDS, "the limit is reached")
+        api.Proclaim(pb.ProclaimRequest(leader=leader, value=b"v"), timeout=SECONDS)
+        api.Resign(pb.ResignRequest(leader=leader), timeout=SECONDS)
+        api.Unlock(pb.UnlockRequest(key=held.key), timeout=SECONDS)
+        self.assertTrue(waiter.result(SECONDS).key.startswith(b"l/"))
+
     def test_a_stop_ends_who_waits(self):
         node = Node()
         node.__enter__()

@@ -296,11 +296,13 @@ static enum err admit_contender(struct call *call, const struct request *r)
     size_t bytes = r->election.name.len + r->election.key.len + r->election.value.len;
     if (bytes > (size_t)n->params.request_bytes_max)
         return ERR_REQUEST_TOO_LARGE;
-    if (n->state.streams->locks.n >= (size_t)n->params.lock_waiters_max) {
+    bool looks = r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN;
+    /* A holder's calls are not limited, or its waiters could keep it from releasing the lock. */
+    if ((looks || r->type == REQUEST_OBSERVE) &&
+        n->state.streams->locks.n >= (size_t)n->params.lock_waiters_max) {
         n->metrics.locks_refused++;
         return ERR_TOO_MANY_REQUESTS;
     }
-    bool looks = r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN;
     return looks ? authorize_prefix_read(call, r->election.name, &range) : ERR_OK;
 }
 
