@@ -225,8 +225,9 @@ static bool read_settings(struct agent *a)
     return open_data_dir(a) && read_node(a) && open_tls(a);
 }
 
-/* Listens on the address in the option `name`, or on `otherwise`. Only loopback addresses are
- * allowed, because anyone who can reach the agent can make requests as this host. */
+/* Listens on the address in the option `name`, or on the default address `otherwise` if the option
+ * is not given. Only loopback addresses are allowed, because anyone who can reach the agent can
+ * make requests as this host. */
 static bool open_listener(struct agent *a, const char *name, const char *otherwise, int *fd)
 {
     const char *text = option_text_or(a->options, name, otherwise);

@@ -1,4 +1,5 @@
-/* The last good answers to lookups, for when no member can be reached. */
+/* Caches the last successful response to each lookup, to be served while no cluster member can be
+ * reached. */
 #include "agent/host/host_int.h"
 #include "base/hash.h"
 

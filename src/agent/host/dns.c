@@ -1,5 +1,5 @@
-/* Passes DNS queries to the members, over the transport that the client chose. If none answers, the
- * last answer to the same question is used. */
+/* Forwards DNS queries to the cluster members, over the transport (UDP or TCP) that the client
+ * chose. If no member responds, the client gets the cached reply to the same question. */
 #include "agent/host/host_int.h"
 #include "wire/dns/dns.h"
 
@@ -158,7 +158,7 @@ static bool respond_from_cache(struct dns_query *q)
     return true;
 }
 
-/* ---- asking the members ---- */
+/* ---- forwarding queries to the members ---- */
 
 /* Sends future DNS queries to the host of the member `server_index`, which has reported a quorum in
  * its response to a heartbeat. The agent relies on heartbeats for this choice, because a DNS reply

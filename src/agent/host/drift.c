@@ -53,8 +53,8 @@ void agent_resync_service_if_catalog_differs(struct agent_registration *e,
 {
     const struct jdoc *tags = jdoc_get_typed(catalog_copy, "Tags", JDOC_ARRAY);
     /* With EnableTagOverride, other clients may change the service's tags in the catalog. When the
-     * agent resends an unchanged definition to repair the catalog, it must keep their tags. A new
-     * definition overwrites them. */
+     * agent resends an unchanged definition to repair the catalog, it must keep those changed tags.
+     * Only a new definition overwrites them. */
     bool is_new = e->unsent && !e->kept_tags.len;
     e->unsent = e->unsent || !catalog_copy || service_differs(e, catalog_copy);
     if (catalog_copy && !span_equal(jdoc_get_text(catalog_copy, "Service"), e->is.service.name))

@@ -164,7 +164,7 @@ void agent_queue_deregistration_from_catalog(struct agent *a, enum consul_defini
     e->gone = e->foreign = true;
 }
 
-/* ---- the folders of definitions ---- */
+/* ---- loading service and check definition files ---- */
 
 bool agent_read_file(const char *path, struct arena *arena, struct span *out)
 {
@@ -331,7 +331,7 @@ bool agent_load_definition_files(struct agent *a, struct span *why, struct arena
     return ok;
 }
 
-/* ---- failed TTL checks, which must not return to a better initial status at a restart ---- */
+/* ---- saving the status of failing TTL checks, so that a restart does not reset it ---- */
 
 static bool is_ttl_check(const struct agent_registration *e)
 {
@@ -403,7 +403,7 @@ void agent_save_ttl_check_statuses(struct agent *a)
     arena_close(&arena);
 }
 
-/* ---- what clients have registered ---- */
+/* ---- loading and saving the entries that clients have registered ---- */
 
 /* Call this after loading the definition files, which take precedence over saved entries. */
 bool agent_load_saved_registrations(struct agent *a)

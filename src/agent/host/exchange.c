@@ -127,7 +127,7 @@ static void on_timeout(void *context)
     fail(context, "no answer in time", false);
 }
 
-/* ---- following the quorum ---- */
+/* ---- preferring a member that has a quorum ---- */
 
 static void move_to_current(void *context)
 {
@@ -261,7 +261,8 @@ static void send_after_pause(void *context)
 }
 
 /* If the response is 429 (rate limited), schedules a retry after a pause and returns true. Without
- * the pause, a series of more requests than the limit allows in one burst could never finish.
+ * the pause, a task that needs more requests than the rate limit allows in one burst could never
+ * finish.
  *
  * If the retry gets 429 too, other clients are using up the limit, and pausing does not help. The
  * agent then stops pausing for UNPACED_MS, because each pause delays the check results of all its

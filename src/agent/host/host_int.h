@@ -79,7 +79,7 @@ struct upstream_request {
     bool repeatable;
     /* True if a rate-limited request is sent once more, after a pause. */
     bool paced;
-    /* When a blocking query's wait ends. A retry waits only for the remaining time. */
+    /* The time at which a blocking query's wait ends. A retry waits only for the remaining time. */
     int64_t wait_end_ms;
     char why[TCP_WHY_MAX + TCP_ADDRESS_MAX];
     bool sent;
@@ -104,7 +104,8 @@ void agent_upstream_send_request(struct agent *a, struct upstream_request *reque
 /* Cancels the request `request`. Does nothing if it is not in progress. */
 void agent_upstream_cancel_request(struct upstream_request *request);
 void agent_upstream_close_all(struct agent *a);
-/* True if the member has accepted a write without committing it. `r` may be NULL. */
+/* True if the member has accepted a write provisionally, that is, without a quorum to commit it.
+ * `r` may be NULL. */
 bool agent_is_provisional_response(const struct http1_response *r);
 /* Call one of these functions when a member's response to a heartbeat says whether the member has a
  * quorum. agent_move_reads_to_server_with_quorum moves the client reads that are waiting at other
@@ -117,7 +118,7 @@ int64_t agent_connect_timeout_ms(const struct agent *a);
 struct span agent_build_node_name_and_token_headers(const struct agent *a, struct span token,
                                                     struct arena *arena);
 
-/* ---- cache.c: the last good answers, of which the least recently used are dropped ---- */
+/* ---- cache.c: an LRU cache of the last successful responses ---- */
 
 struct agent_cache {
     struct map items;
@@ -179,8 +180,8 @@ void agent_dns_close(struct agent *a);
  *
  * The agent cannot check permissions, so the request was first sent to a member, without its
  * filter. `server_response` is the member's JSON response and `acl_check_header` its
- * CONSUL_READABLE_HEADER; together they show what the caller may read. The response may be empty if
- * everything was registered with the caller's `token`.
+ * CONSUL_READABLE_HEADER; together they show what the caller may read. `server_response` may be
+ * empty if everything was registered with the caller's `token`.
  *
  * If `use_server_maintenance` is set, the maintenance state is taken from the member's response
  * instead of from the agent's copy. */
@@ -208,8 +209,11 @@ struct agent_registration {
     struct span former_token;
     /* What the agent has yet to send to the cluster: the entry's removal (`gone`), its definition
      * (`unsent`) or its check status (`status_unsent`). A `gone` entry is freed once its removal is
-     * sent. The exception is a maintenance that ended provisionally (is.provisional). It is kept
-     * until a member with a quorum agrees, and is sent only if `unsent` is set too. */
+     * sent.
+     *
+     * The exception is a maintenance entry that was turned off without a quorum (is.provisional).
+     * That entry is kept until a member with a quorum also shows the maintenance as off. Its
+     * removal is sent again only if `unsent` is set too. */
     bool gone, unsent, status_unsent;
     /* A member has refused this entry since the agent last compared its entries with the
      * catalog. */
@@ -221,8 +225,8 @@ struct agent_registration {
     struct buf kept_tags;
     /* `seen` is true if the service was listed when the agent last read the catalog with the
      * agent's ACL token. A service that was not listed may exist but be hidden from that token. The
-     * agent then reads the service, and after it its checks, with the service's own token.
-     * `list_due` says which of those two reads comes next. */
+     * agent then makes two more reads with the service's own token: first the service, then its
+     * checks. `list_due` says which of those reads comes next. */
     enum { LIST_NOTHING, LIST_SERVICE, LIST_CHECKS } list_due;
     bool seen;
     /* True if this is a maintenance entry, and the cluster's last list of the node's checks did not
@@ -321,8 +325,9 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
  * accepted without a quorum). The agent repeats the change with that write's `token`. */
 void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id,
                                                  struct span token);
-/* Handles the response to a provisional change of maintenance that the agent has repeated. Returns
- * false if the request has to be retried. Otherwise `mark` may have been freed. */
+/* Handles the response after the agent has resent a maintenance change that a member had accepted
+ * without a quorum. Returns false if the request has to be retried. Otherwise `mark` may have been
+ * freed. */
 bool maintenance_mode_on_change_repeated(struct agent_registration *mark,
                                          const struct http1_response *r);
 /* Records that the agent is about to register the service again, to correct its name in the
@@ -359,7 +364,7 @@ void agent_check_set_ttl_status(struct agent_registration *e, enum catalog_statu
  * DeregisterCriticalServiceAfter. */
 void agent_reap_critical_services(struct agent *a);
 
-/* ---- sync.c: all writes about the node, one at a time, so that they keep their order ---- */
+/* ---- sync.c: sends all writes about this node, one at a time to keep them in order ---- */
 
 enum sync_step {
     STEP_ADDRESS,
@@ -415,8 +420,8 @@ struct agent_sync {
     /* True if the last response to a heartbeat or to another of the agent's own requests reported
      * that there is no quorum. */
     bool lacks_quorum;
-    /* A member has accepted a write provisionally, and the agent has not since read the node's
-     * checks from a member with a quorum. */
+    /* True if a member has accepted a write without a quorum, and the agent has not since read the
+     * node's checks from a member that has one. */
     bool unconfirmed;
     /* The last comparison with the catalog failed with an error that is not transient. */
     bool node_refused;
@@ -487,7 +492,7 @@ struct span agent_sync_build_maintenance_url_path(struct agent *a, struct span s
 struct span agent_encode_check_update(struct agent *a, enum catalog_status status,
                                       struct span output);
 
-/* ---- write.c: clients' writes to /v1/agent/, which count once a member has allowed them ---- */
+/* ---- write.c: clients' writes to /v1/agent/, applied locally once a member accepts them ---- */
 
 bool agent_is_service_or_check_write(const struct consul_call *call);
 void agent_queue_client_write(struct agent_client *c, const struct http_request *http,
@@ -495,7 +500,8 @@ void agent_queue_client_write(struct agent_client *c, const struct http_request 
 void agent_process_next_client_write(struct agent *a);
 /* True if the response says that the member does not know the service or check. */
 bool agent_is_not_found_response(const struct http1_response *r);
-/* Stops accepting writes with this token while no member is reachable. */
+/* Marks the token as refused. The agent then no longer accepts writes with it locally, as it
+ * otherwise may while no member is reachable. */
 void agent_distrust_token(struct agent *a, struct span token);
 void agent_free_queued_client_writes(struct agent *a);
 

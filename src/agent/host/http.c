@@ -17,7 +17,7 @@ struct api_request {
     struct consul_call call;
     struct span token, headers;
     struct span key;     /* the cache key; empty if the response is never cached */
-    int64_t deadline_ms; /* when a blocking query's wait ends */
+    int64_t deadline_ms; /* the time at which a blocking query's wait ends */
     /* The agent builds the response itself, with the member's response as input; see local.c. */
     bool local;
     struct upstream_request exchange;
@@ -293,7 +293,7 @@ static bool respond_without_member(struct api_request *q)
     return true;
 }
 
-/* ---- passing a request on ---- */
+/* ---- forwarding a request to a member ---- */
 
 static void on_response(struct upstream_request *x, const struct http1_response *r)
 {

@@ -1,9 +1,10 @@
 /* Answers reads of this host's services and checks from the agent's entries, which are newer than
  * the catalog.
  *
- * Only a member can evaluate permissions, so the same request is also sent to a member. Its
- * response shows which entries the caller may see, including those that the catalog lacks. It also
- * has what an operator has set in the cluster: maintenance, and overridden tags. */
+ * Only a member can evaluate permissions, so the same request is also sent to a member. The
+ * member's response shows which entries the caller may see, including those that the catalog lacks.
+ * The response also supplies the state that an operator can set in the cluster: maintenance mode
+ * and overridden tags. */
 #include "agent/host/host_int.h"
 #include "base/format.h"
 #include "wire/jdoc/jdoc.h"
@@ -13,7 +14,8 @@ struct local_read {
     struct arena *arena;
     VEC(struct consul_host_item) items;
     bool node_visible;
-    /* The member's response is newer than the agent's copy of the maintenance state. */
+    /* True if the member's response is newer than the agent's copy of the maintenance state, and is
+     * therefore used instead of that copy. */
     bool current;
 };
 
@@ -118,7 +120,7 @@ static struct consul_host_item *find(struct local_read *l, enum consul_definitio
     return NULL;
 }
 
-/* ---- the member's answer ---- */
+/* ---- merging in the member's response ---- */
 
 /* Handles one service in a member's response. Marks the agent's copy of it as visible to the caller
  * and, with EnableTagOverride, adopts the catalog's tags. `id_field` and `tags_field` name the JSON
@@ -190,7 +192,7 @@ static void take_answer(struct local_read *l, enum consul_op op, struct span bod
     }
 }
 
-/* ---- the agent's answer ---- */
+/* ---- building the response for the client ---- */
 
 /* Makes each check visible to the caller if its service or node is visible, even if the cluster
  * does not have the check. */

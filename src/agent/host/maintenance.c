@@ -2,8 +2,9 @@
  * agent keeps a copy in entries called marks. The agent writes its copy back only if the cluster
  * was restored from a backup, or has lost the node or service.
  *
- * A change that a member accepted provisionally is unknown across a partition. The agent keeps it
- * until a member with a quorum agrees, and repeats it at any member that shows the earlier state.
+ * A member without a quorum accepts a change provisionally, and members on the other side of a
+ * partition do not see it. The agent keeps such a change until a member with a quorum shows it, and
+ * resends it to any member that still shows the earlier state.
  *
  * A restore can also turn on a maintenance that had ended. The agent turns it off again only if it
  * has seen that same maintenance before, because an unknown one may have been set after the
@@ -93,9 +94,11 @@ void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span se
     mark->unsent = mark->unlisted = false;
 }
 
-/* A 404 means that the member lacks the service, or that the token is not allowed to read it. A
- * sync repairs the former, so a 404 for enabling maintenance is final only if the agent has synced
- * with a quorum since an earlier refusal, and the service is registered. */
+/* True if a 404 response to enabling maintenance is permanent, so that retrying is useless. A 404
+ * means either that the member lacks the service, or that the token is not allowed to read it.
+ * Syncing with the catalog repairs the first cause. The 404 is therefore permanent only if the
+ * request was refused before, the agent has since synced with a member that has a quorum, and the
+ * service's registration has been sent. */
 static bool is_not_found_final(const struct agent_registration *mark)
 {
     const struct agent *a = mark->agent;
@@ -161,8 +164,9 @@ static bool take_late_write(struct agent *a, struct span service_id, bool on, st
 
 /* Called when a maintenance is on at the agent but off in the cluster. The cause may be an old
  * "disable" request that timed out and was applied late; the maintenance is then queued to be
- * enabled again. Otherwise it has really ended, and the agent frees its copy. A provisional change
- * is kept until the agent has read from a member with a quorum. */
+ * enabled again. Otherwise the maintenance has really ended, and the agent frees its copy. If the
+ * last change was accepted without a quorum, the copy is kept until the agent has read from a
+ * member that has one. */
 static void free_or_resend(struct agent_registration *mark)
 {
     if (mark->is.provisional && mark->agent->sync.unconfirmed)
@@ -216,7 +220,8 @@ static bool replace_restored_mark(struct agent *a, const struct jdoc *check, str
 /* Undoes a request to enable maintenance mode that took effect too late. For example, the request
  * times out, a client then disables maintenance, and only then does the cluster apply the first
  * request. If the catalog's maintenance check `check` arose that way, queues a request to disable
- * it again and returns true. It does the same for a maintenance that has ended provisionally. */
+ * it again and returns true. Does the same if the catalog still shows a maintenance that was turned
+ * off without a quorum. */
 static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span token,
                           bool renamed)
 {
@@ -323,8 +328,9 @@ static bool advance_history(struct agent *a, const struct http1_response *r)
     if (!a->sync.history.cluster_id)
         load_history(a);
     bool restored = agent_detect_cluster_restored_from_backup(a, r);
-    /* A member reports its revision only after a read index, which proves that it has a quorum.
-     * Members of earlier releases report no history. */
+    /* A member reports its revision only after obtaining a read index, so a nonzero revision proves
+     * that it has a quorum. Members of earlier releases report neither a cluster ID nor a
+     * revision. */
     if (now.revision || (!now.cluster_id && !a->sync.lacks_quorum))
         a->sync.unconfirmed = false;
     if (restored || now.revision || !a->sync.history.cluster_id)
@@ -364,15 +370,17 @@ static void save_history(struct agent *a)
         AGENT_LOG("cannot write %s: %s", path, strerror(errno));
 }
 
-/* Calls free_or_resend for the agent's maintenance mode entries that the cluster no longer has. An
- * entry qualifies if the catalog's last list of checks lacked it, and one of two conditions holds.
- * Either it is for the whole node and has already been sent. Or the agent was about to turn it off
- * anyway, which now needs no request. */
+/* Calls free_or_resend for maintenance entries that were missing from the catalog's last list of
+ * checks. Two kinds of entry qualify: the maintenance of the whole node, if it has already been
+ * sent, and any maintenance that the agent was about to turn off, which no longer needs a
+ * request. */
 static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];
-        /* The service may be hidden from the agent's token, so wait until it has been read. */
+        /* Skip a provisional change of a service's maintenance. The service may be hidden from the
+         * agent's token, so its absence from the list proves nothing until the service itself has
+         * been read. */
         if (e->is.provisional && agent_registration_get(a, CONSUL_IS_SERVICE, e->is.service_id))
             continue;
         if (e->unlisted && (e->gone || (!e->is.service_id.len && !e->unsent)))

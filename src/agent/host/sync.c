@@ -530,8 +530,9 @@ static bool postpones_removal(struct agent_registration *e, const struct http1_r
     return true;
 }
 
-/* Handles invalid tokens, provisional maintenance and failed removals. Returns true if nothing is
- * left to do for the response, in which case `e` may have been freed. */
+/* Handles the special cases of a member's response to sending `e`: an invalid token, a maintenance
+ * change that was resent after a loss of quorum, and a failed deregistration. Returns true if the
+ * response needs no further handling, in which case `e` may have been freed. */
 static bool handle_special_response(struct agent_registration *e, const struct http1_response *r)
 {
     agent_evict_cache_if_token_invalid(e->agent, agent_registration_effective_acl_token(e), r);
@@ -756,7 +757,7 @@ static struct agent_registration *next_entry(const struct agent *a)
     return best;
 }
 
-/* ---- the order of things ---- */
+/* ---- shutdown, and choosing the next request to send ---- */
 
 static void on_left(struct upstream_request *x, const struct http1_response *r)
 {
@@ -812,9 +813,10 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
 /* Returns the next entry for which the agent must send a request during shutdown, or NULL.
  *
  * Services whose state has yet to be read from the cluster come first, because each such read saves
- * the agent's entries to disk. So do the provisional changes of maintenance that the member lacks.
+ * the agent's entries to disk. Next come maintenance changes that were accepted without a quorum
+ * and must be sent again.
  *
- * Services to deregister come next. A service in maintenance mode is never deregistered. If the
+ * Services to deregister come last. A service in maintenance mode is never deregistered. If the
  * node stays registered (`node_stays`), every other service needs a request. If the node is
  * deregistered, only a service with its own ACL token needs one, because the agent's token may not
  * be allowed to remove it. */

@@ -214,8 +214,8 @@ static struct span service_id_of(const struct agent_registration *e)
     return e->is.kind == CONSUL_IS_SERVICE ? e->is.id : e->is.service_id;
 }
 
-/* Records whether a member has allowed the write. That applies to the target's service and all of
- * its checks, because they need the same permission. */
+/* Records whether a member accepted or refused the token of this write. The result is recorded for
+ * the target's service and all of that service's checks, because they need the same permission. */
 static void record_permission(const struct client_write *w, bool allowed)
 {
     const struct agent_registration *target = target_of(w);
@@ -226,7 +226,7 @@ static void record_permission(const struct client_write *w, bool allowed)
             set_token_trust(w->agent->entries.items[i], w->token, allowed);
 }
 
-/* ---- asking a member ---- */
+/* ---- forwarding writes to a member ---- */
 
 bool agent_is_not_found_response(const struct http1_response *r)
 {

@@ -60,7 +60,7 @@ char **rendered_environment(const struct rendered_output *r, struct arena *arena
 int rendered_write(const struct rendered_output *r);
 /* Replaces a file atomically and syncs its data. Only its owner can read it. */
 enum err write_private_file(const char *path, struct span data) MUST_CHECK;
-/* Returns the secrets of --secret as "NAMESPACE/PATH", ended by NULL. */
+/* Returns a NULL-terminated array of the secrets that --secret names, each as "NAMESPACE/PATH". */
 const char *const *secret_names(const struct options *o, struct arena *arena);
 
 /* The cache of the last values with which the program ran successfully (last_good.c). */

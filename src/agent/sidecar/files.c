@@ -1,5 +1,6 @@
-/* Reads and writes a sidecar's files. The key and the certificate change atomically: each
- * generation is a folder, and the symlink "now" is switched to the newest by a rename. */
+/* Reads and writes a sidecar's files. The key and the certificate are replaced together atomically:
+ * each update is written to a new folder, and a rename then points the symlink "now" at that
+ * folder. */
 #include <errno.h>
 #include <limits.h>
 #include <unistd.h>

@@ -23,7 +23,9 @@ enum {
     CONNECT_MS = 3000, /* timeout for a member's first response */
     PING_MS = 10000,
     SILENCE_MS = 15000,
-    RETRY_MS = 1000,          /* delay after all members have failed, plus up to as much jitter */
+    /* Delay before a retry after all members have failed. A random jitter of up to the same length
+     * is added. */
+    RETRY_MS = 1000,
     CACHE_FALLBACK_MS = 3000, /* after this time a starting Envoy gets the cached configuration */
     /* If the relay is connected to a member that may have no leader, it looks for a better member
      * after this time. */
@@ -270,7 +272,7 @@ static const struct h2_events events = {
 
 /* ---- the connection to the member ---- */
 
-/* Opens the ADS stream and replays the client's subscriptions. A member that has a leader is
+/* Opens the ADS stream and replays the client's subscriptions. A member that knows a Raft leader is
  * preferred, because a partitioned member receives no changes. */
 static void subscribe(struct link *l)
 {

@@ -99,9 +99,9 @@ static int request_any_member(struct cert_renewer *k, bool as_service, const cha
         jsonr_write(body, &text);
     json_decref(body);
     snprintf(k->why, sizeof(k->why), "no member answers");
-    /* Normally every member is tried. During a known outage with a still valid certificate, only
-     * one is tried per call, so that the caller is not kept from supervising its child
-     * processes. */
+    /* Normally every member is tried. During a known outage, and while the certificate is still
+     * valid, only one member is tried per call, so that the caller can soon return to supervising
+     * its child processes. */
     for (size_t tries =
              k->away && cert_renewer_has_valid_cert(k) ? 1 : k->n_members + (k->client != NULL);
          tries && status == EXIT_UNREACHABLE; tries--) {

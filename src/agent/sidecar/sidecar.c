@@ -26,8 +26,9 @@ enum {
     RESTART_MAX_MS = 10000,
     PROPAGATE_MS = 1000, /* time for the deregistration to reach callers */
     DRAIN_MS = 2000,     /* time for callers to close their connections */
-    /* During a hot restart, the new Envoy takes over the old one's statistics at this interval. A
-     * shutdown waits that long before it relies on the count of active requests. */
+    /* During a hot restart, the new Envoy imports the old Envoy's statistics at this interval. A
+     * shutdown during a hot restart waits this much longer before it relies on the count of active
+     * requests. */
     STATS_MS = 5000,
     /* At shutdown, how long to wait for requests in flight, and then for each process to exit. */
     STOP_MS = 30000,

@@ -67,7 +67,7 @@ struct cert_renewer {
     bool away;     /* no member responded to the last request */
     char why[400]; /* the last error message */
     struct alloc wiping;
-    /* The memory arena holds the current credentials; scratch is reset by each
+    /* The arena `memory` holds the current credentials. `scratch` is reset by each call of
      * cert_renewer_refresh_roots_and_cert_if_due. */
     struct arena memory, scratch;
     struct tls_credentials held;

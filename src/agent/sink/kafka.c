@@ -31,9 +31,9 @@ static void on_position_record(void *context, const struct kafka_record *record)
     s->reached = s->reached || span_equal(value, s->barrier);
 }
 
-/* Searches the whole Kafka topic for the sink's saved position in the change feed, if the topic's
- * last records did not have it. That can happen to an idle sink. It saves no new position, but
- * still appends a marker record (see read_position) each time it compares Kafka's data with the
+/* Searches the whole position topic for the sink's change feed position, if the topic's last
+ * records did not have it. That can happen because an idle sink saves no new position, but still
+ * appends a marker record (see read_position) each time it compares Kafka's data with the
  * cluster's. */
 static bool search_whole_topic(struct sink_target *t, struct position_search *s)
 {
@@ -81,9 +81,11 @@ static bool read_position(struct sink_target *t)
     return search_whole_topic(t, &s) && may_use_topic(t, &s);
 }
 
-/* Checks the data topic's offsets. If the end offset has gone down, the topic was recreated. If the
- * first offset is above 0, retention has removed records. They would look like lost data, so the
- * topic is no longer compared with the cluster. Neither is a very large topic. */
+/* Checks the data topic's offsets. If the end offset has gone down, the topic was recreated.
+ *
+ * Comparing the topic with the cluster is turned off in two cases: if the topic is very large, and
+ * if its first offset is above 0. In the second case retention has removed records, which would
+ * look like lost data. */
 static bool check_kafka(struct sink_target *t)
 {
     int64_t first, end;
@@ -164,8 +166,8 @@ static void on_data_record(void *context, const struct kafka_record *record)
 /* Reads all records of the data topic into t->content.
  *
  * The list must include the sink's previous write, which may not be visible in all partitions yet.
- * A new Kafka transaction cannot begin until it is, so this function first calls read_position,
- * which runs one. A read-only target skips that step. */
+ * Kafka does not begin a new transaction until that write is visible. This function therefore first
+ * calls read_position, which runs a transaction. A read-only target skips that step. */
 static bool list_kafka(struct sink_target *t)
 {
     char expected[POSITION_MAX];

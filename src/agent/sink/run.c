@@ -200,9 +200,9 @@ static void set_state(struct runner *r, const char *state, const char *error)
     fflush(stdout);
 }
 
-/* Writes the sink's status key. A server that is out of space may reject the write; the sink
- * continues anyway, because catching up lets the server compact its history. Only the first of
- * several failures in a row is logged. */
+/* Writes the sink's status key. A server that is out of space may reject the write. The sink
+ * continues anyway, because the server cannot compact its history past the sink's position. Only
+ * the first of several failures in a row is logged. */
 static void report(struct runner *r, bool now)
 {
     if (!r->session.holds || !r->unreported ||
@@ -276,7 +276,8 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
 }
 
 /* Advances past the first n changes of a page; changes[n] must exist. The cursor moves to the last
- * fully written revision, and r->written counts the changes written from the next one. */
+ * revision whose changes have all been written. r->written counts the changes of the following
+ * revision that have been written so far. */
 static void advance_within_page(struct runner *r, const struct feed_change *changes, size_t n)
 {
     size_t whole = n;
@@ -356,8 +357,8 @@ static int fail_permanently(struct runner *r, const char *why)
  * recreated with the same members gets the same ID.
  *
  * This case is assumed if the cluster has no stored position for the sink, and the cluster's
- * revision is below the one stored at the target. The cluster's revision will eventually catch up,
- * so the result is saved in the sink's status key. */
+ * revision is below the one stored at the target. That evidence disappears once the cluster's
+ * revision catches up, so the result is saved in the sink's status key. */
 static bool is_from_earlier_cluster(struct runner *r)
 {
     char *recorded = r->session.report.position;
@@ -465,8 +466,8 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
  *
  * The cluster may be unable to list its deletions, for example if its data directory was replaced
  * by an older copy. Then every entry that has a version and is not newer than `position` is assumed
- * to come from this sink, and is marked. That is skipped if the last comparison found entries that
- * only the target had. */
+ * to come from this sink, and is marked. This fallback is not used if the last comparison found
+ * entries that only the target had, because another application may own them. */
 static int mark_deleted(struct runner *r, const struct feed_cursor *position)
 {
     struct feed_page page = { .more = true };
@@ -551,9 +552,9 @@ static int start_copying(struct runner *r)
 
 /* Starts a snapshot (a full copy) of the cluster's data.
  *
- * A new sink sends no empty snapshot to a webhook receiver that stores no feed position. The sink
- * cannot tell whether such a receiver holds another cluster's data, and an empty snapshot would
- * make the receiver delete everything. */
+ * If the cluster has nothing to copy, a new sink skips the snapshot for a webhook receiver that
+ * stores no feed position. Such a receiver might hold another cluster's data without the sink
+ * knowing, and an empty snapshot would make it delete everything. */
 static int begin_snapshot(struct runner *r)
 {
     struct sink_target *t = &r->target;
@@ -649,9 +650,9 @@ static int delete_orphans(struct runner *r)
 /* ---- comparing the target with the cluster ---- */
 
 /* True if it is time to compare the target with the cluster. A target that is marked
- * `incomparable`, for example because it is too large to list, is normally skipped. It is still
- * compared to finish an interrupted repair, because the repair's own writes may have pushed it over
- * the size limit. */
+ * `incomparable`, for example because it is too large to list, is normally skipped. The exception
+ * is an interrupted repair, which must be finished even if its own writes have pushed the target
+ * over the size limit. */
 static bool comparison_due(const struct runner *r)
 {
     return r->ops->list && (!r->target.incomparable || r->session.report.repairing) &&

@@ -90,11 +90,13 @@ static int finish_call(struct sink_session *s, int status)
     return status;
 }
 
-/* A request that a rate limit refuses is repeated by itself until the timeout. Starting over would
- * never succeed if a step has more requests than the limit's burst. */
+/* Pause before a rate-limited request is retried. Only that request is retried, until the timeout.
+ * Restarting the sink's whole step instead would never succeed if the step needs more requests than
+ * the rate limit allows in one burst. */
 enum { RATE_PAUSE_MS = 250 };
 
-/* Returns false if the runner must stop, or has lost its connection or its lease meanwhile. */
+/* Pauses before a retry. Returns false if the sink process must stop, or has lost its connection or
+ * its lease during the pause. */
 static bool wait_to_retry(struct sink_session *s)
 {
     bool held = s->holds;

@@ -28,14 +28,14 @@ struct sink_target {
     const char *name;
     char password[PASSWORD_MAX]; /* password, or a webhook's signing secret */
     struct alloc heap;
-    /* arena is reset when the target is closed, scratch after each operation. */
+    /* `arena` is reset when the target is closed, and `scratch` after each operation. */
     struct arena arena, scratch;
     struct sink_error fault;
     void *connection;
     /* The change feed position that is stored at the target; "" if there is none. */
     char position[POSITION_MAX];
-    /* The target cannot store the feed position, so the sink's status key on the server holds
-     * it. */
+    /* True if the target cannot store the feed position. The sink's status key on the server then
+     * holds it. */
     bool forgets;
     /* This cluster's ID and a colon, with which all of its feed positions start. */
     char cluster[CLUSTER_TEXT_MAX];

@@ -1,8 +1,9 @@
 /* `confman sink verify`: compares a sink's target with the cluster, and changes neither.
  *
- * It works beside an active runner. It picks a revision, waits until the runner has reached it,
- * lists the target, and compares the list with that revision. Names that were written after that
- * revision are left out, because the target may hold either version. Values are never printed. */
+ * It can run while `confman sink run` is writing to the target. It picks a revision, waits until
+ * the running sink has reached it, lists the target, and compares the list with the cluster's data
+ * at that revision. Configs and flags that changed after that revision are left out, because the
+ * target may hold either version. Values are never printed. */
 #include <inttypes.h>
 #include <poll.h>
 #include "agent/sink/sink.h"
