@@ -388,7 +388,8 @@ static int code_of(int status, const struct jdoc *code)
     return status == 404 ? 5 : status < 500 ? 3 : 13;
 }
 
-/* A gRPC status has only a message, so the fields that REST's messages refer to are appended. */
+/* Appends the fields "version" and "errors" of a REST error to its message. The message may refer
+ * to those fields, but a gRPC status cannot carry them separately. */
 static const char *message_with_fields(struct span message, const struct jdoc *problem,
                                        struct arena *arena)
 {

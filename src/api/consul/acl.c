@@ -141,7 +141,7 @@ void consul_acl_add_node_identity(struct consul_acl *a, struct span node)
     add_rule(a, (struct acl_rule){ ACL_SERVICE, true, SPAN(""), ACL_READ, origin });
 }
 
-/* ---- what Consul allows ---- */
+/* ---- evaluating rules as Consul does ---- */
 
 static enum level level_of(enum acl_policy policy)
 {
@@ -205,7 +205,7 @@ static enum level lowest_level(const struct consul_acl *a, enum acl_kind kind)
     return lowest;
 }
 
-/* ---- nested ranges of keys, of which the innermost decides ---- */
+/* ---- nested key ranges; the innermost range determines the access level ---- */
 
 struct region {
     struct span key;
@@ -280,7 +280,7 @@ static void grant_regions(struct regions *r)
     VEC_CLOSE(&r->list, arena->alloc);
 }
 
-/* ---- the kinds of rules ---- */
+/* ---- translating each kind of rule ---- */
 
 static void translate_keys(struct consul_acl *a)
 {

@@ -1,9 +1,10 @@
 /* acl: translates the rules of Consul's ACL policies into permissions on key ranges.
  *
  * In Consul, an exact rule beats every prefix rule, a longer prefix beats a shorter one, and among
- * equal rules deny beats write, list and read, in this order. A role can only add permissions, so
- * all the rules of a token are merged first, and the result has a gap for each denial. What cannot
- * be expressed is not granted, and is reported. Source: Consul's documentation of ACL rules.
+ * equal rules deny beats write, list and read, in this order. A confman role cannot deny access.
+ * All the rules of a token are therefore merged first, and the denied key ranges are left out of
+ * the resulting permissions. A rule that cannot be expressed grants nothing, and is reported.
+ * Source: Consul's documentation of ACL rules.
  *
  * Uses jansson. Everything is allocated in the arena. */
 #pragma once

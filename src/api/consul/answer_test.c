@@ -220,7 +220,8 @@ TEST(consul_filter_of_all_services_writes_no_field_that_it_does_not_name)
     (void)snprintf(record, sizeof(record), "{\"name\":\"big\",\"port\":9,\"meta\":{\"k\":\"%*s\"}}",
                    META_BYTES, "");
     put(ROOT "big/10.0.0.5/big", record);
-    /* Each instance is written into the body's buffer, and removed again after the filter ran. */
+    /* Filtering writes each instance into the body's buffer and then removes it. The buffer's
+     * capacity therefore shows whether the large metadata was written. */
     EXPECT(body_is("/v1/catalog/services?filter=ServicePort==9", "{\"big\":[]}"));
     EXPECT(w.body.cap < META_BYTES);
     EXPECT(body_is("/v1/catalog/services?filter=ServiceMeta.k%20matches%20`^%20`", "{\"big\":[]}"));

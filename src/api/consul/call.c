@@ -109,8 +109,8 @@ static bool is_default(struct span name)
     return !name.len || span_is(name, "default");
 }
 
-/* Records a query parameter that is not implemented and must not be ignored, because it narrows the
- * request or asks for a guarantee. */
+/* Records a query parameter that is not implemented. Such a parameter must not be silently ignored,
+ * because it narrows the request or demands a guarantee. */
 static void note_unsupported(struct consul_request_parser *r, struct span name, struct span value)
 {
     static const struct {
@@ -280,7 +280,7 @@ static bool check_dry_run(struct consul_request_parser *r)
            consul_reject(r, 400, "Consul's API has no dry_run; remove it to make the change");
 }
 
-/* ---- the read functions of route.def ---- */
+/* ---- the request parsers that route.def names in its `read` column ---- */
 
 static bool consul_parse_nothing(struct consul_request_parser *r)
 {

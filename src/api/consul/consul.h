@@ -104,7 +104,7 @@ struct consul_call {
     enum consul_consistency consistency;
     /* True if the read is linearizable only because the request has the parameter ?leader. */
     bool leader;
-    int64_t max_stale_ms;    /* the greatest age of a stale read; 0 for any */
+    int64_t max_stale_ms;    /* the maximum staleness of a stale read; 0 for no limit */
     const struct span *tags; /* instances must have all these tags, ignoring case */
     size_t n_tags;
     const struct catalog_pair *node_meta; /* nodes must have all these pairs */
@@ -247,8 +247,8 @@ __attribute__((format(printf, 4, 5))) void consul_format_response(struct arena *
  * equivalent. */
 void consul_build_error_response(enum err e, const char *detail, struct arena *arena,
                                  struct http_answer *out);
-/* The detail for a write that fails with ERR_TIMEOUT. ERR_LEADER_FAILED always has it, because a
- * read does not get that error. */
+/* The error detail for a write that fails with ERR_TIMEOUT. The message of ERR_LEADER_FAILED always
+ * includes this text, because only writes fail with that error. */
 #define CONSUL_OUTCOME_UNKNOWN "the write may still have been applied"
 void consul_build_empty_response(struct http_answer *out); /* an empty 200 response */
 

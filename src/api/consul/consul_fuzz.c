@@ -10,7 +10,7 @@ static const char element[] =
     "{\"Node\":{\"Node\":\"n\",\"Meta\":{}},\"Service\":{\"ID\":\"web\",\"Service\":\"web\","
     "\"Tags\":[\"a\"],\"Port\":80,\"Meta\":{\"k\":\"v\"}},\"Checks\":[{\"Status\":\"passing\"}]}";
 
-/* A check either expects heartbeats or is run at an interval. */
+/* True if the check has an ID, and either a TTL or an interval. */
 static bool is_complete(const struct catalog_check *check)
 {
     return check->id.len && (check->ttl_ms > 0 || check->interval_ms > 0);

@@ -16,7 +16,7 @@ struct source {
     struct span text, token;
     enum consul_source kind;
     struct consul_definitions *out;
-    size_t place; /* offset in the text of the definition that is being read */
+    size_t place; /* where the current definition starts in the input text */
 };
 
 /* A string field that the parser adds to a service or check definition. */
@@ -101,7 +101,8 @@ static bool decode(struct consul_request_parser *r, const struct jdoc *v,
     if (out->kind == CONSUL_IS_MAINTENANCE) {
         out->service_id = text_of(v, "ServiceID", NULL);
         out->check.notes = text_of(v, "Reason", NULL);
-        /* jdoc_get needs an index of the fields, which the copy that add() makes does not have. */
+        /* Search the fields with a loop. jdoc_get cannot be used, because it needs an index of the
+         * fields, and the copy that add() makes has none. */
         for (uint32_t i = 0; i < v->n; i++)
             if (is_named(&v->items[i], "Provisional", NULL) && v->items[i].type == JDOC_BOOL)
                 out->provisional = v->items[i].truth;
@@ -266,7 +267,7 @@ static struct span token_of(const struct source *s, const struct jdoc *v)
     return s->kind >= CONSUL_SERVICE_BODY ? s->token : text_of(v, "Token", NULL);
 }
 
-/* Adds a check of a service, or one that stands alone if `service` is NULL. */
+/* Adds a check that belongs to `service`, or a standalone check if `service` is NULL. */
 static bool add_check(struct source *s, const struct jdoc *v,
                       const struct consul_definition *service, struct span default_id)
 {
@@ -517,7 +518,7 @@ void consul_write_definitions(const struct consul_definition *const *list, size_
     jsonw_object_end(&w);
 }
 
-/* ---- registering at a member ---- */
+/* ---- building the requests that register services and checks at a member ---- */
 
 void consul_write_service_fields(struct jsonw *w, const struct consul_definition *d,
                                  struct span node_address)

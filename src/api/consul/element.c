@@ -97,8 +97,9 @@ static bool has_tagged(const struct catalog_record *r, const char *name)
     return false;
 }
 
-/* Writes a node's "TaggedAddresses". Unless the node was registered by name, missing "lan" and
- * "wan" entries are filled in with the host's address, as a Consul agent does. */
+/* Writes a node's "TaggedAddresses". Missing "lan" and "wan" entries are filled in with the host's
+ * address, as a Consul agent does. That is skipped for a node that a client registered by name,
+ * through catalog/register. */
 static void write_node_addresses(struct consul_response_writer *t, const struct catalog_agent *a,
                                  const struct catalog_record *r)
 {
@@ -256,8 +257,9 @@ static void write_tagged_address(struct consul_response_writer *t, struct span n
     jsonw_object_end(&t->w);
 }
 
-/* Consul adds "lan_ipv4" and "wan_ipv4" (or their IPv6 forms) to an instance that was registered
- * with an IP address. It omits the field if it is empty. */
+/* Writes an instance's tagged addresses as Consul does. If the instance was registered with an IP
+ * address, adds "lan_ipv4" and "wan_ipv4" (or their IPv6 forms). Writes no field if there are no
+ * addresses. */
 void consul_write_tagged_addresses(struct consul_response_writer *t, const char *field_name,
                                    const struct catalog_record *r)
 {

@@ -14,8 +14,8 @@ struct consul_response_writer {
     /* A copy of the requested node, or NULL. It is used only if view->catalog is NULL. */
     const struct catalog_agent *requested_node;
     struct arena *arena;
-    /* Scratch arenas for the current instance, for short-lived values, and for filtering one
-     * element. */
+    /* Scratch arenas: `record` for the current instance, `own` for short-lived values, and `parse`
+     * for filtering one element. */
     struct arena record, own, parse;
     /* Caches the record of the agent that was read last, because an agent's instances are listed
      * consecutively. */

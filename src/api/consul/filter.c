@@ -549,9 +549,10 @@ static bool read_number(struct span s, int64_t *out)
 }
 
 /* Estimates the CPU cost of trying one item (such as a literal or a character class) of the regular
- * expression. `item_steps` covers the backtracking frame that PCRE2 copies for each item.
- * `item_reach` bounds the bytes that an item reads before it fails, which PCRE2 does not report.
- * Only a counted repetition such as a{500} or a back reference can read many bytes. */
+ * expression, and sets two fields. `item_steps` is the cost of the backtracking frame that PCRE2
+ * copies for each item. `item_reach` is the maximum number of bytes that an item reads before it
+ * fails; it must be estimated, because PCRE2 does not report it. Only a counted repetition such as
+ * a{500} or a back reference can read many bytes. */
 static void estimate_cost(struct filter *f)
 {
     size_t frame_bytes = 0, count = 0;

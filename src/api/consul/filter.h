@@ -36,7 +36,8 @@ enum {
     FILTER_PATTERN_BYTES_MAX = 1 << 20, /* memory for compiled patterns */
     /* Initial CPU budget for filtering one response, in steps of about one byte of JSON each. */
     FILTER_STEPS = 16 << 20,
-    /* The same for a first attempt on the core thread, if a worker thread can take over. */
+    /* A smaller budget for the first attempt, which runs on the core thread. If it runs out, the
+     * response is built again on a worker thread. */
     FILTER_FIRST_ATTEMPT_STEPS = 1 << 18,
 };
 

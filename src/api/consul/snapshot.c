@@ -247,7 +247,9 @@ struct snapshot_writer {
     bool may_read_node;
 };
 
-/* A snapshot has only services that the caller may read. The empty name stands for the node. */
+/* The permission check for a snapshot. Any service is allowed, because the snapshot contains only
+ * those that the caller may read. An empty `service` stands for the node, whose permission was
+ * saved in the snapshot. */
 static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct snapshot_writer *w = context;

@@ -1,7 +1,8 @@
-/* snapshot: writes a large list from a copy of the catalog, so that a worker thread can do it.
- * The lists are health/state, catalog/nodes, catalog/services with ?filter or ?node-meta, and the
- * lookups of one service: health/service, health/checks and catalog/service. The lists of one node
- * never count as large, but are supported too, because their filter can be expensive. */
+/* snapshot: writes a large list from a copy of the catalog, so that a worker thread can encode it.
+ * The supported lists are health/state, catalog/nodes, catalog/services with ?filter or ?node-meta,
+ * and the lookups of one service: health/service, health/checks and catalog/service. The lists of a
+ * single node's services or checks never count as large, but are supported too, because their
+ * filter can be expensive. */
 #pragma once
 #include "api/consul/consul.h"
 

@@ -214,8 +214,8 @@ TEST(zone_uses_the_node_for_an_address_that_is_the_queried_name)
         { DNS_AAAA, "v.svc", "0 aa; an on.v.svc AAAA fd00::7; an v.svc CNAME on.v.svc" },
         { DNS_A, "far.svc", "0 aa; an far.svc CNAME host.example.org" },
         { DNS_A, "long.svc", "0 aa; an long.svc CNAME long.svc.example.org" },
-        /* If the node's address cannot break a CNAME loop, the lookup stops after following
-         * ZONE_CNAMES_MAX CNAMEs. */
+        /* Here the node's address is the queried name too, so using it does not break the CNAME
+         * loop. The lookup stops after following ZONE_CNAMES_MAX CNAMEs. */
         { DNS_A, "o.svc",
           "0 aa; an o.svc CNAME o.svc; an o.svc CNAME o.svc; "
           "an o.svc CNAME o.svc; an o.svc CNAME o.svc" },
@@ -467,7 +467,8 @@ TEST(zone_limits_answers)
     struct span m = dns_build_query(question, "big.svc", DNS_SRV, SPAN_NONE);
     m = span_of(room,
                 dns_zone_answer_query(w.zone, &w.view, m, false, room, sizeof(room), &w.asked));
-    /* Over TCP the response is full, but has no truncation mark. */
+    /* Over TCP the response is cut off at the size limit, but its TC (truncated) flag is not
+     * set. */
     EXPECT(w.asked.cut && !(dns_read_u16_at(m, 2) & 0x200) && dns_read_u16_at(m, 6) > 1000);
     m = dns_build_query(question, "big.svc", DNS_AAAA, SPAN_NONE);
     m = span_of(room,

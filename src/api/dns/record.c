@@ -186,9 +186,9 @@ static struct span build_node_name(const struct dns_lookup *l, const struct cata
 }
 
 /* Builds a name such as "web.service.dc1.consul" from `key`, the service's escaped name. If `key`
- * contains a dot or a percent escape, returns the form "0a000005.addr.dc1.consul" instead. The
- * usual name would not resolve then: "a.b" means tag a of service b, and an escape is not part of
- * the service's real name. */
+ * contains a dot or a percent escape, returns the form "0a000005.addr.dc1.consul" instead, because
+ * the usual form would not resolve. A lookup would read "a.b" as the tag "a" of the service "b",
+ * and would take an escape as part of the service's name. */
 static struct span build_service_name(const struct dns_lookup *l, struct span key,
                                       const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {

@@ -377,9 +377,10 @@ static bool has_instance(const struct catalog_service *s, struct span tag,
     return false;
 }
 
-/* Returns the service from the nearest region that has a matching instance. If no region has one,
- * prefers one with an unhealthy instance, so that the name does not get NXDOMAIN. Otherwise returns
- * the service from the queried region, or NULL. */
+/* Finds the service to answer with, failing over to other regions if necessary. Returns the service
+ * from the nearest region that has an instance with the tag and a status no worse than `worst`.
+ * Failing that, prefers a region with an unhealthy instance, so that the name does not get
+ * NXDOMAIN. Otherwise returns the service from the queried region, or NULL. */
 static const struct catalog_service *find_service(const struct dns_lookup *l, struct span name,
                                                   struct span tag, enum catalog_status worst)
 {
@@ -469,7 +470,7 @@ enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labe
     bool is_protocol = span_is(name, "_tcp") || span_is(name, "_udp");
     if (n_labels >= 2 && first.data[0] == '_' &&
         dns_name_label_at(&l->name, n_labels - 1).data[0] == '_')
-        /* _NAME._PROTOCOL (RFC 2782) */
+        /* The name has the form _NAME._PROTOCOL (RFC 2782), so extract NAME. */
         name = span_from(dns_zone_join_first_query_labels(l, n_labels - 1, room), 1);
     arena_open(&arena, l->zone->alloc);
     arena_open(&scratch, l->zone->alloc);

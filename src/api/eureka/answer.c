@@ -390,7 +390,7 @@ static int64_t last_revision(const struct catalog_instance *i)
     return last;
 }
 
-/* An empty `id` stands for the host itself. */
+/* Hashes an instance's host (`agent`) and ID. An empty `id` stands for the host itself. */
 static uint64_t id_hash(struct span agent, struct span id)
 {
     return hash_bytes(id, hash_bytes(agent, 0));
@@ -625,10 +625,10 @@ static bool may_read(const struct response_writer *t, const struct catalog_servi
                              s->key);
 }
 
-/* Writes versions__delta. py_eureka_client skips a delta whose version and apps__hashcode equal
- * those of its previous response, which may have come from another member. A delta's version is
- * therefore a hash of its content. It is never 1, the version of a full list, and it fits the
- * 32-bit integer into which some clients parse it. */
+/* Writes versions__delta. For a delta it is a hash of the content, because py_eureka_client skips a
+ * delta whose version and apps__hashcode equal those of its previous response, which may have come
+ * from another member. The hash is never 1, the version of a full list, and it fits the 32-bit
+ * integer into which some clients parse it. */
 static void write_version(struct response_writer *t)
 {
     uint64_t version = 1;

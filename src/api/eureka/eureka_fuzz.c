@@ -40,7 +40,8 @@ static bool add(struct fixture *w, struct span id, const struct catalog_record *
     return true;
 }
 
-/* A list that is finished from copies must equal the list that was written directly. */
+/* Checks that a list encoded in two steps, through a struct eureka_remainder, equals `whole`, the
+ * same list encoded in one step. */
 static void check_remainder(struct fixture *w, const struct eureka_call *c, struct span whole)
 {
     struct eureka_remainder rest = { .after_bytes = 0 };

@@ -99,7 +99,7 @@ TEST(eureka_registrations)
     EXPECT(teardown(&w));
 }
 
-/* ---- lists that are finished from copies ---- */
+/* ---- large lists that are encoded in two steps (struct eureka_remainder) ---- */
 
 static void commit(struct fixture *w, struct kv *kv, struct catalog *c, const struct txn *plan)
 {
@@ -152,8 +152,9 @@ static bool may_join_no_other(void *context, const struct catalog_instance *i, s
     return span_equal(i->service->key, service);
 }
 
-/* Writes the list with a remainder that begins after `after_bytes`, and frees the catalog before
- * the list is finished. Sets *written to the size of the part that needed the catalog. */
+/* Encodes the list in two steps. The first step stops after `after_bytes`, and copies the remaining
+ * instances. The catalog is then freed, and the second step encodes the copies. Sets *written to
+ * the number of bytes that the first step wrote. */
 static struct span write_in_two_parts(struct fixture *w, const struct eureka_call *call,
                                       bool checks_vips, size_t after_bytes, size_t *written)
 {

@@ -43,7 +43,7 @@ static struct span joined(struct span a, struct span b, struct arena *arena)
     return ARENA_JOIN(arena, a, SPAN(":"), b);
 }
 
-/* ---- IDs: unique per agent in the catalog, but only per app in Eureka ---- */
+/* ---- instance IDs, which are unique per host in the catalog, but only per app in Eureka ---- */
 
 /* True if a colon-separated component of the ID is the app's name, as in Spring's
  * "host:app:port". */
@@ -333,9 +333,9 @@ static bool has_status_check(const struct catalog_record *r)
     return false;
 }
 
-/* Returns the status that Eureka clients see. A status such as DOWN or STARTING that the instance
- * itself reported comes first (Eureka's DownOrStartingRule). Next comes an override
- * (OverrideExistsRule), and last the health status in the catalog. */
+/* Returns the status that Eureka clients see. The highest precedence goes to a status such as DOWN
+ * or STARTING that the instance itself reported (Eureka's DownOrStartingRule). Next comes an
+ * override (OverrideExistsRule), and last the health status in the catalog. */
 static enum eureka_status status_of(const struct eureka_instance_snapshot *i,
                                     const struct catalog_record *r)
 {

@@ -37,7 +37,7 @@ bool eureka_instance_might_have_vip(const struct catalog_instance *i, struct spa
            memmem(record.data, record.len, vip.data, vip.len) != NULL;
 }
 
-/* ---- ownership, which ignores case as the lookups of Java clients do ---- */
+/* ---- VIP lookups for ownership checks; they ignore case, as Java clients do ---- */
 
 static struct span lower_case(struct span text, struct arena *arena)
 {

@@ -48,7 +48,9 @@ void http_write_error_detail_field(struct jsonw *w, enum err e, const char *deta
     buf_open(&text, w->out->alloc);
     if (detail && detail != err_text(e))
         err_translate(detail, &text);
-    else if (e == ERR_REQUEST_TOO_LARGE) /* In REST, --request-bytes-max is never the cause. */
+    /* Do not use the default message. It names --request-bytes-max, which is never the cause of
+     * this error in REST. */
+    else if (e == ERR_REQUEST_TOO_LARGE)
         buf_text(&text, "the request is too large; send less: one config or transaction must be "
                         "under 30 MiB, and the headers of a forwarded request under 64 KiB");
     else

@@ -96,5 +96,6 @@ bool http_body_is_form(const struct http_request *r);
 typedef void http_error_encoder(enum err e, const char *detail, struct arena *arena,
                                 struct http_answer *out);
 
-/* OFREP defines no body for most statuses, so this adds its error fields to a problem document. */
+/* Builds an OFREP error response. OFREP defines no body for most statuses, so the body is a
+ * problem+json document with OFREP's error fields added. */
 http_error_encoder http_build_ofrep_error;

@@ -66,8 +66,9 @@ static void respond_error(const struct message *m, int status, int code, const c
 
 void mcp_build_error(enum err e, const char *detail, struct arena *arena, struct http_answer *out)
 {
-    /* The request was not parsed. MCP's schema omits an unknown ID, but the Python SDK discards an
-     * error unless it has the null ID of JSON-RPC 2.0, section 5. */
+    /* The request was not parsed, so its ID is unknown. MCP's schema would omit the ID. Send a null
+     * ID instead, as in section 5 of JSON-RPC 2.0, because the Python SDK otherwise discards the
+     * error. */
     struct mcp_call call = { .id = SPAN("null") };
     const struct message m = { .arena = arena, .call = &call, .out = out };
     respond_error(&m, err_http(e), err_http(e) < 500 ? INVALID_REQUEST : INTERNAL_ERROR,
@@ -375,8 +376,10 @@ bool mcp_parse_message(const struct http_request *http, struct arena *arena, str
 
 /* ---- results ---- */
 
-/* Shortens the response to a write, whose outcome must be reported whatever its size. It keeps the
- * leading scalar fields, such as a draft's ID and state. The body may be too large to parse. */
+/* Shortens an oversized response to a write. Such a response cannot be replaced by an error,
+ * because the client must learn the write's outcome. Keeps the leading scalar fields, such as a
+ * draft's ID and state. The body is scanned instead of parsed, because it may be too large for the
+ * parser. */
 static struct span summarize(struct span body, struct arena *arena)
 {
     size_t keep = 1;

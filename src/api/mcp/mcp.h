@@ -1,12 +1,14 @@
 /* mcp: the Model Context Protocol, through which AI assistants search, read, compare and propose
- * changes. Pure.
+ * changes. This module does no I/O.
  *
  * There is one stateless endpoint, POST /mcp, which accepts one JSON-RPC message. Each tool maps to
  * a request of the native REST API (tool.def). The node runs that request with the usual
- * permissions and checks, and passes the response back to be wrapped. Two revisions of the
- * specification (modelcontextprotocol.io/specification) are supported: 2026-07-28, in which each
- * request states its version, and 2025-11-25, in which the client starts with `initialize`.
- * Clients of 2025-06-18 and 2025-03-26 are served likewise, and the latter may send batches. */
+ * permissions and checks, and passes the response back to be wrapped as the tool's result.
+ *
+ * Two revisions of the specification (modelcontextprotocol.io/specification) are supported:
+ * 2026-07-28, in which each request states its version, and 2025-11-25, in which the client starts
+ * with `initialize`. Clients of 2025-06-18 and 2025-03-26 are served like those of 2025-11-25. Only
+ * clients of 2025-03-26 may send batches. */
 #pragma once
 #include <stdbool.h>
 #include "api/http/http.h"
@@ -19,8 +21,9 @@ enum {
 struct mcp_call {
     struct span id;   /* the JSON-RPC id, as JSON text */
     const char *tool; /* name of the called tool, or NULL */
-    const char *note; /* a second text for a successful result, or NULL */
-    const char *error_if_empty; /* replaces an empty list, or NULL */
+    const char *note; /* a hint that is appended to a successful result, or NULL */
+    /* The error message to return if the result is an empty list, or NULL. */
+    const char *error_if_empty;
     bool writes;
     bool modern;      /* the client uses the newest protocol revision */
     /* For a tool call in a JSON-RPC batch, this is the text that precedes the call's own response:
@@ -30,7 +33,8 @@ struct mcp_call {
 
 bool mcp_handles_path(struct span path);
 
-/* Encodes the refusal of a message that has not been parsed, as a JSON-RPC error with a null ID. */
+/* Encodes an error for a request that was rejected before it was parsed, as a JSON-RPC error with a
+ * null ID. */
 http_error_encoder mcp_build_error;
 
 /* Parses a message. Returns true for a tool call, with the REST request to run in *rest_request,

@@ -190,7 +190,8 @@ write_to_arena(const struct tool *t, const struct jdoc *given, struct arena *are
     return arena_take(arena, &b);
 }
 
-/* Explains the results that a model could mistake for "there is nothing". */
+/* Adds hints for the tools whose empty or incomplete result an AI model could mistake for proof
+ * that nothing exists. */
 static void add_hints(struct span tool, const struct jdoc *given, struct mcp_call *call)
 {
     struct span name = jdoc_get_text(given, "name");

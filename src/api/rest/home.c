@@ -16,7 +16,8 @@ bool rest_route_accesses_home_region_data(const struct rest_call *c)
         ROUTE_ACCOUNT,     ROUTE_USERS,    ROUTE_USER,         ROUTE_ROLES,       ROUTE_ROLE,
         ROUTE_SPRING,      ROUTE_DOCUMENT,
     };
-    if (c->secret) /* each region seals and unseals itself */
+    /* Secret requests go to the home region, except that each region seals and unseals itself. */
+    if (c->secret)
         return c->secret->verb == SECRET_ROTATE_ROOT ||
                (c->secret->verb != SECRET_STATUS && c->secret->verb < SECRET_INIT);
     /* Administrative mesh requests go to the home region, except that each region issues its own
@@ -166,8 +167,9 @@ static int64_t published_revision(const struct kv *kv, int64_t id, struct arena 
                                                                        : 0;
 }
 
-/* The body is not parsed, because it may exceed the parser's limits. The fields precede all
- * nested objects; see head_write in change/draft_write.c. */
+/* Searches the body as text instead of parsing it, because it may exceed the parser's limits. That
+ * is safe because the fields that are needed precede all nested objects; see head_write in
+ * change/draft_write.c. */
 void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv,
                                   struct arena *arena, struct http_answer *a)
 {
@@ -183,7 +185,8 @@ void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv
     const struct kv_version *v = kv_get(kv, draft_key(arena, id, ""), 0);
     revision = v && kv_version(v) == edit ? v->mod_revision : 0;
     a->body = replace_number(body, digits, revision, arena);
-    /* This field is optional, so do not look for it among the draft's values. */
+    /* "published_revision" is optional. Search for it only before the first nested field, so that a
+     * field with the same name in the draft's values cannot match. */
     const struct span nested = SPAN(",\"approvals\":");
     const uint8_t *end = memmem(a->body.data, a->body.len, nested.data, nested.len);
     struct span head = span_of(a->body.data, end ? (size_t)(end - a->body.data) + 1 : 0);

@@ -183,7 +183,7 @@ enum err rest_decode_path_param(const struct rest_call *call, struct arena *aren
     return e;
 }
 
-/* ---- preconditions: they become compares, so they are atomic with the write ---- */
+/* ---- preconditions, which become transaction compares and so are atomic with the write ---- */
 
 enum err rest_parse_preconditions(const struct http_request *http, struct rest_call *c,
                                   const char **detail)

@@ -203,8 +203,9 @@ static void send(struct xds_builder *m, struct response *r)
     s->ops->send(s->context, LIST(r->fields));
 }
 
-/* True if the endpoints must wait for host names to be resolved. Otherwise a client that reconnects
- * from another member would lose those instances in the meantime. */
+/* True if the service's endpoints must not be sent yet, because host names of its instances are
+ * still being resolved. Sending them now would omit those instances, so a client that has just
+ * reconnected from another member would lose them for a while. */
 static bool is_resolving(struct xds_builder *m, const struct xds_session_resource *e)
 {
     struct xds_target t;

@@ -58,7 +58,8 @@ struct xds_service {
     size_t n;
     uint16_t live; /* bitmap of the subsets that have a healthy instance */
     bool meshed;   /* at least half of the instances use mutual TLS */
-    /* has_hosts: some instance has a host name; resolving: a lookup of such a name is pending. */
+    /* `has_hosts` is true if some instance has a host name instead of an IP address. `resolving` is
+     * true while such a name is being resolved. */
     bool has_hosts, resolving;
     struct xds_assignment *assignments;
 };
@@ -94,7 +95,8 @@ struct xds_session_resource {
     uint64_t version;                  /* the service's version when the resource was built */
     uint64_t hash;                     /* hash of the client's copy; 0 if it has none */
     int64_t config_version;
-    /* subscribed: requested by name; implied: covered by a wildcard subscription. */
+    /* `subscribed` is true if the client has requested the resource by name, and `implied` if a
+     * wildcard subscription covers it. */
     bool subscribed, implied;
     bool owed; /* true if the resource must be sent even if it is unchanged */
     bool in_flight, rejected;

@@ -53,10 +53,12 @@ struct access_request {
     struct span nonce;    /* the nonce with which the client began the OIDC login */
     bool cookie;          /* for ACCESS_LOGIN: return the token only in a cookie, not in the body */
     struct auth_goal goal; /* the desired state of the user or role, for a set, grant or revoke */
-    struct grant *revoked; /* for ACCESS_ROLE_REVOKE */
-    unsigned attempts;     /* how often that revocation was planned */
-    bool partial;          /* ?action=update: what the body does not name stays as it is */
-    bool must_exist;       /* a partial update without "create" */
+    struct grant *revoked; /* for ACCESS_ROLE_REVOKE: the permissions to revoke */
+    /* Counts the attempts to apply the revocation. It is planned again if the role changes
+     * concurrently. */
+    unsigned attempts;
+    bool partial;    /* ?action=update: fields that the body omits are left unchanged */
+    bool must_exist; /* true for a partial update without "create": true in its body */
     /* Set by the node if the request grants a permission to a role that does not exist yet. */
     bool creates_role;
     /* The following fields are for service accounts. */
@@ -66,8 +68,9 @@ struct access_request {
     bool keeps_disabled;
     bool disabled; /* true to disable the service account */
     bool rotates;  /* true if the account's other API keys expire after grace_s */
-    /* A service account is stored as an account record and a user. The server sets this field if
-     * one Raft proposal updates both, so that the user needs no second write. */
+    /* A service account is stored as two objects: an account record and a user. The server sets
+     * this field if one Raft proposal updates both, so that no second proposal is needed for the
+     * user object. */
     bool user_done;
     int64_t ttl_s;   /* lifetime of the new API key; 0 if it never expires */
     int64_t grace_s; /* how long the old API keys stay valid after a rotation */
@@ -90,10 +93,11 @@ bool access_revocation_is_ineffective(const struct access_request *a, const stru
  * permissions, or else NULL. */
 const char *access_revocation_warning(const struct access_request *a, const struct auth *auth,
                                       struct arena *arena);
-/* Sets a->goal, the role's desired state after an ACCESS_ROLE_REVOKE, from its current
- * permissions. Returns true if the goal could be different for other permissions. */
+/* Sets a->goal, the role's desired state after an ACCESS_ROLE_REVOKE. Returns true if that goal
+ * depends on the role's current permissions, so that it must be planned again if they change. */
 bool access_plan_revocation(struct access_request *a, const struct auth *auth, struct arena *arena);
-/* Makes a goal that only adds permissions fail if its role is deleted before it is applied. */
+/* Makes the update `g`, which only adds permissions, fail if the role is deleted before the update
+ * is applied. Otherwise the update would recreate the role. */
 void access_require_existing_role(struct auth_goal *g);
 
 /* The cookie that holds the web UI's login token. */

@@ -1,5 +1,6 @@
-/* region: the API side of regions: the routes under /v1/regions and /v1/conflicts, consistency
- * levels, session tokens, and which requests go to a home region. Pure. */
+/* region: the REST API's support for regions. It covers the routes under /v1/regions and
+ * /v1/conflicts, consistency levels, session tokens, and the choice of which requests go to a home
+ * region. This module does no I/O. */
 #pragma once
 #include "api/rest/rest.h"
 #include "core/region/region.h"
@@ -135,9 +136,10 @@ bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *a
 bool rest_should_shed_request_in_degraded_region(struct rest_call *c);
 /* True if the request changes state. POSTs that only evaluate or validate do not. */
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http);
-/* If the home region's response is a draft, replaces its revision with this region's, which is what
- * ?revision= is compared with. If this region does not have that edit, the revision becomes 0,
- * which ?revision= refuses. Its published_revision is replaced likewise. */
+/* If `a`, a response from the home region, describes a draft, translates its fields "revision" and
+ * "published_revision" to this region's revision numbers. That is needed because a client's
+ * ?revision= is compared with local revisions. If this region does not have that version of the
+ * draft, "revision" becomes 0, which ?revision= rejects. */
 void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv,
                                   struct arena *arena, struct http_answer *a);
 /* Prepares a request for forwarding to the home region. Revision numbers differ between regions, so

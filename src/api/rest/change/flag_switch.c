@@ -1,5 +1,6 @@
-/* The operation "disable" of POST /v1/txn. Each attempt turns it into a write of the stored flag
- * with the state DISABLED, so a concurrent edit is kept and causes no conflict. */
+/* Implements the operation "disable" of POST /v1/txn. Each attempt reads the flag's current
+ * definition and writes it back with the state DISABLED. A concurrent edit of the flag is therefore
+ * kept, and causes no conflict. */
 #include "api/rest/change/change.h"
 #include "core/flagset/flagset.h"
 
@@ -23,7 +24,8 @@ static void write_definition(struct buf *b, const struct jdoc *stored)
     buf_text(b, "}");
 }
 
-/* Replaces the list of changes with a write of this definition in the state DISABLED. */
+/* Replaces the request's list of changes with one write of the flag `definition`, with its state
+ * set to DISABLED. */
 static enum err expand(struct rest_call *call, struct span definition, struct arena *arena,
                        const char **detail)
 {
@@ -66,7 +68,8 @@ enum err flag_switch_parse(struct rest_call *call, struct arena *arena, const ch
                            "disable must be the only change, with the kind flag and "
                            "without a value");
     call->flag_switch = list->items;
-    /* The placeholder lets the request be routed and authorized. It is never written. */
+    /* Use a placeholder definition, so that the request can be routed and authorized.
+     * flag_switch_plan replaces it with the stored definition before anything is written. */
     return expand(call, SPAN("{\"percentage\":0}"), arena, detail);
 }
 
@@ -74,7 +77,8 @@ bool flag_switch_plan(struct rest_call *call, const struct kv *kv, struct arena 
                       struct http_answer *out)
 {
     const char *detail = "this environment has no flag of its own with this name";
-    /* The caller's permission to read the flag is checked only for a valid request. */
+    /* Report validation errors before reading the flag. For an invalid request, the caller's
+     * permission to read the flag has not been checked. */
     if (call->change->n_faults) {
         change_problem(call->change, arena, out);
         return false;

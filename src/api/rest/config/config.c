@@ -187,7 +187,8 @@ static void refused_answer(const struct rest_call *call, const struct kv_range_r
 {
     int64_t version = now->n ? kv_version_counted_across_deletes(now->items[0]) : 0;
     bool asked = call->has_version || call->must_exist || call->create_only;
-    /* Without a precondition, the write can only have been a delete of a missing config. */
+    /* If the request has no precondition, the only write that can fail here is the deletion of a
+     * missing config. */
     if (!asked) {
         http_build_error(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
         return;

@@ -38,7 +38,8 @@ int64_t rest_key_version(const struct rest_call *c, const struct kv_version *v)
 
 /* True if the version number of `v` may have been used before, so that a client could hold the same
  * ETag for an older value. That happens when a key is deleted and recreated, because its version
- * restarts at 1. It can no longer be detected once the earlier versions are compacted. */
+ * restarts at 1. Returns false once the earlier versions are compacted, because the reuse can then
+ * no longer be detected. */
 static bool version_may_repeat(const struct rest_call *c, const struct kv *kv,
                                const struct kv_version *v)
 {
@@ -227,8 +228,8 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     int64_t version = rest_key_version(call, v);
     struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_text(w, "key", call->key);
-    /* For a typed key, such as a counter, the request was an operation. Return the resulting
-     * value. */
+    /* For a typed key, such as a counter, the request was an operation such as an increment. The
+     * client does not know the resulting value, so return it. */
     if (v->type != KV_BYTES)
         config_write_value_and_type(w, kv_value(v), v->type);
     write_metadata(w, kv, v, version);

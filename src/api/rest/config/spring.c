@@ -473,9 +473,9 @@ static struct spring_config *copy_config(struct source_reader *x, const struct k
     c->value = value.data == kv_value(v).data ? arena_copy(x->arena, value) : value;
     c->type = v->type;
     x->response->encoder.input_bytes += c->key.len + value.len;
-    /* Add the config's size to the estimated response size, unless is_in_part has already counted
-     * it in x->work; both count against the same limit. is_in_part does so for the JSON object at
-     * the key "APPLICATION/" (c->key is empty), in every property source except PART_MAIN. */
+    /* Add the config's size to the estimated response size, x->output. The exception is the JSON
+     * object at the key "APPLICATION/" (c->key is empty) in any property source except PART_MAIN.
+     * is_in_part has already added that object to x->work, which counts against the same limit. */
     if (c->key.len || x->part->kind == PART_MAIN || !is_object(v))
         x->output += c->key.len + value.len;
     if (x->response->format != SPRING_SOURCES)
@@ -522,8 +522,9 @@ static void read_configs(struct source_reader *x, const struct part *part,
  * contains "-PROFILE".
  *
  * Second, the client requests the profile "default" before its active profiles. If both responses
- * have a source with the same name, it keeps the first one, whose references were resolved without
- * the active profiles. The suffix " (inherited)" in the second response prevents that. */
+ * have a source with the same name, the client keeps the first one, whose references were resolved
+ * without the active profiles. To prevent that, the name gets the suffix " (inherited)" in the
+ * second response. */
 static struct span source_name(const struct spring_ask *a, size_t source, struct arena *arena)
 {
     struct span application = application_of(a, source);

@@ -1,12 +1,13 @@
 /* Merges property sources into one file, as EnvironmentController in spring-cloud-config-server
- * does. A value is kept as a jansson string whose first byte is its enum spring_kind, so that
- * numbers keep their digits. */
+ * does. Every value, even a number, is stored as a jansson string, so that a number keeps its exact
+ * digits. The string's first byte is the value's enum spring_kind. */
 #include "api/rest/config/export_int.h"
 #include "api/rest/config/spring_int.h"
 #include "base/format.h"
 #include "base/number.h"
 
-enum { NESTING_MAX = 64 /* most components in a name, and most nested placeholders */ };
+/* The limit on the components of a property name, and on the nesting depth of placeholders. */
+enum { NESTING_MAX = 64 };
 
 struct merging {
     const struct spring_file *file;

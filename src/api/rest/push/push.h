@@ -145,7 +145,7 @@ struct push_view_reader {
  * message in the arena, or NULL. */
 enum err push_visit_configs_in_scope(const struct push_view_reader *reader, struct arena *arena,
                                      const char **detail) MUST_CHECK;
-/* Appends the entry of a "view" message for a config that is gone. */
+/* Appends the entry of a "view" message that reports a deleted config. */
 void push_encode_deleted_config(struct span name, struct span environment, struct buf *out);
 
 /* ---- secret_changes.c ---- */

@@ -88,7 +88,7 @@ void rest_watch_encode_events(const struct kv *kv, const struct watch_batch *bat
         const struct kv_version *v = batch->changes[i]->now;
         const char *type = v->tombstone ? "delete" : "put";
         if (form == REST_REFETCH && i + 1 < batch->n)
-            continue; /* one refetch event covers the whole batch */
+            continue; /* send only one "refetch" event, for the batch's last change */
         emit(context, event_text(type, v->mod_revision, kv, v, form, arena));
     }
 }

@@ -7,10 +7,11 @@
 #include "base/format.h"
 #include "base/redact.h"
 
-/* An unpaged lookup copies the instances of a larger service for a worker thread. */
+/* If an unpaginated lookup finds a service with more instances than this, they are copied and
+ * encoded on a worker thread. */
 enum { INLINE_INSTANCES_MAX = 4096 };
 
-/* What a response shows of an instance besides its record. */
+/* The fields of an instance in a response that do not come from its registration record. */
 struct instance_summary {
     struct span agent, id, region, notice;
     int64_t age_ms, weight;
@@ -40,9 +41,10 @@ struct response_writer {
     /* The region being listed; its name is empty for the local region. */
     struct catalog_region from;
     struct jsonw w;
-    struct copy_list *copies; /* NULL unless an encoder writes the response */
-    /* For a page, the catalog is visited twice. While `selecting` is set, nothing is written and
-     * the keys of the items are added to the window. The window is NULL without paging. */
+    struct copy_list *copies; /* NULL unless the instances are copied for a worker thread */
+    /* A paginated request visits the catalog twice. In the first pass, `selecting` is set, nothing
+     * is written, and `window` collects the keys of the items on the page. `window` is NULL if the
+     * request is not paginated. */
     struct rest_page_window *window;
     bool selecting;
     struct arena scratch; /* holds the sort key of one list item */
@@ -148,7 +150,8 @@ static struct span notice_of(const struct catalog_instance *i, const struct cata
     return arena_take(arena, &b);
 }
 
-/* The record is used only if a check is about to change its status. */
+/* Builds the summary of an instance. `r`, its registration record, is read only if one of its
+ * checks is about to change status. */
 static struct instance_summary summarize(const struct catalog_instance *i,
                                          const struct catalog_record *r,
                                          const struct catalog_region *from, struct arena *arena)
@@ -455,7 +458,8 @@ static void write_target(struct response_writer *t, const struct instance_copy *
 
 /* ---- encoding on a worker thread ---- */
 
-/* The output is not much larger than the input, so the budget does not apply. */
+/* Encodes the copied instances. `budget` is ignored, because the output is not much larger than the
+ * input. */
 static struct encoded encode_copies(const struct encoder *e, size_t budget, struct arena *arena)
 {
     const struct copy_list *list = (const struct copy_list *)e;
@@ -506,8 +510,10 @@ static void copy_instances(struct response_writer *t, const struct catalog_servi
     }
 }
 
-/* True if a lookup has many instances, and their copies stay well within the response limit. A
- * record can be much larger than its part of the response, which must not cause a refusal. */
+/* True if the lookup should be encoded on a worker thread: it has many instances, and their copies
+ * take at most half of the response size limit. The copies include whole registration records,
+ * which can be much larger than their JSON in the response. If they would take more, the lookup is
+ * encoded on this thread, so that the size of the copies cannot cause the request to be refused. */
 static bool is_large_lookup(const struct response_writer *t)
 {
     const struct catalog_service *s =
@@ -571,7 +577,8 @@ static void write_regions(struct response_writer *t)
     t->from = first;
 }
 
-/* Returns the name of a region that the lookup needs and whose copy is too old, or no name. */
+/* Returns the name of a region that the lookup needs, and whose catalog copy is older than the
+ * caller allows. Returns an empty span if there is none. */
 static struct span find_stale_region(const struct response_writer *t)
 {
     const struct service_view *v = t->view;

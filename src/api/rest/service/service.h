@@ -82,7 +82,8 @@ struct service_view {
     void *context;
     /* the catalogs of other regions, or NULL if there are none */
     const struct catalog_regions *regions;
-    struct span own_region; /* also set after the region was removed */
+    /* This region's name. It is set even after this region has been removed from the federation. */
+    struct span own_region;
     size_t bytes_max; /* A response is refused as soon as it grows beyond this size. */
     /* True if the copy of another region's catalog is older than the caller allows. May be NULL. */
     bool (*is_too_stale)(void *context, struct span region);
