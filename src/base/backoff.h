@@ -9,7 +9,7 @@ static inline int64_t backoff_next_delay_ms(int64_t previous_ms, int64_t first_m
     return ms < max_ms ? ms : max_ms;
 }
 
-/* Returns first_ms doubled the given number of times. */
+/* Returns first_ms doubled the given number of times, but at most max_ms. */
 static inline int64_t backoff_nth_delay_ms(int64_t doublings, int64_t first_ms, int64_t max_ms)
 {
     int64_t ms = first_ms;

@@ -82,8 +82,10 @@ void dial_send(struct dial *d, struct span bytes)
     flush(d);
 }
 
-/* ---- receiving; the callback may free the connection, so each function calls it once, last
- * ---- */
+/* ---- receiving ---- */
+
+/* The callback may free the connection, so each function here calls it at most once, as its last
+ * action. */
 
 static void notify(struct dial *d, enum dial_state state, struct span in, const char *why)
 {

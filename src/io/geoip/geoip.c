@@ -15,7 +15,8 @@ struct walk {
     void *context;
     uint8_t address[16];
     uint32_t ipv4;  /* root node of the IPv4 subtree, which several IPv6 networks refer to */
-    uint64_t steps; /* remaining node budget; a corrupt tree may have cycles */
+    /* Number of nodes that may still be visited, because a corrupt tree may have cycles. */
+    uint64_t steps;
 };
 
 static int code_of(MMDB_entry_s *entry, const char *member, const char *name, char out[3])
@@ -71,8 +72,8 @@ static int walk_all(struct walk *w)
     return e;
 }
 
-/* libmaxminddb maps its file, and would crash if an update truncated it. It is therefore given an
- * in-memory copy. */
+/* libmaxminddb maps its file into memory, and would crash if an update truncated the file. So the
+ * library is given an in-memory copy of the file instead. */
 const char *geoip_visit_networks(struct span file, geoip_visit *visit, void *context)
 {
     struct walk w = { .visit = visit, .context = context };

@@ -22,7 +22,8 @@ __attribute__((format(printf, 3, 4))) bool sink_set_error(struct sink_error *f, 
 enum { POSTGRES_COLUMNS_MAX = 16 };
 struct postgres;
 struct postgres_options {
-    const char *url, *password; /* an empty password is looked up in the URL or libpq's files */
+    /* If `password` is empty, libpq takes the password from the URL or from its own files. */
+    const char *url, *password;
     int64_t timeout_s;
     bool writes; /* if several hosts are listed, connect only to the primary */
 };

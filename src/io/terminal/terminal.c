@@ -74,7 +74,7 @@ static void write_all(int fd, struct span s)
     while (s.len) {
         ssize_t n = write(fd, s.data, s.len);
         if (n <= 0)
-            return; /* the reader is gone */
+            return; /* stop on any error, such as a closed terminal */
         s = span_from(s, (size_t)n);
     }
 }

@@ -35,7 +35,9 @@ struct udp {
     struct alloc *alloc;
     int fd;
     bool every; /* bound to the wildcard address */
-    bool joins; /* several responses to one client can be sent as one message */
+    /* True if several responses to one client can be sent as one message, which the kernel splits
+     * into datagrams. */
+    bool joins;
     size_t n;   /* number of datagrams in the last batch */
     struct udp_datagram datagrams[UDP_BATCH];
     struct mmsghdr in[UDP_BATCH], out[UDP_BATCH];
@@ -277,7 +279,7 @@ size_t udp_send_responses(struct udp *u)
     size_t dropped = 0;
     while (sent < n) {
         int done = sendmmsg(u->fd, u->out + sent, n - sent, MSG_DONTWAIT);
-        if (done <= 0) /* sendmmsg fails only if its first message does */
+        if (done <= 0) /* sendmmsg fails only if its first message could not be sent */
             dropped += send_separately(u, &u->out[sent].msg_hdr);
         sent += done > 0 ? (unsigned)done : 1;
     }

@@ -149,7 +149,7 @@ static struct span value_of(struct span header)
 struct head {
     struct span status, location, body; /* status is empty if the response is not HTTP */
     int64_t length;                     /* Content-Length, or -1 if absent */
-    bool chunked, whole;                /* whole: all headers have arrived */
+    bool chunked, whole;                /* `whole` is true once all headers have arrived */
 };
 
 static int64_t parse_length(struct span v)

@@ -68,8 +68,8 @@ enum region_fault {
     REGION_FAULT_OVERLOADED,
     REGION_FAULT_NO_SPACE,
     REGION_FAULT_WRONG_CLOCK,
-    /* The sender is a home region, but lacks the home lease that a majority of regions must
-     * grant. */
+    /* The sender is a home region, but a majority of regions has not granted it the lease that a
+     * home region needs. */
     REGION_FAULT_FENCED,
     REGION_FAULT_CORRUPT, /* the CORRUPT alarm is raised, so the sender refuses all writes */
     REGION_FAULTS,
@@ -78,13 +78,14 @@ enum region_fault {
     REGION_FAULT_STANDBY = 128,
     /* the sender knows that another cluster is running as the same region */
     REGION_FAULT_DUPLICATE,
-    /* The sender is drained, but nothing keeps it from publishing its services. This is not a state
-     * of its own, because older releases must still see the sender as drained. */
+    /* The sender is drained, but has no other fault and still publishes its service catalog. This
+     * is a fault value rather than a new region_reported_state, because older releases must still
+     * see the sender's state as drained. */
     REGION_FAULT_ONLY_DRAINED,
 };
 
-/* True if a region with this fault may be unable to write shared keys. That is also assumed of a
- * fault that only a later release knows. */
+/* True if a region with this fault may be unable to write shared keys. Also true for an unknown
+ * fault, which a later release may send. */
 static inline bool region_fault_blocks_writes(uint8_t fault)
 {
     return fault >= REGION_FAULT_NO_SPACE && fault < REGION_FAULT_STANDBY;

@@ -116,8 +116,9 @@ static enum dns_code read_options(struct span s, struct dns_question *out)
     return DNS_OK;
 }
 
-/* Parses an OPT record (RFC 6891 6.1). The owner must be the root, the class is the client's UDP
- * payload size, and the TTL holds the version. A second OPT record is an error. */
+/* Parses an OPT record (RFC 6891 6.1). Its owner name must be the root. Its class field holds the
+ * client's UDP payload size, and its TTL field holds the EDNS version. A second OPT record is an
+ * error. */
 static enum dns_code read_opt(const uint8_t *record, bool is_root, struct span data,
                               struct dns_question *out)
 {
@@ -409,7 +410,7 @@ size_t dns_finish_response(struct dns_response *a, enum dns_code code)
     return a->len;
 }
 
-/* ---- asking a recursor ---- */
+/* ---- querying a recursor ---- */
 
 size_t dns_write_query(const struct dns_question *q, struct span name, uint8_t out[DNS_QUERY_BYTES])
 {

@@ -152,13 +152,14 @@ size_t dns_put_soa(struct dns_response *a, struct dns_ref owner, const struct dn
 /* Writes a TXT record, splitting the text into strings of up to DNS_TEXT_MAX bytes. */
 size_t dns_put_txt_record(struct dns_response *a, struct dns_ref owner, struct span text);
 
-/* Removes the last n records of the current section by truncating the message to len bytes. */
+/* Removes the last `record_count` records of the current section by truncating the message to
+ * `new_len` bytes. */
 void dns_truncate_last_records(struct dns_response *a, size_t new_len, uint16_t record_count);
 
 /* Writes the header and, for EDNS, the OPT record. Returns the length of the message. */
 size_t dns_finish_response(struct dns_response *a, enum dns_code code);
 
-/* ---- asking a recursor ---- */
+/* ---- querying a recursor ---- */
 
 enum { DNS_QUERY_BYTES = DNS_HEADER_BYTES + DNS_NAME_MAX + 4 + 15 };
 

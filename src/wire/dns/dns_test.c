@@ -219,7 +219,7 @@ TEST(dns_fills_answers_to_the_last_byte)
     for (size_t len = 1; len <= 480; len++) {
         size_t strings = (len + DNS_TEXT_MAX - 1) / DNS_TEXT_MAX;
         dns_begin_response(&a, &q, room, sizeof(room));
-        /* Name pointer, fixed fields (RFC 1035 3.2.1), data. */
+        /* The record consists of a name pointer, the fixed fields (RFC 1035 3.2.1) and the data. */
         size_t begin = a.len, need = 2 + 10 + len + strings;
         bool fits = begin + need <= sizeof(room);
         EXPECT((dns_put_txt_record(&a, DNS_QUESTION_NAME, span_of(large, len)) != 0) == fits &&

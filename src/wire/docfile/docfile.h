@@ -39,7 +39,7 @@ struct docfile_options {
 struct docfile {
     struct jdoc *root;
     const char *why; /* the error, with its line and column; may be NULL for ERR_BODY_TOO_LARGE */
-    /* The extra last entry says how many warnings were omitted. */
+    /* If there were too many warnings, the one extra entry says how many were omitted. */
     const char *warnings[DOCFILE_WARNINGS_MAX + 1];
     size_t n_warnings;
     size_t n_respelled; /* how many numbers are written differently after conversion */

@@ -15,7 +15,7 @@ enum origin {
 struct toml {
     struct docfile_reader *r;
     struct span s;   /* the rest of the text */
-    struct buf text; /* the last key, string or number */
+    struct buf text; /* the key, string or number that was read last */
 };
 
 static bool fail(struct toml *t, const char *why)

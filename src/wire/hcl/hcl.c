@@ -80,7 +80,7 @@ static struct span read_word(struct reader *r)
     return span_of(r->text.data + start, r->at - start);
 }
 
-/* Strings, numbers and booleans have the same syntax as in JSON. */
+/* Parses a string, number or boolean that is written in JSON syntax. */
 static json_t *read_literal(struct reader *r, struct span text, const char *why)
 {
     char unused[JSONR_WHY_MAX];

@@ -4,7 +4,7 @@
 
 struct json_read_limits {
     size_t bytes, values; /* a text that exceeds either limit is rejected */
-    bool repeated_names;  /* accept them; the last one counts */
+    bool repeated_names;  /* accept duplicate field names; the last one wins */
 };
 extern const struct json_read_limits json_read_limits; /* the limits of jsonr_read */
 struct alloc *json_allocator(void);                    /* Returns the allocator set by jsonr_use. */

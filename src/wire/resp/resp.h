@@ -4,7 +4,6 @@
 
 enum { RESP_LINE_MAX = 64 << 10, RESP_BULK_MAX = 512 << 20 };
 
-/* Appends a command. */
 void resp_encode_command(struct buf *out, const struct span *args, size_t n);
 #define RESP_COMMAND(out, ...)                                                                     \
     resp_encode_command(out, (const struct span[]){ __VA_ARGS__ },                                 \
