@@ -57,7 +57,8 @@ int cli_poll_batch_until_finished(const struct options *o, json_t **batch)
         nanosleep(&pause, NULL);
         json_t *previous = *batch, *warning = json_object_get(previous, "warning");
         *batch = cli_send_batch_request(o, "GET", id, "", &status);
-        if (*batch && warning) /* Only the first response has it. */
+        /* Carry the warning over, because only the server's first response includes it. */
+        if (*batch && warning)
             json_object_set(*batch, "warning", warning);
         json_decref(previous);
     }

@@ -70,9 +70,9 @@ int client_report_refusal(const struct client *c);
 int client_http_status(const struct client *c);
 struct span client_token(const struct client *c); /* the token from the login, or "" */
 
-/* Makes later gRPC calls fail silently if their error is `e`. Pass ERR_OK to print all errors
- * again. Returns true if the error passed to the previous client_expect call has occurred since
- * that call. */
+/* Makes later gRPC calls print no message if they fail with the error `e`. Pass ERR_OK to print all
+ * errors again. Returns true if the error given to the previous client_expect call has occurred
+ * since then. */
 bool client_expect(struct client *c, enum err e);
 
 /* Connects, makes one call and disconnects. On EXIT_DONE, *response is the undecoded message, in
@@ -95,8 +95,9 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
 /* Makes cli_print_http_error skip an error whose detail contains `text`; NULL ends that. Returns
  * true if an error was skipped since the previous call. */
 bool cli_expect_http_error(const char *text);
-/* Like cli_print_http_error, but returns EXIT_UNREACHABLE if the cluster has no quorum. Other reads
- * time out with that status, whereas a download waits long enough to get the server's error. */
+/* Like cli_print_http_error, but returns EXIT_UNREACHABLE if the cluster has no quorum. That
+ * matches other reads, which time out in this case and so exit with EXIT_UNREACHABLE. A download
+ * instead waits long enough to receive the server's error. */
 int cli_print_download_error(const struct options *o, int http_status, const char *request_id,
                              struct span *answer);
 

@@ -1,9 +1,9 @@
-/* connection: which servers a command talks to, and with which stored credentials.
+/* connection: decides which servers a command connects to, and which stored credentials it sends.
  *
  * Each setting comes from a command line option, or else from an environment variable, or else from
  * the context. Stored credentials are sent only to the addresses for which the user stored them,
- * and to the members that this cluster has listed. What a server claims about itself, such as its
- * cluster ID, is never enough to be sent a login token. */
+ * and to the members that this cluster has listed. A server never gets a login token merely because
+ * of what it claims about itself, such as its cluster ID. */
 #pragma once
 #include "base/buf.h"
 #include "cli/options.h"
@@ -32,8 +32,9 @@ bool connection_trusts_endpoint(const struct options *o, const char *endpoint);
 /* After a connection has failed for the reason `error`, suggests the context's other members.
  * Returns false if it has printed nothing. */
 bool connection_print_hint_to_try_other_members(const struct options *o, const char *error);
-/* After a connection has failed for the reason `error`, points out the current context if its CA
- * might have prevented the failure. Returns false if it has printed nothing. */
+/* Call after a connection has failed for the reason `error`. If that is a TLS error, and the
+ * current context was ignored because it does not list the endpoint, prints a hint on how to use
+ * the context's CA. Returns false if it has printed nothing. */
 bool connection_print_hint_to_use_context_ca(const struct options *o, const char *error);
 
 struct member_list {

@@ -42,5 +42,5 @@ const char *contexts_current(const struct contexts *c);
  * exist. */
 struct context *contexts_get(const struct contexts *c, const char *name, struct arena *arena);
 void contexts_delete(struct contexts *c, const char *name);
-/* False if a text is not UTF-8. */
+/* Adds or replaces a context. Returns false if one of its strings is not valid UTF-8. */
 bool contexts_put(struct contexts *c, const struct context *context);

@@ -32,7 +32,7 @@ bool dry_run_is_active(void)
     return state.options != NULL;
 }
 
-/* ---- requests: whatever is not listed counts as a write ---- */
+/* ---- classifying requests; any request that is not listed here counts as a write ---- */
 
 static bool starts_with_one_of(const char *path, const char *const *prefixes)
 {

@@ -1,8 +1,9 @@
-/* dry_run: --dry-run, and the confirmation before a verb (subcommand) destroys data.
+/* dry_run: implements --dry-run, and the confirmation prompt before a verb (subcommand) destroys
+ * data.
  *
- * In a dry run a verb runs as usual, but the connection code intercepts its first write. That code
- * has the server check the request, prints what the verb would do, and returns EXIT_DRY_RUN, which
- * makes the verb stop as if it had failed.
+ * In a dry run a verb runs as usual, but the connection code intercepts its first write. The
+ * connection code asks the server to check the request without applying it, and prints what the
+ * verb would do. It then returns EXIT_DRY_RUN, which makes the verb stop as if it had failed.
  *
  * A verb that declares its own --dry-run option works differently: it requests a server-side dry
  * run for each write, and so runs to its end. */

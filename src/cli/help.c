@@ -71,7 +71,7 @@ void help_print_overview(const struct cli_command *const *commands)
     puts("Exit status: 0 done, 1 refused or not found, 2 wrong usage, 3 no answer.");
 }
 
-/* ---- the options of several verbs ---- */
+/* ---- listing the options of a selection of verbs ---- */
 
 struct selection {
     const struct cli_verb *verbs[COMMAND_VERBS_MAX];
@@ -329,7 +329,7 @@ void help_print_man(const struct cli_command *const *commands)
             man_entry((*commands)->name, v->usage, v->text ? v->text : (*commands)->text);
 }
 
-/* ---- the tables, for tests ---- */
+/* ---- printing the command tables as TSV, for tests ---- */
 
 void help_print_commands_tsv(const struct cli_command *const *commands)
 {

@@ -82,7 +82,8 @@ bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoi
         return true;
     read_within(o, endpoint, o->timeout_ms, page);
     struct span id = find_cluster_id(page);
-    if (!id.len) { /* a member of an earlier release reports its leader, but no cluster ID */
+    /* Accept a member of an earlier release, which reports its leader but no cluster ID. */
+    if (!id.len) {
         snprintf(why, TCP_WHY_MAX, "it does not report which cluster it belongs to");
         return strstr(page, "\nleader: ") != NULL;
     }
@@ -106,8 +107,8 @@ static bool is_not_ready(const char *page)
 enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_NOT_READY, PROBE_SILENT };
 
 /* Probes a member's readiness. The result is cached, because some commands reconnect for every
- * request. A success is cached only briefly, for less than readiness_timeout_ms. If a request to
- * the member then hangs for that long, the next connection probes the member again. */
+ * request. A success is cached for less than readiness_timeout_ms, so that if a request to the
+ * member hangs for that long, the next connection probes the member again. */
 static enum probe_result probe_member(const struct options *o, const char *endpoint)
 {
     static struct {

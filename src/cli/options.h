@@ -23,7 +23,7 @@ struct options {
     const struct cli_verb *verb;         /* the subcommand to run; can be NULL only with --help */
     const char *args[VERB_ARGS_MAX + 1]; /* includes the subcommand's name; ends with NULL */
     int n_args;
-    char **command;                               /* what follows "--", or NULL; ends with NULL */
+    char **command; /* the NULL-terminated arguments after "--", or NULL */
     struct option_value values[VERB_OPTIONS_MAX]; /* in the order of verb->options */
 
     /* The global options. The parser sets what was typed, and connection_resolve_options the

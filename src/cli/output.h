@@ -17,8 +17,8 @@ void print_json(struct buf *b); /* prints b and a newline, and closes b */
 /* Writes to standard output. Returns false if that fails. */
 bool write_bytes(struct span s);
 void print_bytes(struct span s);
-/* Print a name with its control characters escaped (see terminal_escape_single_line). print_name
- * adds a newline. */
+/* These two functions print a name with its control characters escaped (see
+ * terminal_escape_single_line). print_name also adds a newline. */
 void write_name(struct span s);
 void print_name(struct span s);
 void print_pair(const struct pb_key_value *kv, bool value_only, bool keys_only);

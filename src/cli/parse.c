@@ -341,8 +341,8 @@ static int add_argument(struct options *o, const char *word)
 }
 
 /* Warns that a word which looks like an option, such as --dry-run, was parsed as a value, so the
- * option has no effect. For compatibility this is not an error. `of` is the option that gets the
- * value, or NULL. */
+ * option has no effect. For compatibility this is not an error. `of` is the option whose value the
+ * word became, or NULL if there is none. */
 static void warn_of_option_as_value(const struct options *o, const char *word,
                                     const struct cli_option *of)
 {

@@ -112,7 +112,8 @@ void cli_describe_failed_command(const struct options *o, struct buf *out)
     buf_format(out, "%s%s%.*s", o->of->name, n ? " " : "", n, o->verb->usage);
     const char *word = "";
     for (int i = 0; i < o->n_args; i++) {
-        /* Show a list of regions in full, because a part of it would be a different command. */
+        /* A list of regions repeats its placeholder, so that the message shows every region. With
+         * only some of them, it would describe a different command. */
         if (strcmp(word, "[REGION...]") != 0)
             word = verb_usage_skip_words(o->verb, i);
         if (is_identifier(word))
@@ -283,7 +284,7 @@ int cli_print_server_error(const struct options *o, int status, const char *code
     if (o->verb && !cli_error_prefix_is_set()) {
         cli_describe_failed_command(o, &b);
         write_culprit(o, e, &b);
-        /* Omit the summary if it is only the command's name. */
+        /* Omit the description of the failed command if it consists only of the command's name. */
         if (span_is(buf_all(&b), o->of->name))
             buf_reset(&b);
         else

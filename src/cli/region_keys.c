@@ -11,8 +11,8 @@
 
 enum {
     SESSION_BYTES_MAX = 16 << 10,
-    /* Keys deleted per request. This is half of a transaction's limit, since other clients may add
-     * keys to the range meanwhile. */
+    /* The most keys to delete per request. This is half of a transaction's limit, because other
+     * clients may add keys to the range after we have read it. */
     DELETE_STEP_KEYS = 5000,
     /* The smallest number of keys to read per request. It is 2 because the last key that is read is
      * not deleted; it only marks where the next request starts. */
@@ -28,8 +28,8 @@ static bool is_other_file;
 
 const char *cli_get_session_token(const struct options *o)
 {
-    /* Send no session token to a source cluster, because the token belongs to the target
-     * cluster. */
+    /* Do not send the session token to a second cluster that is only the source of data. The token
+     * is valid only for the target cluster. */
     if (o->is_source)
         return "";
     FILE *f = o->session && !session[0] ? fopen(o->session, "r") : NULL;

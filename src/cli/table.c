@@ -147,7 +147,8 @@ static void collect(struct table *t, size_t column, enum column_kind kind, struc
     buf_u8(&t->cells, 0);
 }
 
-/* Returns the number of columns that a terminal shows, and their indexes from left to right. */
+/* Stores in `order` the indexes of the columns that a terminal shows, from left to right. Returns
+ * how many there are. */
 static size_t shown_columns(const struct table *t, size_t order[TABLE_COLUMNS_MAX])
 {
     size_t n = 0;

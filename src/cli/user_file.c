@@ -39,8 +39,8 @@ int user_file_read(const struct user_file *f, struct arena *arena, struct span *
 {
     struct stat s;
     *text = SPAN_NONE;
-    /* Treat any stat error as a missing file. A service may run with another user's HOME, which it
-     * cannot enter. */
+    /* Treat any stat error as a missing file. A service may run with HOME set to another user's
+     * directory, which the service has no permission to enter. */
     if (stat(f->path, &s) != 0)
         return EXIT_DONE;
     FILE *in = fopen(f->path, "re");

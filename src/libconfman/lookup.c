@@ -9,7 +9,7 @@ struct lookup {
     struct monitor *monitor;
     struct tcp_address name;
     struct lookup_result result; /* belongs to the thread until `done` is set */
-    /* Protected by the monitor: */
+    /* The following fields are protected by the monitor's mutex. */
     struct loop *loop; /* the loop to wake; NULL once the client has closed the lookup */
     bool done;
 };

@@ -111,8 +111,8 @@ struct confman_service {
      * measured latencies (forget_ms) and writes the cache file (save_ms). */
     int64_t id, not_before_ms, look_ms, forget_ms, save_ms;
     int failures;
-    /* changed: the load-balancing table must be rebuilt. known: the list of instances has been
-     * received. */
+    /* `changed` is true if the load-balancing table must be rebuilt. `known` is true once the list
+     * of instances has been received. */
     bool watching, changed, known;
     size_t home_out; /* number of unavailable instances in the client's zone */
     struct map by_id;

@@ -28,7 +28,7 @@ int auth_rpc_send(struct auth_rpc *c, const char *grpc_method)
     return status;
 }
 
-/* Reports success: {"done":true} with --output json, otherwise the text. */
+/* Reports success by printing {"done":true} with --output json, and otherwise `text`. */
 static int told(const struct auth_rpc *c, const char *text)
 {
     if (c->o->json)

@@ -248,9 +248,9 @@ static int run(const struct cli_command *c, int argc, char **argv)
     return written ? status : cli_error(EXIT_REFUSED, "standard output cannot be written");
 }
 
-/* Opens a placeholder for each closed standard stream. A socket would otherwise get its descriptor,
- * and receive what is printed. The placeholder is opened for the opposite direction, so that using
- * the stream still fails. */
+/* Opens /dev/null in place of each closed standard stream. Otherwise a socket could be assigned
+ * that descriptor, and printed output would go to the socket. Stdin is opened write-only and the
+ * others read-only, so that using the stream still fails. */
 static void reserve_closed_streams(void)
 {
     for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++)

@@ -8,8 +8,8 @@
 #include "cli/output.h"
 #include "cli/refusal.h"
 
-/* Checks whether a diff is empty only because a name is mistyped, and says so. name is NULL for a
- * prefix. */
+/* Prints the likely cause of an empty diff, such as a mistyped name. `name` is NULL if the diff was
+ * of a prefix. */
 static void explain_empty_diff(const struct options *o, const char *name)
 {
     const char *from = option_text_or(o, "environment", "default");

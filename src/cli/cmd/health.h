@@ -6,9 +6,10 @@
 /* Returns the response of /v1/doctor, which the caller must json_decref. On failure, returns NULL
  * and prints no error, because etcd and older releases have no such route. */
 json_t *health_fetch_report(struct client *c);
-/* If the report finds no quorum, reconnects c to another member that has a leader. It then frees
- * and clears *report and returns true, and the caller fetches the report again. This catches a
- * member that was just partitioned and still reports a leader. */
+/* If the health report says that there is no quorum, reconnects c to another member that has a
+ * leader. In that case it frees and clears *report and returns true, and the caller must fetch the
+ * report again. This handles a member that was just partitioned, and was chosen because it still
+ * reported a leader. */
 bool health_switch_member_if_no_quorum(struct client *c, json_t **report);
 /* Asks /health why writes fail, and returns NULL if it names no reason. It sends no credentials,
  * because a password cannot be verified without a quorum. */

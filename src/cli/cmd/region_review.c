@@ -159,9 +159,9 @@ static int resolve_conflict(const struct options *o, const json_t *c, bool resto
 }
 
 /* Restores the losing write of the conflict `c`, and returns true on success. One key can have
- * several conflicts, so `outcomes` records the last result for each key. After a successful
- * restore, the key's next write overwrites the restored value. After a failure, the key's later
- * writes are skipped. */
+ * several conflicts, so `outcomes` records the last result for each key. If the key's previous
+ * restore succeeded, this write may overwrite the value that was restored. If it failed, this write
+ * is skipped. */
 static bool restore_write(const struct options *o, const json_t *c, json_t *outcomes,
                           bool *incomplete)
 {

@@ -67,7 +67,7 @@ static int waves_put(struct jsonw *w, const char *list, struct arena *arena)
     return EXIT_DONE;
 }
 
-/* ---- the rest of the plan ---- */
+/* ---- health gates and the other options of the rollout's plan ---- */
 
 static int gates_put(struct jsonw *w, const struct options *o, struct arena *arena)
 {

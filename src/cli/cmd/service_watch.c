@@ -89,7 +89,8 @@ int service_watch(const struct options *o, struct arena *arena)
         w.services = false;
         buf_open(&w.text, arena->alloc);
         status = c ? client_follow(c, (const char *)path.data, on_data, &w) : EXIT_UNREACHABLE;
-        /* A member that is stalled or loads a checkpoint refuses only for a while. */
+        /* Reconnect after ERR_UNHEALTHY too. A member returns that error only temporarily, while it
+         * is stalled or loading a checkpoint. */
         if (c && w.received_any && client_http_status(c) == err_http(ERR_UNHEALTHY))
             status = EXIT_UNREACHABLE;
         buf_close(&w.text);

@@ -544,8 +544,8 @@ int setup_validate_peer_certs(const struct setup *s, struct span cluster_cas)
     return EXIT_DONE;
 }
 
-/* Unsets the server's environment variables, so that they cannot point the servers that this
- * command starts at other data. */
+/* Unsets the environment variables that configure a confman server. Otherwise a server that this
+ * command starts would inherit them, and might use other data than the new member's. */
 static void clear_server_variables(struct arena *arena)
 {
     for (char **entry = environ; *entry;) {

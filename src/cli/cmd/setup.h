@@ -1,9 +1,9 @@
-/* setup: what `confman init` and `confman join` share: the member's directory, its settings file
- * and the command line's context.
+/* setup: code shared by `confman init` and `confman join`. It prepares the member's directory, its
+ * settings file and the CLI context for connecting to it.
  *
  * The settings file is written last, by a rename. Until then the directory holds a locked file
  * named "unfinished", which lets the same command run again after an interruption. All functions
- * that return int print an error and return an exit status. */
+ * that return int print any error and return an exit status. */
 #pragma once
 #include "cli/options.h"
 #include "wire/json/json.h"

@@ -52,7 +52,8 @@ static void append_rollout_event(const json_t *c, struct buf *out)
 
 static void append_change(const json_t *c, struct buf *out)
 {
-    /* Output to a pipe keeps the same layout for every kind, because scripts depend on it. */
+    /* Use the sentence form for a rollout event only on a terminal. Output to a pipe has the same
+     * layout for every kind of event, because scripts depend on it. */
     if (strcmp(jsonr_get_string(c, "kind"), "rollout") == 0 && terminal_stdout_is_tty()) {
         append_rollout_event(c, out);
         return;

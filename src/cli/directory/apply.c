@@ -15,7 +15,8 @@ static void on_signal(int number)
     interrupted = number;
 }
 
-/* Further signals do not stop the undo: CI systems send SIGTERM soon after SIGINT. */
+/* Installs the signal handlers. They stay installed after the first signal, so that a second signal
+ * does not interrupt the undo. CI systems send SIGTERM soon after SIGINT. */
 static void catch_signals(void)
 {
     const struct sigaction note = { .sa_handler = on_signal, .sa_flags = SA_RESTART };

@@ -154,10 +154,11 @@ static void add(struct directory_command *r, struct directory_objects *out, stru
     directory_objects_add(out, x);
 }
 
-/* ---- kinds that are stored as keys ----
- *
- * etcd's API refuses a range that the caller cannot read completely. Unlike the REST lists, it also
- * finds the flags of an environment that has no configs. */
+/* ---- kinds of object that are read directly from their store keys ---- */
+
+/* These are read through etcd's API, which refuses a range that the caller cannot read completely,
+ * and so never returns a partial list. Unlike the REST lists, it also finds the flags of an
+ * environment that has no configs. */
 
 static void add_stored(struct directory_command *r, const struct object_kind *kind,
                        const struct pb_key_value *kv, struct directory_objects *out)
@@ -263,7 +264,8 @@ static int add_config(struct directory_command *r, struct span environment, cons
     return EXIT_DONE;
 }
 
-/* Requests the stored values: not inherited, not resolved, and not those of a rollout. */
+/* Starts the path of a request for configs. The request asks for the values exactly as stored:
+ * without inheritance, with references unresolved, and ignoring active rollouts. */
 static void begin_config_path(struct buf *path, const struct span *key, struct span environment)
 {
     buf_open(path, &cli_heap);

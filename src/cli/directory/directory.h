@@ -1,8 +1,9 @@
-/* directory: a directory of YAML files as the desired state of a cluster.
+/* directory: the commands that treat a directory of YAML files as the desired state of a cluster.
  *
  * The commands use only released APIs. An object is deleted only if confman.yaml declares it as
- * owned, and a list that the server has filtered is an error, never evidence of absence.
- * docs/configs/directory.md describes the layout. Each function returns an exit status. */
+ * owned. If the server has filtered a list by permissions, the command fails instead of assuming
+ * that the omitted objects do not exist. docs/configs/directory.md describes the layout. Each
+ * function returns an exit status. */
 #pragma once
 #include "cli/options.h"
 

@@ -13,7 +13,7 @@
  * within the parser's limits. */
 enum { FILE_JSON_BYTES = 2 << 20, FILE_BYTES_MAX = 64 << 20 };
 
-/* ---- what is exported ---- */
+/* ---- selecting the objects to export ---- */
 
 static void own_kind(struct directory_command *r, const struct object_kind *kind,
                      const char *environment, const char *prefix)

@@ -21,7 +21,7 @@ struct target {
     struct span name, variant;
 };
 
-/* ---- objects, also those that the directory does not describe ---- */
+/* ---- looking up objects, including those outside the directory ---- */
 
 /* Returns an object's value in the view `v`. The result is empty if the object does not exist or
  * could not be read. In the second case v->uncertain is set. */
@@ -85,9 +85,9 @@ static bool has_target(struct view *v, struct span at, struct target t)
 }
 
 /* True if the dependency `t` of a flag in the environment `at` exists where it is needed. `t` is a
- * shared rule or a prerequisite flag. It must exist in `at`, or else in each of its child
- * environments, of which there must be at least one. The children are enough, because each
- * evaluates an inherited flag with its own rules and flags. */
+ * shared rule or a prerequisite flag. It must exist either in `at`, or in every child environment
+ * of `at` if there is at least one. The second case suffices because a child evaluates an inherited
+ * flag with the child's own shared rules and flags. */
 static bool is_provided(struct view *v, struct span at, struct target t, int depth)
 {
     const struct directory_objects *lists[] = { &v->run->desired, &v->run->environments };

@@ -73,7 +73,7 @@ const struct rest_call *directory_validate_put_request_locally(const char *path,
     return NULL;
 }
 
-/* ---- configs: {"$bytes": ...} and {"$json": ...} state the type ---- */
+/* ---- configs; the wrappers {"$bytes": ...} and {"$json": ...} specify a value's type ---- */
 
 static bool is_type_marker(struct span name)
 {
@@ -238,12 +238,13 @@ static void check_policy(const struct managed_object *x, struct arena *arena,
     }
 }
 
-/* ---- the table ----
- *
- * Schemas come first, because the new values must satisfy the new schemas. Guards and quotas come
- * after the values, so that an apply is bound by those that were in force at its start. The kinds
- * of /v1/txn have adjacent phases, and so can share a transaction. Among those, the phases
- * are only a preference: see order.c. */
+/* ---- the table of object kinds ---- */
+
+/* The phases order the writes of an apply. Schemas come first, because the new values must satisfy
+ * the new schemas. Guards and quotas come after the values, so that an apply is checked against the
+ * guards and quotas that were in force at its start. The kinds that /v1/txn supports have adjacent
+ * phases, and so can share a transaction. Among those kinds, order.c may depart from the order of
+ * the phases. */
 
 /* clang-format off */
 const struct object_kind directory_kinds[KIND_COUNT] = {

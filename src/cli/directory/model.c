@@ -11,7 +11,7 @@
 struct model {
     struct directory_command *run;
     const struct directory_objects *objects;
-    struct kv *kv; /* NULL until a reference needs it */
+    struct kv *kv; /* in-memory store; NULL until a reference has to be resolved */
     bool changes_environments;
 
     /* The config that is being checked, and what was found about it: */
@@ -50,11 +50,11 @@ static bool defines_objects_in(const struct directory_command *r, struct span na
 }
 
 /* Warns if an environment's parent is not declared. That is valid, but the name may be mistyped,
- * which leaves nothing to inherit. The parent "default" and parents that have configs get no
- * warning, because they are often undeclared, as in an export.
+ * and the environment would then inherit nothing. The parent "default" and parents that have
+ * configs get no warning, because they are often undeclared, as in an export.
  *
- * Without a server connection, it warns only if "owns" in confman.yaml covers the parent. An apply
- * might then have to delete the parent, because it is owned but not declared. */
+ * Without a server connection, the warning is given only if "owns" in confman.yaml covers the
+ * parent. An apply might then have to delete the parent, because it is owned but not declared. */
 static void check_parent(struct model *m, const struct managed_object *x, struct span parent)
 {
     struct directory_command *r = m->run;

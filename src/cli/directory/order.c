@@ -1,12 +1,13 @@
-/* Divides the changes into steps, so that no step leaves a value invalid in any environment. No
- * fixed order of kinds can do that, so the order is found by simulation.
+/* Divides the changes of an apply into steps, so that no step leaves a config or flag invalid in
+ * any environment. No fixed order, such as by kind of object, can guarantee that, so the order is
+ * found by simulation.
  *
  * A change is scheduled next if it causes no new validation error, and is otherwise postponed. When
  * only postponed changes remain, one of them is grouped with the changes that repair the values it
  * breaks. That group stays in one transaction.
  *
- * A value that no remaining change affects is in its final state. Its errors are left to the
- * validation of the directory. */
+ * A value that no remaining change affects is in its final state. No order can fix its errors, so
+ * they are ignored here and reported when the directory is validated. */
 #include <stdlib.h>
 #include "cli/directory/state.h"
 #include "core/config/config.h"
@@ -307,7 +308,8 @@ void directory_split_plan_into_steps(struct directory_command *r)
 {
     struct planned_change **changes = r->changes.items;
     struct load load = { 0 };
-    /* The changes that use /v1/txn are adjacent, and follow the schema changes. */
+    /* Find the index of the first change that uses /v1/txn. After sorting, those changes are
+     * adjacent and directly follow the schema changes. */
     size_t first = 0;
     if (!r->changes.n)
         return;

@@ -226,7 +226,7 @@ void directory_explain_quota_error(struct directory_command *r, struct plan_step
                                 "apply them first, or raise the quota");
 }
 
-/* ---- what changes reach ---- */
+/* ---- the environments and guards that the changes affect ---- */
 
 static int compare_reach(const struct reach *a, const struct reach *b)
 {
@@ -275,7 +275,7 @@ static void read_reaches(struct directory_command *r, const struct jdoc *answer,
     }
 }
 
-/* ---- the server's checks ---- */
+/* ---- checking the plan with dry runs on the server ---- */
 
 struct checker {
     struct directory_command *run;
@@ -303,10 +303,10 @@ static bool may_need_earlier_steps(const struct directory_command *r)
            r->http_status == 422;
 }
 
-/* Repeats a failed dry run of one transaction (`step`) with fewer changes. It may have failed only
- * because the plan's earlier transactions are not applied yet, so this sends just the config
- * changes that do not need them. If `strictly` is set, it also leaves out changes that can affect
- * the same value as another change.
+/* Repeats a failed dry run of one transaction (`step`) with fewer changes. The dry run may have
+ * failed only because the plan's earlier transactions are not applied yet, so this sends just the
+ * config changes that do not depend on those transactions. If `strictly` is set, it also leaves out
+ * changes that can affect the same value as another change.
  *
  * Deletions are sent with force=true. Otherwise references to the deleted configs would fail the
  * request before the guards are checked. */

@@ -312,7 +312,7 @@ void plan_simulate_or_undo_change(struct plan_simulation *s, struct planned_chan
         store_json(s, c->kind, c->name, value_of(applied ? c->after : c->before));
 }
 
-/* ---- the values that can break ---- */
+/* ---- finding the values that could be invalid between two steps ---- */
 
 /* True if the object might be invalid between two steps of an apply. That is so if it has
  * references or prerequisites, or if it is a config in the cluster that violates a new schema. */

@@ -279,7 +279,8 @@ static struct span encode_account(struct migration *m, const struct token *t,
     return same && imported == t->n_roles ? SPAN_NONE : body;
 }
 
-/* Encodes the same change as a partial update, which keeps changes made during the import. */
+/* Encodes the same role changes as encode_account, but as a partial update (add_roles and
+ * remove_roles). That preserves other changes that are made to the account during the import. */
 static struct span encode_account_update(struct migration *m, const struct token *t,
                                          const struct jdoc *old)
 {

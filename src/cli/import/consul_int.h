@@ -1,5 +1,6 @@
-/* consul_int: what the parts of `confman import consul --to` share. Each part compares Consul with
- * the cluster and plans writes. Nothing is written until all parts have been planned. */
+/* consul_int: declarations shared by the modules of `confman import consul --to`. Each module
+ * compares one kind of data in Consul with the cluster, and plans writes. Nothing is written until
+ * all modules have finished planning. */
 #pragma once
 #include "api/consul/definition.h"
 #include "base/format.h"
@@ -17,7 +18,8 @@ struct migration_write {
     enum migration_api api;
     const char *method, *path; /* for MOVE_RAW, the path is the key to put */
     struct span body;
-    /* If set, this is posted to ?action=update. Only a server without that action gets `body`. */
+    /* The body of a partial update, which is posted to ?action=update if it is not empty. `body` is
+     * then sent only if the server does not support that action. */
     struct span update;
 };
 

@@ -157,8 +157,9 @@ static bool reads_everything(const struct jdoc *holder)
     return false;
 }
 
-/* Checks the token's policies, because Consul silently omits what a token may not read. If ACLs are
- * off, Consul answers this request with 401. */
+/* Returns a warning unless the token's policies let it read everything, because Consul silently
+ * omits what a token may not read. If ACLs are off, Consul answers the request for the token with
+ * 401, and there is no warning. */
 const char *import_get_warning_if_consul_acls_hide_data(struct import_session *h)
 {
     struct http_source s = consul_source(h);

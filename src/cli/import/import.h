@@ -13,7 +13,7 @@ int secret_import(const struct options *o, struct arena *arena);
  * failure. */
 int flag_convert(const char *format, const json_t *file, const json_t *known_rules, json_t *flags,
                  json_t **shared);
-/* `gone` holds the flags that are left out of the import. Removes the flags that depend on them
- * from `flags` too, and reports each. Returns the number removed. */
+/* Removes from `flags` every flag that depends on a flag in `gone`, the flags that are left out of
+ * the import. Reports each removed flag, and returns their number. */
 int flag_heirs(json_t *flags, json_t *gone);
 int flag_import(const struct options *o, struct arena *arena);

@@ -205,11 +205,12 @@ static int by_rank(const void *a, const void *b)
     return rank_of(x) != rank_of(y) ? rank_of(x) - rank_of(y) : strcmp(x->path, y->path);
 }
 
-/* ---- precedence ----
- *
- * Documents are added in Spring's order, lowest precedence first. /spring has a fixed order
- * instead: an application's configs for a profile, the shared ones for that profile, and then those
- * without a profile. So adding a document also removes whatever /spring would wrongly
+/* ---- precedence ---- */
+
+/* Documents are added in Spring's order, lowest precedence first. confman's /spring routes use a
+ * fixed order instead. From highest precedence to lowest, it is: an application's configs for a
+ * profile, the configs that all applications share for that profile, and the configs without a
+ * profile. Adding a document therefore also removes any earlier value that /spring would wrongly
  * rank above it. */
 
 /* Returns the length of a property name before its first list index: 5 for both "hosts[0].port" and

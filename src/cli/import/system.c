@@ -288,8 +288,8 @@ static int read_source(struct import_state *m)
 }
 
 /* Refuses to mirror a source that has probably lost its data: it has none of the values imported
- * earlier, and few new ones. Testing for an empty source would not be enough, since a single write
- * after the loss would hide it. */
+ * earlier, and few new ones. Testing for an empty source would not be enough, because one write to
+ * the source after the loss would make it non-empty again. */
 static int check_deletions(const struct import_state *m)
 {
     int64_t kept = -m->added;
