@@ -143,8 +143,8 @@ bool ca_revoke_serial(struct ca_state *a, struct span serial, int64_t now_s, boo
 {
     size_t kept = 0;
     /* Drop an expired certificate's serial number only when the list is full and the space is
-     * needed. Our clock could be wrong, and a certificate that only looks expired would become
-     * valid again. */
+     * needed. Our clock could be wrong, and dropping the number would then undo the revocation of a
+     * certificate that has not really expired. */
     evict_if_full =
         evict_if_full && a->n_revoked == AUTHORITY_REVOKED_MAX && !ca_is_serial_revoked(a, serial);
     for (size_t i = 0; i < a->n_revoked; i++)

@@ -104,13 +104,14 @@ struct ca_join_token {
 bool ca_decode_join_token(struct span value, struct ca_join_token *out);
 void ca_encode_join_token(const struct ca_join_token *j, struct buf *out);
 
-/* ---- regions ----
- *
- * For each shared issuer, a region has its own issuer under the same root. The regional issuer is
- * trusted and removed together with the shared one, so one rotation replaces all of them. Envoy
- * rejects the certificates of an issuer whose revocation list it lacks. A new regional issuer
- * therefore signs only after every region has distributed its list for one certificate lifetime.
- * Until then the shared issuer signs. */
+/* ---- regions ---- */
+
+/* All regions share the issuers (intermediate CAs) in struct ca_state. For each shared issuer, a
+ * region also has its own issuer under the same root. The regional issuer is trusted and removed
+ * together with the shared one, so one rotation replaces all of them. Envoy rejects the
+ * certificates of an issuer whose revocation list it lacks. A new regional issuer therefore signs
+ * only after every region has distributed that issuer's revocation list for one certificate
+ * lifetime. Until then the shared issuer signs. */
 
 enum {
     /* The most intermediate CAs (issuers) that one region has of its own. A region has one for each

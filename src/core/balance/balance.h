@@ -38,7 +38,8 @@ enum {
 struct balance_target {
     /* The next four fields are updated by any thread that sends a call to this target. */
     _Atomic int32_t calls;     /* number of calls in flight to this target */
-    /* consecutive failures; evaluated by balance_eject_and_restore_targets */
+    /* The number of consecutive failed calls. balance_eject_and_restore_targets uses it to decide
+     * whether to eject the target. */
     _Atomic uint32_t failures;
     _Atomic uint32_t mean_us;  /* mean latency; 0 if unknown */
     _Atomic uint32_t heard_ms; /* time of the last response; wraps around */
@@ -46,7 +47,7 @@ struct balance_target {
     uint64_t name;      /* hash of the target's identity, the same in every process */
     uint32_t weight;    /* 1 to BALANCE_WEIGHT_MAX */
     uint32_t ejections; /* number of recent ejections */
-    bool home;          /* in the caller's zone */
+    bool home;          /* true if the target is in the caller's zone */
     bool out;           /* currently ejected */
     /* when the target's current ejection will end, or when its last one ended */
     int64_t turn_ms;

@@ -4,8 +4,8 @@
 
 enum {
     RING_POINTS = 100, /* ring points per unit of weight */
-    /* Limit on the points of a hash ring or round-robin cycle; beyond it, each target gets
-     * fewer. */
+    /* The limit on the total number of points on a hash ring or in a round-robin cycle. If the
+     * total would be higher, each target's number of points is scaled down. */
     POINTS_MAX = 1 << 18,
     /* A hash ring with more points than this also gets `owners`, an array that maps each sector of
      * the ring to its target. */

@@ -531,7 +531,7 @@ void catalog_apply_kv_changes(struct catalog *c, const struct kv *kv,
             continue;
         if (kind == CATALOG_KEY_RECORD && remove_tombstone(c, changes[i].replaced) &&
             changes[i].now->tombstone)
-            continue; /* Purging a tombstone changes no response. */
+            continue; /* Purging a tombstone does not affect any query. */
         refresh(c, kv, &p, changes[i].now->mod_revision);
         arena_reset(&c->spare);
     }

@@ -97,8 +97,9 @@ struct catalog_check {
     struct span target;
     /* server_name is the TLS name to verify; if empty, the target's host is used. */
     struct span method, body, server_name;
-    /* The IP address of the client that defined the check, or CATALOG_SOURCE_ROOT. Empty if members
-     * do not probe the check, or if a release before cluster version 16 stored it. */
+    /* The IP address of the client that defined the check, or CATALOG_SOURCE_ROOT if that client
+     * had admin permission. Empty if members do not probe the check, or if a release before cluster
+     * version 16 stored it. */
     struct span source;
     const struct span *headers; /* "Name: value" */
     size_t n_headers;
@@ -176,8 +177,8 @@ struct catalog_address {
 };
 
 struct catalog_instance {
-    /* The registration, owned by the store; NULL for a cluster member's built-in "consul"
-     * instance. */
+    /* The store's version of the registration key, which the store owns. NULL for a cluster
+     * member's built-in "consul" instance. */
     const struct kv_version *record;
     const struct kv_version *health, *maintenance; /* NULL if the key is absent */
     struct catalog_tags *tags;
@@ -203,7 +204,8 @@ struct catalog_instance {
     struct catalog_check_timer *ttl; /* linked list of the timers of its checks */
     /* passing and warning are the load-balancing weights for those two statuses. */
     uint16_t port, passing, warning;
-    /* No critical check hides or deregisters the instance before this Unix time. */
+    /* The earliest Unix time at which a critical check can cause the instance to be hidden or
+     * deregistered. */
     int64_t earliest_expiry_ms;
     /* The instance's service. NULL if this struct is the record of the host (agent) itself, and not
      * a service instance. */
@@ -314,7 +316,8 @@ int64_t catalog_instance_mod_revision(const struct catalog_instance *i);
 enum catalog_status catalog_instance_status(const struct catalog_instance *i);
 /* True if any key of the instance has an uncommitted value. */
 bool catalog_instance_has_uncommitted_writes(const struct catalog_instance *i);
-/* Returns ERR_QUOTA_EXCEEDED if `t` does not fit beside the stored and the uncommitted values. */
+/* Returns ERR_QUOTA_EXCEEDED if the transaction `t` would exceed a quota. Both stored and
+ * uncommitted values count as current usage. */
 enum err catalog_check_quotas(const struct catalog *c, const struct kv *kv, const struct txn *t,
                               struct limit_table *limits) MUST_CHECK;
 bool catalog_instance_has_tag(const struct catalog_instance *i, struct span tag);
@@ -391,11 +394,12 @@ static inline enum catalog_status catalog_get_check_status(const struct catalog_
     return (enum catalog_status)(i->statuses >> 2 * at & 3);
 }
 
-/* ---- heartbeats: tracked locally by each member, not replicated ----
- *
- * Times are milliseconds on the caller's monotonic clock, set by catalog_set_clock. Writing a
- * record counts as a heartbeat for all its checks. The caller defines the values of `via`, the
- * source of the last heartbeat; 0 means that only the record was seen. */
+/* ---- heartbeats: tracked locally by each member, not replicated ---- */
+
+/* Times are milliseconds on the caller's monotonic clock, set by catalog_set_clock. Writing a
+ * record counts as a heartbeat for all its checks. The field `via` says how the last heartbeat
+ * arrived. The caller defines its values, except for 0, which means that no heartbeat has arrived
+ * apart from the write of the record. */
 
 struct catalog_check_timer {
     struct catalog_check_timer *next;
@@ -431,7 +435,7 @@ void catalog_set_replaying_log(struct catalog *c, bool is_replaying);
  * nothing if a newer heartbeat is known or the check has no TTL. */
 void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, size_t check_index,
                           int64_t ms_ago, uint8_t via);
-/* Sets the time of the last heartbeat to assume for checks that have never received one. A new
+/* Sets the time that is assumed as the last heartbeat of a check that has never received one. A new
  * leader calls this when it begins to expire checks. */
 void catalog_set_default_last_heartbeat_time(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
@@ -587,7 +591,9 @@ typedef void catalog_uncommitted_visit(void *context, const struct catalog_key_p
                                        const struct kv_version *record);
 void catalog_visit_recent_uncommitted_values(const struct catalog *c,
                                              catalog_uncommitted_visit *visit, void *context);
-/* Call this periodically. A former uncommitted value stays recent for `periods` calls. */
+/* Ages the values that catalog_visit_recent_uncommitted_values still reports after they were
+ * replaced, merged or dropped. Call this periodically. Each such value is forgotten after `periods`
+ * calls. */
 void catalog_expire_recent_uncommitted_values(struct catalog *c, unsigned periods);
 size_t catalog_recent_uncommitted_bytes(const struct catalog *c);
 
@@ -732,7 +738,8 @@ enum err catalog_build_hide_critical_instance_txn(const struct catalog_write_con
 
 /* ---- a client's write, independent of the API ---- */
 
-/* These values are stored in journals, so add new ones only at the end. */
+/* These values are stored in the journal of writes that were accepted without a quorum, so add new
+ * values only at the end. */
 enum catalog_op {
     CATALOG_REGISTER,
     CATALOG_PUT, /* registers on behalf of another host; see catalog_build_register_external_txn */
@@ -763,8 +770,9 @@ struct catalog_write {
      * empty if it is allowed to replace an instance of another service that has the same instance
      * ID. */
     struct span service;
-    /* For CATALOG_DEREGISTER: if set, the host to which the instance has moved. The write fails
-     * with ERR_INSTANCE_NOT_FOUND unless the instance is still registered there. */
+    /* For CATALOG_REGISTER with `anew`: if set, the host from which the instance is moving. This
+     * write was derived from the instance's registration on that host, so the transaction fails if
+     * the record or the maintenance mode there has changed. */
     struct span moved_to;
     /* For CATALOG_REGISTER with `anew`: if set, the host from whose copy of the instance this write
      * was derived. The transaction fails if that copy's record or maintenance mode has changed. */
@@ -807,7 +815,8 @@ enum {
     /* Default time for which an instance may be critical before it is hidden from lookups. */
     CATALOG_HIDE_MS = 24 * 3600 * 1000,
     CATALOG_HIDE_MS_MIN = 60 * 1000,
-    /* The longest time by which an unreachable member postpones an automatic deregistration. */
+    /* The longest time by which the leader postpones an automatic deregistration while a member is
+     * unreachable. */
     CATALOG_POSTPONE_MS = 24 * 3600 * 1000,
     CATALOG_PROBE_INTERVAL_MS_MIN = 100, /* shorter check intervals are raised to this */
 };
@@ -816,9 +825,10 @@ enum {
 #define CATALOG_TOMBSTONE_MS (INT64_C(3600) * 1000) /* minimum lifetime of a tombstone */
 
 /* Builds the transaction that hides an instance which has been critical for too long. Deregisters
- * it instead if it has been hidden for too long, or critical for its check's hide_after_ms.
- * Otherwise the transaction is empty. `contact_ms` is how long the leader has been in contact with
- * all members. If it may have missed writes or heartbeats, the deregistration is postponed. */
+ * the instance instead if it has been hidden for too long, or critical for its check's
+ * hide_after_ms. Otherwise the transaction is empty. `contact_ms` is how long the leader has been
+ * in contact with all members. If that time is so short that the leader may have missed writes or
+ * heartbeats, the deregistration is postponed. */
 enum err catalog_build_expire_instance_txn(const struct catalog_write_context *context,
                                            const struct catalog_instance *i, int64_t contact_ms,
                                            struct txn *out) MUST_CHECK;
@@ -826,7 +836,8 @@ enum err catalog_build_expire_instance_txn(const struct catalog_write_context *c
  * reports its revision as the blocking index, because that index must never decrease. */
 void catalog_build_purge_tombstones_txn(const struct catalog_write_context *context,
                                         struct txn *out);
-/* Adds a write to the transaction for each namespace whose stored service list hash is outdated. */
+/* Each namespace stores a hash of its list of services. Adds a write to the transaction for each
+ * stored hash that is outdated. */
 void catalog_add_service_list_hash_updates(struct catalog *c, struct txn *out);
 /* Adds writes to the empty transaction `out` that make X-Consul-Index equal on all members again.
  * Registry writes that this member accepted without a quorum can leave its index higher than

@@ -119,7 +119,8 @@ struct catalog_overlay_entry {
     struct catalog_overlay_entry *next;
     struct kv_version *version; /* an empty value means that the key is deleted */
     int64_t late_ms;
-    /* What committing this value adds to the store, and the sum of that over the node's subtree. */
+    /* `growth` is the number of keys and bytes that committing this value would add to the store.
+     * subtree_growth is the sum of `growth` over this node's subtree. */
     struct limit_usage growth, subtree_growth;
 };
 
@@ -129,7 +130,8 @@ struct catalog_overlay {
     /* Uncommitted values that have been replaced. They are freed only once the catalog's index no
      * longer points at them. */
     VEC(struct kv_version *) retired;
-    /* Each key's last retired value, kept for catalog_visit_recent_uncommitted_values. */
+    /* For each key, the last uncommitted value that left the overlay. It is kept for
+     * catalog_visit_recent_uncommitted_values. */
     struct tree history;
     size_t history_bytes;
     uint64_t index; /* the highest blocking-query index given to an uncommitted change */
@@ -155,7 +157,8 @@ struct catalog {
     /* Token bucket that limits, for the whole cluster, writes which change only a check's output.
      * It is stored as the time at which the bucket will be full again. */
     int64_t output_ms;
-    /* Secondary index of checks and addresses: hash to a chain of struct catalog_named. */
+    /* The secondary index of checks and addresses. It maps a hash to a linked list of struct
+     * catalog_named. */
     struct map named;
     struct map addressed; /* maps an instance's pointer to its entry in the address index */
     /* Services changed since the list hashes were last computed. */
@@ -182,7 +185,7 @@ void catalog_reindex_instance(struct catalog *c, const struct kv *kv,
                               const struct catalog_key_parts *p);
 struct catalog_agent *catalog_find_or_add_agent(struct catalog *c, struct catalog_ns *ns,
                                                 struct span address_or_name);
-/* Frees the agent if it has no instance, record or member. */
+/* Frees the agent if it has no instance and no record of its own, and is not a cluster member. */
 void catalog_free_agent_if_unused(struct catalog *c, struct catalog_agent *a);
 struct catalog_ns *catalog_find_or_add_namespace(struct catalog *c, struct span name);
 struct catalog_service *catalog_find_or_add_service(struct catalog *c, struct catalog_ns *ns,

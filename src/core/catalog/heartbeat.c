@@ -163,10 +163,11 @@ struct catalog_check_timer *catalog_next_due_probe(struct catalog *c)
     return catalog_next_probe_ms(c) <= c->now_ms ? c->dues[true].v.items[0] : NULL;
 }
 
-/* ---- new output with an unchanged status ----
- *
- * Output often holds a time or a counter, so writing each change would cost a write per result.
- * Every member charges the allowances when it applies such a write. */
+/* ---- new output with an unchanged status ---- */
+
+/* A check's output often contains a time or a counter, so storing each change would cost one write
+ * per result. Such writes are therefore rate limited. Every member deducts from its token buckets
+ * when it applies one. */
 
 /* Hashes a check's output so that the reported and the stored form get the same hash. As in the
  * stored form, each invalid UTF-8 byte becomes U+FFFD. Only the start of a long output is hashed,

@@ -1,9 +1,7 @@
 /* The overlay holds service registry values that were accepted without a quorum and are not
  * committed yet. The code calls them shadows, because the catalog's index and its transaction
- * builders see them instead of the stored values.
- *
- * A transaction that was built from such a value must never commit. To ensure that, it compares
- * against a revision that no key can have. */
+ * builders see them instead of the stored values. A transaction that was built from such a value
+ * must never commit, so it gets a compare against a revision that no key can have. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/catalog/catalog_int.h"
@@ -120,7 +118,8 @@ bool catalog_instance_has_uncommitted_writes(const struct catalog_instance *i)
 
 /* ---- quotas ---- */
 
-/* `old` is NULL for a new key, and `value` is empty for a deletion. */
+/* Returns how many keys and bytes the store gains if `value` replaces `old`. `old` is NULL for a
+ * new key, and `value` is empty for a deletion. */
 static struct limit_usage growth_of(struct span key, const struct kv_version *old,
                                     struct span value)
 {
@@ -129,7 +128,8 @@ static struct limit_usage growth_of(struct span key, const struct kv_version *ol
     return (struct limit_usage){ keys, keys * (int64_t)key.len + value_bytes };
 }
 
-/* Sums over the keys that sort before `prefix`, and if `inclusive` those that begin with it. */
+/* Returns how many keys and bytes the store would gain from the uncommitted values whose keys sort
+ * before `prefix`. If `inclusive` is set, keys that begin with `prefix` count too. */
 static struct limit_usage growth_up_to(const struct catalog *c, struct span prefix, bool inclusive)
 {
     struct limit_usage sum = { 0 };
@@ -263,7 +263,8 @@ static uint64_t query_key(const struct catalog_ns *in, struct span service)
                                           : ALL_SERVICES);
 }
 
-/* Returns 0 if no provisional write affects the service. */
+/* Returns the blocking-query index of a service that is affected by uncommitted writes, or 0 if no
+ * such write affects it. */
 static uint64_t index_of_uncommitted_writes(const struct catalog *c, struct span ns,
                                             struct span service)
 {
@@ -310,7 +311,7 @@ uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, s
     return index;
 }
 
-/* ---- raising the other members' indexes above this member's floors ---- */
+/* ---- raising other members' blocking-query indexes above this member's minimums ---- */
 
 static bool floor_is_ahead(const struct index_floor *f, int64_t revision)
 {
@@ -366,7 +367,7 @@ void catalog_build_txn_to_sync_consul_indexes(struct catalog *c, struct txn *out
     }
 }
 
-/* ---- recent values, for Eureka's deltas ---- */
+/* ---- recent uncommitted values, for Eureka's delta queries ---- */
 
 static size_t history_size(const struct kv_version *v)
 {
@@ -382,8 +383,9 @@ static void remove_from_history(struct catalog *c, struct history_entry *h)
     mem_free(c->alloc, h, sizeof(*h));
 }
 
-/* Takes ownership of `v`. A tombstone does not replace a registration, which is needed to report
- * the removal. */
+/* Saves `v` as its key's most recent uncommitted value, and takes ownership of it. A tombstone does
+ * not replace a saved registration, because the registration is needed to report which instance was
+ * removed. */
 static void move_to_history(struct catalog *c, struct kv_version *v)
 {
     struct span key = kv_key(v);
@@ -448,7 +450,8 @@ struct catalog_overlay_entry *catalog_overlay_put_uncommitted_value(
     struct catalog *c, const struct catalog_write_context *context,
     struct catalog_overlay_entry **list, struct span key, struct span value)
 {
-    /* An existing entry is inserted again, which updates the sums above it. */
+    /* If the key already has an entry, remove it from the tree and insert it again below. That
+     * recomputes subtree_growth in its ancestors. */
     struct catalog_overlay_entry *s =
         (struct catalog_overlay_entry *)tree_remove(&c->overlay.shadows, &key);
     const struct kv_version *stored = kv_get(context->kv, key, 0);

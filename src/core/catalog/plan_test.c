@@ -121,7 +121,7 @@ TEST(catalog_moves_an_id_to_another_service)
     EXPECT(add(&w, "web", "1", "") && add(&w, "shop", "1", ""));
     EXPECT(!catalog_find_service(w.c, SPAN("default"), SPAN("web")));
     EXPECT(span_is(get(&w, "1")->service->key, "shop"));
-    /* A check moves to another instance too, together with its results. */
+    /* If another instance registers the same check ID, the check moves there with its results. */
     EXPECT(add(&w, "web", "2", "disk") && update_check(&w, "disk", CATALOG_WARNING));
     EXPECT(add(&w, "web", "3", "disk") && get(&w, "2")->n_checks == 0);
     EXPECT(catalog_instance_status(get(&w, "3")) == CATALOG_WARNING);

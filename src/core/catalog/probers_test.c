@@ -198,7 +198,7 @@ TEST(catalog_guard_lets_a_fifth_go)
         out +=
             catalog_rate_limit_allow_unconfirmed_failure(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
-    /* This instance was already allowed to fail. */
+    /* This instance was already counted against the limit above, so it is still allowed to fail. */
     EXPECT(catalog_rate_limit_allow_unconfirmed_failure(g, s->instances.items[0], 50000, 9000000));
     catalog_mass_failure_guard_tick(g, 110000);
     EXPECT(

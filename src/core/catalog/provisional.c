@@ -106,7 +106,8 @@ void provisional_writes_remove_write(struct provisional *p,
 static uint64_t slot_of(const struct catalog_write *w)
 {
     uint64_t kind = (uint64_t)w->op * 2 + w->replace;
-    /* A registration cannot replace one that has a different effect on checks or maintenance. */
+    /* Two registrations with different effects on checks or maintenance must get different hashes,
+     * so that one does not replace the other. */
     if (w->op == CATALOG_REGISTER)
         kind += (uint64_t)(w->anew ? 2 + (w->text.len > 0) : w->replace && w->on) << 8;
     uint64_t slot =
@@ -170,9 +171,10 @@ bool provisional_write_removes_check(const struct provisional_entry *e, uint32_t
                                          : e->replaces_checks && !names_check(e, check);
 }
 
-/* True if `old` is its caller's first definition of some check since that check was last removed.
- * Defining the check again cannot replace it, because only the first definition sets the status,
- * and the updates in between need the check to exist. */
+/* True if the pending write `old` is its caller's first definition of some check since that check
+ * was last removed. `old` must then be kept even if a later write defines the check again. Only the
+ * first definition sets the check's initial status, and status updates between the two definitions
+ * need the check to exist. */
 static bool creates_check(const struct provisional_instance_writes *g,
                           const struct provisional_entry *old)
 {
@@ -212,8 +214,8 @@ static bool may_replace(const struct provisional *p, const struct provisional_en
  * The same client's first registration is kept, because its later writes need the instance to
  * exist.
  *
- * A deregistration that is limited to a named service also keeps the last registration that has no
- * such limit. That registration may have moved the instance ID from service A to B. Without it,
+ * If the write is a deregistration that names a service, the last registration that names none is
+ * kept too. That registration may have moved the instance ID from service A to B. Without it,
  * deregistering from B would leave A's instance in place. */
 static void supersede(struct provisional *p, struct provisional_instance_writes *g, size_t at)
 {
@@ -326,7 +328,7 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
                                    .credential = o->extended ? o->credential : SPAN_NONE,
                                    .names_service = o->extended && w->service.len };
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
-    if (w->op == CATALOG_CHECK_UPDATE) /* truncate it, to save space in the journal */
+    if (w->op == CATALOG_CHECK_UPDATE) /* truncate the output to save journal space */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
     /* A registration reuses the field `on` to say that merging it later may change the instance's
      * maintenance mode. That is possible if the instance is in maintenance now, or if the

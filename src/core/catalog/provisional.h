@@ -1,11 +1,13 @@
-/* provisional: registry writes that a member accepted without a quorum, and how they are merged.
+/* provisional: registry writes that a member accepted without a quorum, and how they are merged,
+ * that is, committed to the store once there is a quorum again.
  *
  * An entry is one client write. The entries of one instance (namespace, agent, ID) form a group.
  * The catalog shows the committed state with each group's entries replayed on top, oldest first. A
- * merge replays only the entries that win against the committed writes, and commits the result in
- * one transaction with compares. Members copy each other's entries, and each member merges all the
- * entries that it has, except those that another member reports as merged. The member that accepted
- * a write may have missed a revocation, so the merge authorizes each entry again.
+ * merge replays only the entries that win their conflicts with committed writes, and commits the
+ * result in one transaction with compares. Members copy each other's entries, and each member
+ * merges all the entries that it has, except those that another member reports as merged. The
+ * member that accepted a write may have missed the revocation of a permission, so the merge
+ * authorizes each entry again.
  *
  * Members exchange how long ago a write was accepted (its age) instead of clock readings. This
  * module does no I/O. See docs/services/partitions.md for the rules. */
@@ -67,10 +69,12 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
                                       const struct provisional_origin *o) MUST_CHECK;
 /* True if the instance that this write refers to already has provisional writes pending. */
 bool provisional_writes_exist_for_instance(struct provisional *p, const struct catalog_write *w);
-/* Records that a client's write waits for the instance's merge, which then needs no heartbeat. */
+/* Records that a new client write is waiting until the instance's pending writes are committed.
+ * This counts as a sign that the instance is alive, so the commit does not wait for a heartbeat. */
 void provisional_writes_record_waiting_write(struct provisional *p,
                                              const struct catalog_key_parts *key_parts);
-/* Records a heartbeat or a passed check for the instance. Does not update the index. */
+/* Records that the instance sent a heartbeat or passed a check. Does not update the catalog's
+ * index. */
 void provisional_writes_record_instance_heartbeat(struct provisional *p,
                                                   const struct catalog_instance *i);
 /* Records the result of a probe that ran while this member had no leader. Such a result, called a

@@ -46,8 +46,9 @@ struct provisional_write_time provisional_writes_get_write_accept_time(const str
 
 /* ---- merged entries ---- */
 
-/* Skips a check that has left its instance. Nothing would free its time, and the check's ID may now
- * belong to another service. */
+/* Records when the pending check update `e` was accepted. Does nothing if the check no longer
+ * belongs to the instance, because the recorded time would never be freed, and the check's ID may
+ * now belong to another service. */
 static void record_update_time(struct provisional *p, const struct provisional_entry *e)
 {
     struct provisional_write b = provisional_write_decode_pending_entry(p, e);
@@ -71,9 +72,10 @@ void provisional_write_record_merged(struct provisional *p, const struct provisi
     }
     VEC_PUSH(&p->merged, p->alloc, e->id);
     note_arrival(p, e->id, (struct provisional_write_time){ p->now.clock_ms, false });
-    /* An update that repeats the committed status writes nothing, but must still win against older
-     * ones. Its time is recorded only now, because the merge might have refused it. The time of a
-     * copy is not exact enough. */
+    /* A check update that repeats the committed status writes nothing, so record its time to make
+     * it win against older pending updates. The time could not be recorded earlier, because the
+     * merge might have refused the update. Only the member that accepted the update records it,
+     * because the other members' times are not exact enough. */
     if (e->op == CATALOG_CHECK_UPDATE && e->accepted_here)
         record_update_time(p, e);
 }
@@ -83,7 +85,7 @@ bool provisional_write_is_merged(const struct provisional *p, const struct provi
     return get_arrival(p, e->id).at_ms != PROVISIONAL_NEVER;
 }
 
-/* ---- events, which leave no version if they repeat the committed state ---- */
+/* ---- times of client actions, which write nothing if they repeat the committed state ---- */
 
 /* The kinds of client action whose time is recorded, to resolve conflicts with writes that were
  * accepted without a quorum. An action can define one check, replace all checks of an instance, or

@@ -95,8 +95,9 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
     }
 }
 
-/* Adds to h->removals each check of `old` that `next` lacks. That includes one that was replaced by
- * a check without a type, whose registration sets its status. */
+/* Compares two versions of an instance's registration, and adds to h->removals each check of `old`
+ * that `next` lacks. A check also counts as removed if it had a type and `next` replaces it with a
+ * check that has none, because the registration itself sets such a check's status. */
 static void note_removals(struct provisional *p, const struct catalog_record *old,
                           const struct catalog_record *next, struct provisional_history *h)
 {

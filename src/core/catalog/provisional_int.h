@@ -32,7 +32,7 @@ struct provisional_entry {
     bool names_service;
     /* For a local probe result: consecutive failures that have not changed the status yet. */
     uint16_t failures;
-    /* True if an earlier round learned that another member has committed this write. */
+    /* True if an earlier batch of merges found that another member has committed this write. */
     bool merged;
     bool accepted_here; /* false for a copy from another member or from the journal file */
     bool replaces_checks; /* true if the write removes every check that it does not name */
@@ -65,10 +65,12 @@ struct provisional_instance_writes {
     /* True if the instance's pending writes have changed, and catalog queries do not show that
      * yet. */
     bool stale;
-    bool changed;   /* true if a commit has changed the instance since this round began */
-    bool postponed; /* true if the previous round skipped the instance because of `changed` */
-    /* False if the last merge dropped a write that may still win on another member, which has its
-     * exact time or has received a heartbeat. */
+    /* True if a commit has changed the instance since the current batch of merges began. */
+    bool changed;
+    bool postponed; /* true if the previous batch skipped the instance because of `changed` */
+    /* False if the last merge dropped a write that another member may still commit. That member may
+     * know exactly when the write was accepted, or may have received a heartbeat from the
+     * instance. */
     bool conclusive;
     size_t size;
     uint8_t name[];
@@ -127,7 +129,8 @@ int64_t provisional_writes_get_committed_key_revision(const struct provisional *
 /* True for operations whose conflicts are resolved by last-writer-wins. The other operations are
  * partial edits, which are applied on top of the instance's current record. */
 bool provisional_writes_op_is_last_writer_wins(enum catalog_op op);
-/* `check` is a hash from provisional_entry.checks. */
+/* True if `e` is a registration or an added check that defines the given check. `check` is a hash
+ * from provisional_entry.checks. */
 bool provisional_write_defines_check(const struct provisional_entry *e, uint32_t check);
 bool provisional_write_removes_check(const struct provisional_entry *e, uint32_t check);
 
@@ -147,7 +150,8 @@ struct provisional_write_time {
 struct provisional_write_time provisional_writes_get_write_accept_time(const struct provisional *p,
                                                                        struct span key,
                                                                        int64_t revision);
-/* Remembers that `e` is committed. Members with a copy of it learn that when they request ages. */
+/* Remembers that the pending write `e` is committed. Other members that have a copy of `e` learn
+ * this when they ask us how long ago conflicting writes were accepted. */
 void provisional_write_record_merged(struct provisional *p, const struct provisional_entry *e);
 bool provisional_write_is_merged(const struct provisional *p, const struct provisional_entry *e);
 /* True if a client has updated the check since the pending update `e` was accepted, and the newest

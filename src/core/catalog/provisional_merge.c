@@ -1,5 +1,5 @@
-/* Resolves conflicts between committed registry writes and those that were accepted without a
- * quorum. Builds the transactions that commit the winners among the latter. */
+/* Resolves conflicts between committed registry writes and pending ones, which were accepted
+ * without a quorum. Builds the transactions that commit the pending writes that win. */
 #include "base/check.h"
 #include "core/catalog/provisional_int.h"
 
@@ -160,10 +160,10 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_instan
     return c && age_ms < c->ttl_ms && age_ms < CATALOG_TOMBSTONE_MS;
 }
 
-/* True if a later registration of the instance does not cancel the pending check update. Whether
- * that registration reset the check's status is not always known. It makes no difference if the
- * update reports the initial status. A failure is kept too, because losing it would send traffic to
- * the instance. */
+/* True if the pending check update `e` should be kept although the instance was registered again
+ * after it. We cannot always tell whether that registration reset the check's status. If `e`
+ * reports the check's initial status, a reset makes no difference, so `e` is kept. An update to
+ * critical is kept too, because dropping it would send traffic to a failed instance. */
 static bool survives_registration(struct provisional *p, const struct provisional_entry *e,
                                   const struct provisional_write *b)
 {
@@ -172,11 +172,11 @@ static bool survives_registration(struct provisional *p, const struct provisiona
     return c && (b->write.status == c->initial || b->write.status == CATALOG_CRITICAL);
 }
 
-/* True if `e` is an uncommitted update of a health check's status that must be dropped. It must if
- * a later update reported another status, or if `e` is too old. It also must if, since `e`, the
- * instance was registered again and its stored statuses have changed, because the registration may
- * have reset the status (but see survives_registration). is_outdated handles the other
- * conflicts. */
+/* True if `e` is an uncommitted update of a health check's status that must be dropped. That is the
+ * case if a later update reported another status, or if `e` is too old. It is also the case if the
+ * instance was registered again after `e` and its stored statuses have changed, because the
+ * registration may have reset the status (but see survives_registration). is_outdated handles the
+ * other conflicts. */
 static bool is_stale_update(struct provisional *p, const struct provisional_instance_writes *g,
                             const struct provisional_entry *e, const struct provisional_write *b,
                             bool registered)
@@ -196,8 +196,9 @@ static bool is_stale_update(struct provisional *p, const struct provisional_inst
            (was_written_later(p, record, e) && !survives_registration(p, e, b));
 }
 
-/* The registration or deregistration at index `lost` is dropped. This also drops the earlier check
- * writes that it undid, which would otherwise take effect again. */
+/* Call this when the pending registration or deregistration at index `lost` is dropped. Drops the
+ * earlier pending check writes that it had undone, because they would otherwise take effect
+ * again. */
 static void drop_undone_check_writes(struct provisional_instance_writes *g, size_t lost)
 {
     const struct provisional_entry *later = g->entries.items[lost];
@@ -367,9 +368,8 @@ static bool is_final_removal(const struct provisional_instance_writes *g,
     return e->op == CATALOG_DEREGISTER;
 }
 
-/* `t` is the transaction that commits `e`, a registry write that was accepted without a quorum.
- * This keeps `t` from overwriting newer data, because `t` can write more keys than the one that was
- * checked for conflicts.
+/* Keeps the transaction `t` from overwriting newer data. `t` commits `e`, a registry write that was
+ * accepted without a quorum, and can write more keys than the one that was checked for conflicts.
  *
  * If the instance's maintenance mode was set after `e`, the operation on that key is removed from
  * `t`. If the same instance ID was written later under another service name, this returns false,
@@ -644,8 +644,9 @@ static bool write_shadow(const struct provisional *p, const struct catalog_overl
     return true;
 }
 
-/* True if another member may commit its copy of `e`, although this member drops it. Only a
- * restarted member drops a check update merely because it is an hour old. */
+/* True if another member may commit its copy of the pending write `e`, although this member drops
+ * `e`. For a check update, that is so if this member has restarted and `e` is at least an hour old.
+ * A member that has not restarted does not drop an update for its age alone. */
 static bool may_win_elsewhere(const struct provisional *p, const struct provisional_entry *e)
 {
     if (e->op == CATALOG_CHECK_UPDATE)
@@ -724,9 +725,10 @@ static void drop_refused_entry(struct provisional *p, struct provisional_instanc
 
 enum merge_step { MERGE_PLANNED, MERGE_POSTPONED, MERGE_DROPPED_ENTRY };
 
-/* Removes the instance's oldest writes that another member has committed. A second merge would
- * compare their inexact times with their own result, and could apply only some of them. They are
- * removed one round after the report, when a new read index has made that commit visible here. */
+/* Removes the instance's oldest pending writes, which another member has reported as committed.
+ * Merging them again would compare our inexact times for them with the result of their own commit,
+ * and could apply only some of them. The first call only marks them. They are removed in the next
+ * batch of merges, when a new read index guarantees that this member has applied that commit. */
 static enum merge_step drop_merged_copies(struct provisional *p,
                                           struct provisional_instance_writes *g)
 {
@@ -755,8 +757,10 @@ static enum merge_step plan_batch_entries(struct provisional *p,
         return MERGE_POSTPONED;
     if (provisional_write_is_merged(p, g->entries.items[0]))
         return drop_merged_copies(p, g);
-    /* A commit during this round may be another member's merge of the same writes, so request the
-     * ages again. Never do that twice in a row, or a busy instance would not be merged. */
+    /* If a commit changed the instance during this batch, another member may have merged the same
+     * writes. Postpone the instance to the next batch, which again asks the other members when
+     * their writes were accepted. Never postpone twice in a row, or a busy instance would never be
+     * merged. */
     g->postponed = g->changed && !g->postponed;
     if (g->postponed)
         return MERGE_POSTPONED;

@@ -200,7 +200,9 @@ static enum err copy_journal(struct member *from, struct member *to, int64_t age
     return e;
 }
 
-/* The copy's times are inexact, and its member may request the ages before the first merge. */
+/* Member b has a copy of a's pending writes, and must not commit them again after a has done so.
+ * The times in b's copy are inexact, and b may ask for the ages of conflicting writes before a
+ * merges. */
 TEST(provisional_copy_is_not_merged_again)
 {
     for (uint64_t seed = 0; seed < SEEDS; seed++) {
@@ -223,7 +225,9 @@ TEST(provisional_copy_is_not_merged_again)
     }
 }
 
-/* After a restart, the first merge drops the update, whose check is not defined before it. */
+/* Member b loads the writes as after a restart and merges first. It drops the status update,
+ * because no earlier write defines the update's check. Member a must not commit its own copy of
+ * that update afterwards. */
 TEST(provisional_dropped_update_is_not_merged_from_a_copy)
 {
     struct member a, b;
@@ -283,14 +287,17 @@ TEST(provisional_lost_registration_still_undoes_check_edits)
     close_member(&b);
 }
 
-/* Otherwise the time would never be freed, or would override updates of another service. */
+/* The time of a check update must not be recorded if the check has left its instance. Such a time
+ * would never be freed, or would override the updates of another service that reuses the check
+ * ID. */
 TEST(provisional_update_of_a_vanished_check_leaves_no_time)
 {
     struct catalog_check c = check_of(false, CATALOG_PASSING);
     struct catalog_record other = {
         .name = SPAN("other"), .passing = 1, .warning = 1, .checks = &c, .n_checks = 1
     };
-    const struct catalog_write changes[] = { { .op = CATALOG_MAINTAIN }, /* keeps the check */
+    /* The only change that keeps the check. */
+    const struct catalog_write changes[] = { { .op = CATALOG_MAINTAIN },
                                              { .op = CATALOG_DEREGISTER },
                                              { .op = CATALOG_CHECK_REMOVE, .check_id = c.id },
                                              { .op = CATALOG_REGISTER, .record = &other } };
@@ -341,7 +348,8 @@ TEST(provisional_history_is_limited_and_expires)
             catalog_overlay_remove_uncommitted_values(m.c, NULL, &list);
         }
         catalog_visit_recent_uncommitted_values(m.c, count_value, &bytes);
-        EXPECT(bytes == 31 * sizeof(value)); /* The keys count too. */
+        /* Only 31 values fit, because their keys count toward the size limit too. */
+        EXPECT(bytes == 31 * sizeof(value));
         catalog_expire_recent_uncommitted_values(m.c, 1);
         EXPECT(m.c->overlay.history_bytes == 0);
     }

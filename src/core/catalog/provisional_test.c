@@ -53,15 +53,16 @@ static enum err count_and_allow(void *context, const struct provisional_access *
     return ERR_OK;
 }
 
-/* The merge's read index does not cover the revocations that precede a later write. That write must
- * wait for the next merge, and must not displace the earlier one from this merge. */
+/* A write that is accepted after the merge has obtained its read index must wait for the next
+ * merge, because that index may not cover permission revocations that precede the write. The new
+ * write must also not displace the earlier write from the current merge. */
 TEST(provisional_merge_omits_writes_after_its_read_index)
 {
     struct alloc heap;
     struct arena arena;
     struct buf question;
     struct provisional_merge m;
-    size_t authorized[2] = { 0 }; /* by the time of the write */
+    size_t authorized[2] = { 0 }; /* authorizations, indexed by the write's accepted_ms */
     const struct provisional_authorizer authorizer = { authorized, count_and_allow, NULL };
     const struct catalog_write w = { .op = CATALOG_DEREGISTER,
                                      .ns = SPAN(CATALOG_NS),

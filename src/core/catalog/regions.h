@@ -77,7 +77,8 @@ struct catalog_regions {
     struct span self;
     struct catalog_region *items; /* the other regions: nearest first, avoided ones last */
     size_t n;
-    /* The store's revision when the copies were loaded. They show no earlier deletions. */
+    /* The store's revision when the copies of the remote catalogs were loaded. The copies have no
+     * record of deletions before that revision. */
     int64_t loaded_revision;
     bool avoided; /* the local region should receive no traffic */
     bool degraded;
@@ -91,7 +92,7 @@ const struct catalog_region *catalog_find_region(const struct catalog_regions *r
 /* True if an instance with all these tags is passing or warning. s may be NULL. */
 bool catalog_has_healthy_instance(const struct catalog_service *s, const struct span *tags,
                                   size_t n_tags);
-/* s may be NULL. */
+/* True if the service has an instance that is not in maintenance. s may be NULL. */
 bool catalog_has_instance_outside_maintenance(const struct catalog_service *s);
 /* Returns the first remote region that has a healthy instance with all these tags. Returns NULL if
  * the local region has such an instance, if no region does, or if r is NULL. */

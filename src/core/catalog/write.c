@@ -88,8 +88,9 @@ static enum err plan_overwrite(const struct catalog_write_context *x, const stru
     return catalog_add_maintenance_to_txn(x, w->record->name, w->id, w->text, out);
 }
 
-/* Builds a deregistration. The compare on the new host's record keeps two hosts that register one
- * instance concurrently from removing each other's copy. */
+/* Builds a deregistration. If the instance has moved to another host (w->moved_to), the transaction
+ * requires its record on that host to be unchanged. Otherwise two hosts that register the same
+ * instance concurrently could each remove the other's record. */
 static enum err plan_deregister(const struct catalog_write_context *x,
                                 const struct catalog_write *w, struct txn *out)
 {

@@ -434,9 +434,9 @@ bool batch_for_each_written_key(const struct kv_version *completed_step,
 
 /* ---- finding the step that writes a key ---- */
 
-/* A node of a binary search tree over step numbers. It holds the first stored step at or after its
- * number. The tree also orders keys, because a batch is sorted by key. Nodes are loaded on first
- * use, so a lookup reads only a few steps. */
+/* A node of a binary search tree over step numbers. The node for number N holds the first stored
+ * step whose number is at least N. The tree can also be searched by key, because a batch's changes
+ * are sorted by key. Nodes are loaded on first use, so a lookup reads only a few steps. */
 struct step_node {
     struct span changes;   /* the step's encoded changes */
     struct span first_key; /* the first key in `changes`; empty if there is no such step */
@@ -549,7 +549,8 @@ bool batch_key_has_value_of_revision(const struct kv *kv, struct span key, int64
 int64_t batch_base_revision(const struct batch *b)
 {
     int64_t created = kv_create_revision(b->head);
-    /* If the home region has moved, the stored revision is another region's. */
+    /* If the home region has moved, validated_revision is a revision of the old home region, and
+     * can be higher than `created`. */
     return !b->validated_revision || b->validated_revision > created ? created
                                                                      : b->validated_revision;
 }

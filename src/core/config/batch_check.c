@@ -3,11 +3,13 @@
  * written. Each step is therefore validated against the batch's final state. */
 #include "core/config/check_int.h"
 
-/* Further targets of one step get no compare. A range compare could cover them, but steady writes
- * in that range would keep the step from ever being applied. */
+/* The most referenced keys that get a compare in one step of a batch. Further keys get none. A
+ * range compare could cover them, but steady writes in that range would keep the step from ever
+ * being applied. */
 enum { TARGET_COMPARES_MAX = 80 };
 
-/* Makes the step fail if a write that is still in flight changes the target of a reference. */
+/* Adds compares to a batch's step, so that it fails if a concurrent write changes a key that its
+ * values refer to. */
 static void compare_targets(const struct read_set *targets, struct kv_txn *step,
                             struct arena *arena)
 {
@@ -55,7 +57,8 @@ struct input_check {
     bool changed;
 };
 
-/* Checks a config, and the record that names the parent of the config's environment. */
+/* Sets c->changed if another client has changed the config `key`, or the record that names the
+ * parent of the config's environment. */
 static void check_input(void *context, struct span key)
 {
     struct input_check *c = context;
@@ -104,12 +107,14 @@ static void count_key(void *context, struct span key, bool deleted)
     bool kept =
         deleted ? !now : now && batch_key_has_value_of_revision(step->kv, key, step->revision);
     step->lost += !kept;
-    /* An undo skips a key whose value the step did not change, so that key proves nothing. */
+    /* Do not count a key as kept if the step did not change its value. An undo skips such a key, so
+     * it does not show whether the step was undone. */
     step->kept += kept && !batch_key_has_value_of_revision(step->kv, key, step->revision - 1);
 }
 
-/* An undo that fits in one transaction leaves no record, so this function looks for its effect.
- * Checking the batch's first step is enough, because every undo begins with the first keys. */
+/* An undo that fits in one transaction leaves no batch record, so this function also looks for the
+ * effect of such an undo on the keys. Checking the batch's first step is enough, because every undo
+ * begins with the first keys. */
 bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *arena)
 {
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);

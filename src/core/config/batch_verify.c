@@ -1,8 +1,10 @@
-/* Verifies the result of a batch after its last step. Other clients' writes are validated without
- * the batch's pending steps, so such a write and the batch can each be valid and together break a
- * config. Only a config with references can depend on both.
+/* Verifies the result of a batch (a large import or rollback) after its last step. Other clients'
+ * writes are validated without the batch's pending steps. Such a write and the batch can therefore
+ * each be valid alone, and still break a config together. Only a config with references can depend
+ * on both.
  *
- * The verification needs no snapshot, because later writes are validated against the result. */
+ * The verification needs no snapshot, because any later write is itself validated against the
+ * batch's complete result. */
 #include "core/config/batch_verify.h"
 #include "base/format.h"
 #include "core/config/impact.h"
@@ -19,7 +21,9 @@ struct verifier {
     const char *why;
 };
 
-/* One config as one environment reads it, and what is known of the keys that it is made from. */
+/* One config as seen from one environment. The booleans describe the keys from which its value is
+ * resolved: whether the batch wrote one, another client changed one, or the batch's author is not
+ * allowed to read one. */
 struct reading {
     struct verifier *v;
     struct span environment, name;
@@ -45,7 +49,8 @@ static void note_input(void *context, struct span key)
         r->hidden = r->hidden || !impact_caller_may_read_key(&v->impact, key);
 }
 
-/* Returns ERR_NOT_FOUND, ERR_COMPACTED, or the errors of resolve(). */
+/* Looks up the config at r->revision and resolves its references into r->value. Returns
+ * ERR_NOT_FOUND, ERR_COMPACTED, or the errors of resolve(). */
 static enum err read_config(struct reading *r)
 {
     struct verifier *v = r->v;
@@ -85,7 +90,8 @@ static bool violates_schema(const struct reading *r)
     while (!violates && config_key_prefix_iterator_next(&walk)) {
         const struct kv_version *rule =
             config_find_schema_or_guard(v->kv, KEYS_SCHEMA, walk.name, v->arena);
-        /* The outcome must not reveal a value to the schema's author (schema_access.c). */
+        /* Skip the schema if the batch's author wrote it and may not read all of the config's
+         * inputs. The result of validation could reveal those values (schema_access.c). */
         if (!rule ||
             (r->hidden && schema_author_is_caller_with_limited_read_access(&v->impact, rule)))
             continue;
@@ -114,8 +120,9 @@ static void verify_config(struct verifier *v, struct span key, struct span envir
     if (!span_equal(r.source, key) || !r.by_batch || !r.by_others ||
         (e == ERR_OK && !violates_schema(&r)))
         return;
-    /* As in a transaction, a config that is not written may stay invalid, and may lose its target
-     * to a forced deletion. */
+    /* Apply the same exceptions as for a single transaction. A config that the batch did not write
+     * may stay invalid if it was invalid before. It may also refer to a key that a forced deletion
+     * has removed. */
     struct span own = config_build_store_key(v->arena, environment, name);
     bool written = span_equal(own, key) && batch_revision_of_write(v->writes, key);
     if (!written && ((e == ERR_REFERENCE_UNKNOWN && !v->batch->without_force) ||
@@ -141,8 +148,9 @@ static struct span next_referrer(const struct verifier *v, struct span prefix, s
     return span_starts(key, prefix) ? key : SPAN_NONE;
 }
 
-/* False for a config that has no references and is the target of none. A deleted config counts,
- * because it can expose an inherited one that has references. */
+/* Returns false if the key is a config that has no references and that nothing refers to. Returns
+ * true for a deleted config, because its deletion can expose an inherited config that has
+ * references. */
 static bool may_affect_references(struct verifier *v, struct span key)
 {
     const struct kv_version *now = kv_get(v->kv, key, 0);
@@ -155,8 +163,9 @@ static bool may_affect_references(struct verifier *v, struct span key)
            links_refer_to_config_name(v->impact.world->links, name, v->arena, &v->impact.work);
 }
 
-/* Reads one change of the history. Nothing needs verifying unless another client's write may affect
- * references. */
+/* Examines the next change in the store's history. If it is another client's write that may affect
+ * references, moves on to verifying the configs. If the history has no such write, nothing needs to
+ * be verified. */
 static void find_other_write(struct verifier *v, struct batch_verification *at)
 {
     const struct kv_version *change;
@@ -176,7 +185,8 @@ static void find_other_write(struct verifier *v, struct batch_verification *at)
     if (batch_key_was_changed_by_others(v->writes, key) && may_affect_references(v, key))
         at->phase = VERIFY_CONFIGS;
     else if (batch_revision_of_write(v->writes, key) == change->mod_revision)
-        at->history = (struct kv_cursor){ .revision = change->mod_revision + 1 }; /* a step */
+        /* The batch itself wrote this revision, so skip the revision's other changes. */
+        at->history = (struct kv_cursor){ .revision = change->mod_revision + 1 };
 }
 
 static bool scope_overlaps(const struct verifier *v, struct span prefix)
@@ -184,7 +194,8 @@ static bool scope_overlaps(const struct verifier *v, struct span prefix)
     return span_starts(v->batch->scope, prefix) || span_starts(prefix, v->batch->scope);
 }
 
-/* Loads the environment's ancestry. Returns 0 if the batch cannot affect the environment. */
+/* Loads the environment and its ancestors into `chain`, and returns their number. Returns 0 if the
+ * batch cannot affect the environment. */
 static size_t load_affected_chain(struct verifier *v, struct span environment, struct span *chain)
 {
     size_t levels = environment_load_ancestry(v->kv, environment, 0, v->arena, chain);
@@ -208,7 +219,9 @@ static void next_environment(struct verifier *v, struct batch_verification *at)
         at->phase = VERIFY_FINISHED;
 }
 
-/* Visits each config in its own environment first, and then what each environment inherits. */
+/* Verifies the next config that has references. The scan first visits every such config in the
+ * environment that defines it. It then visits, for each environment, the configs that the
+ * environment inherits. */
 static void verify_next_config(struct verifier *v, struct batch_verification *at)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX], heir = buf_all(&at->heir), owner, name;

@@ -2,13 +2,14 @@
 #pragma once
 #include "core/config/config.h"
 
-/* The position of a verification. It is not replicated: a new leader starts again. */
+/* The progress of a batch's verification. It is not replicated, so a new leader starts from the
+ * beginning. */
 struct batch_verification {
     enum { VERIFY_NOT_STARTED, VERIFY_HISTORY, VERIFY_CONFIGS, VERIFY_FINISHED } phase;
     struct kv_cursor history;
     int64_t last_revision; /* where the search of the history ends */
-    struct buf heir;       /* the environment whose inherited configs are visited, if any */
-    size_t level;          /* the index of the visited ancestor in the ancestry of `heir` */
+    struct buf heir; /* the environment whose inherited configs are being verified, or empty */
+    size_t level;    /* index in the ancestry of `heir` of the ancestor being scanned */
     struct buf key;        /* the last config visited */
 };
 

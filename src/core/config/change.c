@@ -180,15 +180,17 @@ static bool covers_key(const struct change_set *c, struct span key, struct arena
 
 int64_t change_set_find_rollout_left_running(const struct change_set *c, struct arena *arena)
 {
-    /* The writes of a dry run have not ended the rollouts that they would end. */
+    /* A dry run with now=true would end the rollouts of the keys that it changes. They are still
+     * running only because nothing was written, so do not report them. */
     if (!c->world || !c->world->rollouts || (c->dry_run && c->n && c->consent->now))
         return 0;
     const struct rollout_set *active = rollouts_in_effect(c->world->rollouts);
     for (size_t i = 0; i < active->n; i++) {
         const struct rollout *r = active->items[i];
         bool found = r->id == c->unchanged_key_rollout;
-        /* Planning never sees a key that the rollout creates, because it is not stored yet.
-         * A rollback that is planned as a draft also skips the stored keys that are unchanged. */
+        /* Planning finds only the rollouts of keys that it has examined, so check the other keys
+         * here. It never sees a key that the rollout creates, because that key is not stored yet. A
+         * rollback that is planned as a draft also skips the stored keys that are unchanged. */
         for (size_t k = 0; k < r->plan.n_changes && !found; k++)
             found = (!r->plan.changes[k].version || c->consent->as_draft) &&
                     covers_key(c, r->plan.changes[k].key, arena);

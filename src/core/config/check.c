@@ -186,7 +186,7 @@ static bool check_config(struct validator *c, struct config *config)
     return true;
 }
 
-/* ---- enforcing guards and schemas on the values that a write reaches ---- */
+/* ---- enforcing guards and schemas on the values that a write affects ---- */
 
 /* Creates an error that names the affected value. If the caller cannot read that value, the error
  * names the written key that affects it instead. */
@@ -355,7 +355,8 @@ static void enforce_schema(struct validator *c, const struct impact_value *v, st
                   v->stored[IMPACT_AFTER]) ||
         c->impact.over)
         return;
-    /* An invalid value may stay invalid, except in a batch, whose own steps may have broken it. */
+    /* A value that was already invalid may stay invalid. That does not apply to a step of a batch,
+     * because the batch's earlier steps may be what broke the value. */
     if (!c->impact.txn->pending && was_invalid(c, v, schema))
         return;
     struct config_error f = fault_about(c, v);
@@ -368,8 +369,9 @@ static void enforce_schema(struct validator *c, const struct impact_value *v, st
     add_error(c, ERR_SCHEMA_VIOLATED, &f);
 }
 
-/* True in a step of a batch if the planner's validation of `v` against this schema still holds.
- * Repeating it could exceed the step's budget, because thousands of values can depend on a key. */
+/* True if a step of a batch is being validated, and the batch planner's earlier validation of `v`
+ * against this schema still holds. Validating it again could exceed the step's work budget, because
+ * thousands of values can depend on one key. */
 static bool batch_has_checked(struct validator *c, const struct kv_version *schema,
                               const struct impact_value *v)
 {
@@ -628,8 +630,8 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     ranges[0] = config_build_compare_for_unchanged_prefix(c->kv, KEYS_SCHEMA);
     ranges[1] = config_build_compare_for_unchanged_prefix(c->kv, KEYS_GUARD);
     /* Make the transaction fail if an environment's record is written concurrently. This is
-     * unnecessary if `fenced` is set: the transaction then compares the key "confman/fence", which
-     * every change of an environment puts. */
+     * unnecessary if `fenced` is set, because the transaction then compares the key
+     * "confman/fence", and every change of an environment writes that key. */
     if (c->changes_environments && !fenced)
         ranges[fixed++] = config_build_compare_for_unchanged_prefix(c->kv, KEYS_ENV);
     if (links || !fenced)

@@ -393,7 +393,7 @@ struct change_set {
     struct change *items; /* sorted by key after change_set_drop_noops */
     size_t n, cap;
     size_t unchanged; /* requested changes that would have no effect */
-    /* The ID of a rollout that is changing the key of one of those changes, or 0. */
+    /* The ID of an active rollout that is changing one of the keys counted in `unchanged`, or 0. */
     int64_t unchanged_key_rollout;
     /* Changes computed in advance by the batch planner, if they fit in one transaction. */
     const struct change *given;
@@ -887,7 +887,7 @@ struct draft {
     int64_t at_ms; /* scheduled publication time */
     /* The draft's edit number when it was scheduled or rolled out; 0 if an older release did so. */
     int64_t scheduled_edit;
-    int64_t rollout;            /* the rollout that its stored state names, or 0 */
+    int64_t rollout;            /* the ID of the rollout named in the draft's "/state" key, or 0 */
     struct draft_event *events; /* filled in by draft_load_events */
     size_t n_events;
 };

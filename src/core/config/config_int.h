@@ -44,7 +44,7 @@ struct kv_compare config_build_compare_for_unchanged_prefix(const struct kv *kv,
 enum { CONFIG_RULE_COMPARES = 2 };
 
 /* Some writes put the empty key "confman/fence", so that concurrent writes can detect them
- * (fence.c). An import, rollback or undo puts it with this value type, and other writes use
+ * (fence.c). An import, rollback or undo puts that key with this value type, and other writes use
  * KV_BYTES. The key's history therefore shows which revisions were imports, rollbacks or undos. */
 #define FENCE_IMPORT_TYPE KV_STRING
 
@@ -135,7 +135,8 @@ struct read_set {
 void read_set_add(struct read_set *s, struct span key, int64_t mod_revision);
 /* Builds compares that fail if a key of the set changes. Keys that the caller cannot read are
  * skipped. If there are too many keys, one range compare is used instead, which cannot detect
- * deletions. Returns false if that is not possible either. */
+ * deletions. Returns false if that range compare cannot be used, for example because the caller is
+ * not allowed to read the range. */
 bool read_set_build_compares(const struct read_set *s, const struct config_callbacks *world,
                              const struct kv *kv, struct kv_compare *out, size_t max_compares,
                              size_t *n);
@@ -183,7 +184,8 @@ enum reference_kind {
  * any other key. *name is empty for shared rules (LINK_RULE). */
 bool link_parse_store_key(struct span key, enum reference_kind *kind, struct span *environment,
                           struct span *name);
-/* False if the definition of a flag certainly has no prerequisites and uses no shared rules. */
+/* Returns false if the flag definition certainly has no prerequisites and uses no shared rules. A
+ * result of true means only that it might. */
 bool link_flag_may_refer(struct span value);
 /* Builds an index that covers only guards, not references. The caller must close it. */
 struct links *links_open_for_guards(const struct kv *kv, struct alloc *alloc);
@@ -199,9 +201,10 @@ void links_for_each_guarded_environment(const struct links *l,
                                         bool (*visit)(void *context, struct span name),
                                         void *context);
 
-/* Returns the first key after `after` that refers to anything, or an empty span. */
+/* Returns the first key after `after` whose value contains a reference, or an empty span. */
 struct span links_next_source(const struct links *l, struct span after);
-/* True if anything refers to a config of this name, in any environment. Adds its cost to *work. */
+/* True if any value refers to a config of this name, in any environment. Adds the cost of the
+ * search to *work. */
 bool links_refer_to_config_name(const struct links *l, struct span name, struct arena *arena,
                                 size_t *work);
 

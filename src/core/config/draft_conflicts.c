@@ -84,8 +84,9 @@ bool draft_follows_end_of_rollout(const struct kv *kv, const struct draft *d,
 {
     if (d->rollout == r->id)
         return true;
-    /* One home region has aborted the rollout, but another has finished it. The draft's changes are
-     * therefore published, unless it was edited since. */
+    /* The draft no longer names this rollout. That can happen if the home region has moved, and one
+     * home region aborted the rollout while the other finished it. The draft's changes are then
+     * written, so it counts as published, unless it was edited after the rollout started. */
     const struct kv_version *plan =
         kv_get(kv, rollout_build_store_key(KEYS_ROLLOUT, r->id, "", arena), 0);
     return done && d->state == DRAFT_FAILED && plan && !draft_key_is_newer(d->record, plan);

@@ -20,7 +20,8 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
 /* Sets d->rollout if the stored state is "rolling". If a direct write has ended that rollout, also
  * marks `d` as failed, as the leader is about to do in the store. */
 void draft_load_rollout(const struct kv *kv, struct draft *d, struct arena *arena);
-/* True if the end of the rollout `r` determines the state of its draft `d`. It may not, because
- * users can change the draft as soon as a direct write has ended the rollout. */
+/* True if the state of the draft `d` must be updated now that its rollout `r` has ended. That is
+ * not always so: once a direct write has ended the rollout, users can change the draft before the
+ * end is recorded. */
 bool draft_follows_end_of_rollout(const struct kv *kv, const struct draft *d,
                                   const struct rollout *r, bool done, struct arena *arena);

@@ -94,10 +94,10 @@ static void on_reference(void *context, const struct reference *r)
     add_target(c, LINK_CONFIG, r->environment, r->key);
     if (!(reader->spring || c->current->uncovered) || r->environment.len)
         return;
-    /* For a Spring client, the reference can resolve in other environments too, so add those as
-     * dependencies. References in an application's root config, such as "shop/", resolve in the
-     * client's own environment. If that environment has no parent, every reference resolves either
-     * there or in "default". */
+    /* For a Spring client, the reference can resolve in other environments too, so add the config
+     * in those environments as a dependency. References in an application's root config, such as
+     * "shop/", resolve in the client's own environment. If that environment has no parent, every
+     * reference resolves either there or in "default". */
     bool alone = reader->environment->levels[c->side] == 1;
     if (alone || impact_key_holds_spring_app_properties(reader->name))
         add_target(c, LINK_CONFIG, reader->environment->name, r->key);
@@ -560,9 +560,9 @@ static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *st
         } else if (span_starts(op->put.key, keys_prefix(KEYS_FLAG))) {
             s->named = s->rules.n && link_flag_may_refer(op->put.value);
         } else {
-            /* The new value depends on the configs that it refers to. For Spring clients it also
-             * depends on the ancestors' configs of the same name, which supply any property that it
-             * lacks. Check whether the write affects either. */
+            /* A rollout's new value depends on the configs that it refers to. For Spring clients it
+             * also depends on the ancestors' configs of the same name, which supply any property
+             * that it lacks. Check whether the write affects a config of either kind. */
             rollout_parse_key_environment_and_name(op->put.key, &environment, &name);
             s->named = map_get(&s->names, hash_bytes(name, 0)) != NULL;
             config_for_each_reference(op->put.value, op->put.type, arena, on_staged_reference, s);

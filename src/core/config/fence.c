@@ -4,17 +4,17 @@
  * For example, one client edits config A while another makes the guarded config B refer to A. The
  * edit of A never read B, so comparing the keys that it read cannot detect the race. Therefore a
  * structural write, one that changes such dependencies (impact.structural), also puts the key
- * "confman/fence", and every validated write requires that key to be unchanged. That stops the edit
- * of A if it comes second. If it comes first, the structural write fails instead, because a
- * structural write also compares the keys that it read. Writes that are not structural never
- * conflict with each other.
+ * "confman/fence", and every validated write requires that key to be unchanged. If the edit of A
+ * commits second, it fails on that compare. If it commits first, the structural write fails
+ * instead, because a structural write also compares the keys that it read. Writes that are not
+ * structural never conflict with each other.
  *
- * While a guard has "refuse_raw", raw writes follow the same rules. They carry the compares and the
- * put in a struct request_fence.
+ * While a guard has "refuse_raw", raw writes (those through etcd's API) follow the same rules. They
+ * carry the compares and the put in a struct request_fence.
  *
- * Imports, rollbacks and undos also compare and put the key, even without guards or schemas: a
- * small one in its only transaction, and a batch in the transaction that starts it. So none of them
- * commits unless its member has seen all earlier ones
+ * Imports, rollbacks and undos also compare and put the key, even without guards or schemas. A
+ * small one does so in its only transaction, and a large one (a batch) in the transaction that
+ * starts it. So none of them commits unless the member that planned it has applied all earlier ones
  * (batch_change_set_overlaps_concurrent_writes). */
 #include "base/check.h"
 #include "core/config/impact.h"
@@ -28,8 +28,9 @@ static struct kv_compare key_unchanged(struct span key, int64_t mod_revision)
 }
 
 /* Returns a compare that fails if a key in the range is created or modified after the current
- * revision. It cannot detect a deletion. So any deletion that could invalidate a concurrent write
- * also writes the key "confman/fence", which that write compares separately. */
+ * revision. The compare cannot detect a deletion. So any deletion that could invalidate a
+ * concurrent write also puts the key "confman/fence", and the concurrent write has a separate
+ * compare on that key. */
 struct kv_compare config_build_compare_for_no_puts_in_range(const struct kv *kv, struct span key,
                                                             struct span end)
 {

@@ -4,8 +4,8 @@
  * "shop/db/". The outermost guard's plan applies, including its defaults, and an inner guard's plan
  * can only make it stricter.
  *
- * Then the resulting plans are merged, and none of them takes precedence. The result must be at
- * least as strict as each of them, or the rollout is refused. */
+ * Then the plans of the different values are merged, and none of them takes precedence. The result
+ * must be at least as strict as each of them, or the rollout is refused. */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/rollout/rollout.h"
@@ -54,11 +54,12 @@ struct plan_list {
     struct plan_list *next;
 };
 
-/* The guards that require changes to one config or flag to go through a rollout. */
+/* The guards on one config or flag that require its changes to go through a rollout. */
 struct value_guards {
-    /* The guards' rollout plans, in two groups. First come the guards of other configs that clients
-     * read merged with this value (see guard_covers). Then come the guards on the value's own name
-     * or a prefix of it. Within each group, the guard with the longest prefix is first. */
+    /* The guards' rollout plans, in two groups. The first group is from guards on other configs,
+     * which apply because clients read those configs merged with this value (see guard_covers). The
+     * second is from guards on the value's own name or a prefix of it. Within each group, the guard
+     * with the longest prefix is first. */
     struct plan_list *plans;
     struct setting innermost; /* rollout plan of the guard with the longest matching prefix */
     /* One of the guards that require a rollout but prescribe no plan ("rollout": true), if there

@@ -1,5 +1,5 @@
-/* Reports the environments and guards that a change reaches, for dry runs and refusals. Names of
- * configs and flags appear only if the caller can read them. */
+/* Reports the environments and guards that a change affects, for dry runs and error responses.
+ * Names of configs and flags appear only if the caller can read them. */
 #include "base/check.h"
 #include "core/config/impact.h"
 

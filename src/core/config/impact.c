@@ -458,9 +458,9 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
         return;
     if (m->ignore_values)
         raise_change(m, v, IMPACT_CHANGED, key);
-    /* A write is exempt from guards if it only switches a flag off or changes nothing. We found
-     * that by comparing it with stored values, which another write could change before this one
-     * commits. Set `structural`, so that the later of the two writes is validated again
+    /* A write is exempt from guards if it only switches a flag off or changes nothing. We decided
+     * that by comparing the write with stored values, which another write could change before this
+     * one commits. Set `structural`, so that the later of the two writes is validated again
      * (fence.c). */
     if (v->change == IMPACT_KILL || (!v->change && (!direct || v->kind == LINK_FLAG)))
         m->structural = true;
@@ -603,9 +603,9 @@ struct impact *impact_compute_for_change_set(const struct change_set *c, const s
     return m;
 }
 
-/* True if the write to `key` gives an environment a new parent, and that makes the config or flag
- * `v` be inherited from a different place. `key` must be the store key of the environment's own
- * record to match. */
+/* True if the write to `key` gives an environment a new parent, and the config or flag `v` is
+ * therefore inherited from a different environment. False unless `key` is the store key of an
+ * environment's record. */
 static bool changes_source(struct span key, const struct impact_value *v)
 {
     struct span records = keys_prefix(KEYS_ENV);

@@ -47,8 +47,8 @@ struct impact_environment {
      * environment that the field points to (impact_spring.c). Such views are used only during the
      * analysis, and never appear in its results. */
     struct impact_environment *spring_view_of;
-    /* Spring clients can inherit configs that other clients do not, which needs a second struct
-     * (see spring_view_of). True once that struct was created or found unnecessary. */
+    /* True once this environment's Spring view (see spring_view_of) has been created or found
+     * unnecessary. A view is needed if Spring clients inherit configs that other clients do not. */
     bool spring_checked;
     struct impact_environment *next;
 };
@@ -73,9 +73,8 @@ struct impact_value {
     struct span cause; /* a key written by the transaction that affects this value */
     /* The changed values that this value referred to before the transaction. */
     const struct impact_dependency *dependencies;
-    /* Changed values that this value depends on indirectly: it overrides an ancestor's config, and
-     * that config refers to them. They matter because Spring clients also receive overridden
-     * configs. */
+    /* Changed values that this value depends on only because it overrides an ancestor's config that
+     * refers to them. They matter because Spring clients also receive overridden configs. */
     const struct impact_dependency *hidden_dependencies;
     enum impact_change change;
     bool direct;    /* the transaction writes this key in this environment */
@@ -406,11 +405,13 @@ const struct rollout *impact_find_rollout_of_newly_referenced_key(struct impact 
                                                                   struct arena *arena);
 /* Returns a running rollout that conflicts with a write over the value `v`, or NULL. They conflict
  * if one would mask the other's change. For example, a rollout changes an inherited config, and the
- * write overrides that config with its old value. Or the rollout adds such an override, so that its
- * clients miss the write. Switching a flag off is never a conflict.
+ * write overrides that config with its old value. In the reverse case, the rollout adds such an
+ * override, so its clients do not see a write to the inherited config. Switching a flag off is
+ * never a conflict.
  *
  * `write` lists the values that the write affects. `worst_case` does too, but treats every written
- * key as changed. It contains `v`, and must be computed with `ignore_values` and `rollouts` set. */
+ * key as changed. `worst_case` contains `v`, and must be computed with `ignore_values` and
+ * `rollouts` set. */
 const struct rollout *impact_find_conflicting_rollout(struct impact *write,
                                                       struct impact *worst_case,
                                                       const struct impact_value *v,

@@ -19,7 +19,8 @@ static bool read_key(struct search *s, struct span key, struct typed_value *valu
                                    key, 0, &written, value);
 }
 
-/* Reads a flag and its shared rules, and adds its prerequisites to `names`. */
+/* Records the keys of the flag `name` and of its environments' shared rules as dependencies, and
+ * adds the flag's prerequisites to `names`. */
 static void read_flag(struct search *s, struct span name, struct read_set *names)
 {
     struct impact_environment *const *chain = s->environment->chain[s->side];
@@ -184,10 +185,10 @@ static bool changes_stored_value(struct impact *write, const struct impact_value
     return false;
 }
 
-/* True if a running rollout would hide the effect of `write` from its clients. The rollout is
- * creating the override `key`, whose value `copy` equals what the environment inherits now. If
- * `write` changes or removes that inherited value, the rollout's clients still get the old one from
- * the override. */
+/* True if a running rollout would hide the effect of `write` from the rollout's clients. The
+ * rollout is creating the override `key`, whose value `copy` equals what the environment inherits
+ * now. If `write` changes or removes that inherited value, the rollout's clients still get the old
+ * one from the override. */
 static bool replaces_copied_value(struct impact *write, struct span key, struct span copy)
 {
     struct span owner, name;

@@ -140,8 +140,8 @@ static bool has_reference(const struct jdoc *a)
 static bool hides(const struct jdoc *override, const struct jdoc *a)
 {
     /* If the override is an object with fields, Spring gives them names such as "db.port". Those do
-     * not replace `a`, whose name is just "db". An empty object does replace `a`. The exception is
-     * if `a` contains a reference, which could resolve to an object with fields. */
+     * not replace `a`, whose name is just "db". An empty object does replace `a`, unless `a`
+     * contains a reference, which could resolve to an object with fields. */
     if (jdoc_is(override, JDOC_OBJECT))
         return !override->n && !has_reference(a);
     return override && (override->type != JDOC_ARRAY || !override->n || a->type == JDOC_ARRAY);
@@ -478,7 +478,8 @@ void impact_finish_spring_client_analysis(struct impact *m)
             visit_overrides(m, v);
     }
     remove_views(m);
-    /* Iteration over guards uses this cache to mark the ones already visited as `repeated`. Clear
-     * it, or the caller would mistake the guards that this analysis has visited for duplicates. */
+    /* The iteration over guards uses this cache to mark the guards that it has already visited as
+     * `repeated`. Clear the cache, or the caller would treat the guards that this analysis has
+     * visited as duplicates. */
     m->guard_cache = NULL;
 }

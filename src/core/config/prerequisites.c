@@ -98,8 +98,8 @@ static struct level *level_of(struct prerequisite_checker *c, struct span name)
         l->n_chain[side] = environment_ancestry_after_txn(
             c->kv, side == IMPACT_AFTER ? c->txn : NULL, l->name, 0, c->arena, l->chain[side]);
     l->flags_readable = may_read(c, flags, kv_prefix_end(flags, c->arena));
-    /* A caller who can list all flags can also read the shared rules, which are part of that
-     * list. */
+    /* A caller who can list all flags can also read the shared rules, because the list of flags
+     * includes them. */
     l->rules_readable =
         l->flags_readable || may_read(c, flagset_shared_key(c->arena, name), SPAN_NONE);
     return c->levels = l;
@@ -310,7 +310,7 @@ static bool flag_is_denied(struct prerequisite_checker *c, struct span text, str
     return adds_denied_rule(c, &wanted, &old);
 }
 
-/* Returns the definition that a running rollout will write, or an empty span. */
+/* Returns the flag definition that a running rollout will write to `key`, or an empty span. */
 static struct span staged_definition(struct prerequisite_checker *c, struct span key)
 {
     const struct rollout *r =
@@ -349,7 +349,7 @@ static bool flag_write_is_denied(struct prerequisite_checker *c, const struct le
     return !staged.len || flag_is_denied(c, text, staged, own);
 }
 
-/* ---- a new parent ---- */
+/* ---- checks for a write that changes an environment's parent ---- */
 
 /* True if the flag or shared rules at `key` belong to the environment `l` and have a dependency
  * that the caller may not read. */
@@ -491,9 +491,9 @@ size_t flag_prerequisite_acl_build_txn_conditions(const struct prerequisite_chec
             config_build_compare_for_no_puts_in_range(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
     /* So far, out[0] fails if any flag or shared rule is written. The flags that matter now have
-     * their own compares, so narrow it to the shared rules, which sort after the flags. Start the
-     * range at the flag prefix plus 0xff, because is_fence_compare looks for that prefix to exempt
-     * the compare from the check of read permission. */
+     * their own compares, so narrow out[0] to the shared rules, which sort after the flags. The
+     * range must still start with the flag prefix (plus 0xff), because is_fence_compare looks for
+     * that prefix to exempt the compare from the check of read permission. */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }

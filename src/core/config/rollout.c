@@ -209,8 +209,9 @@ static bool refuse(struct change_outcome *out, enum err e, const char *why)
     return false;
 }
 
-/* True if the end of the draft's previous rollout must be recorded before another one starts. A
- * leader of an older release would mark the draft as failed although it is rolling again. */
+/* True if the draft's previous rollout was ended by a direct write, and that end must be recorded
+ * before another rollout of the draft starts. Otherwise a leader that runs an older release would
+ * mark the draft as failed although its new rollout is running. */
 static bool awaits_previous_rollout(const struct rollout_start *s)
 {
     const struct rollout_set *active = rollout_active_set(s->set->world->rollouts);
@@ -373,7 +374,8 @@ static void check_free_slot(const struct config_callbacks *world, struct change_
     size_t own = 0;
     for (size_t i = 0; i < active->n && user.len; i++)
         own += span_equal(active->items[i]->author, user);
-    /* The index needs a slot for each rollout until its end is recorded. */
+    /* Count every rollout whose end is not recorded yet, because each still occupies a slot in the
+     * rollout index. */
     if (rollout_active_set(world->rollouts)->n == ROLLOUTS_MAX)
         outcome_set_error(out, ERR_ROLLOUTS, NULL);
     else if (user_has_reached_fair_share(own, active->n, ROLLOUTS_MAX))
@@ -554,8 +556,9 @@ static const char *check_mixes(const struct rollout_start *s, const struct kv *k
     return why ? why : check_shared_rules(p, mixes, kv, arena);
 }
 
-/* Makes the start fail, and so be planned again, if one of its keys is written first. Keys beyond
- * the transaction's limit can be left out, because such a write then ends the rollout. */
+/* Adds compares to the transaction that starts a rollout, so that it fails and is planned again if
+ * one of the rollout's keys is written first. Keys that exceed the limit on compares can safely go
+ * without one, because a write to such a key ends the rollout instead. */
 static void compare_keys(const struct rollout_plan *p, const struct kv *kv, struct arena *arena,
                          struct kv_txn *txn)
 {

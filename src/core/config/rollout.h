@@ -1,7 +1,6 @@
-/* rollout: builds and authorizes the transactions of rollouts.
- *
- * Only root can write rollout keys. So permissions are checked here, against the configs and flags
- * that a rollout changes, and the node writes the transaction on the caller's behalf. Pure. */
+/* rollout: builds and authorizes the transactions of rollouts. Only root can write rollout keys. So
+ * permissions are checked here, against the configs and flags that a rollout changes, and the node
+ * writes the transaction on the caller's behalf. This module does no I/O. */
 #pragma once
 #include "core/config/config.h"
 #include "core/rollout/rollout.h"
@@ -15,8 +14,9 @@ struct rollout_start {
     int64_t draft_edit;      /* required edit number of the draft; 0 for any */
     /* True if the cluster version supports a limit on the number of clients in a wave. */
     bool wave_limits;
-    /* The store's revision when the request was first validated. A flag that is switched off after
-     * it makes the start fail, because the rollout would undo that kill switch. */
+    /* The store's revision when the request was first validated. The rollout does not start if one
+     * of its flags is switched off after that revision, because the rollout would undo that kill
+     * switch. */
     int64_t first_revision;
     struct rollout rollout; /* output: the rollout to be started */
     size_t n_guard_gates;   /* output: the plan's first n_guard_gates gates come from guards */

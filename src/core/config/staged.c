@@ -123,8 +123,8 @@ void impact_visit_dependents_of_write_and_rollout(struct impact *write_impact,
     arena_open(&arena, write_impact->arena->alloc);
     visit_values(&s, worst_case_impact);
     /* A rollout's new value may refer to a key that this write changes. The index of references
-     * does not cover such values, so the search above can miss affected configs. If that is
-     * possible, also visit every config that each rollout affects. */
+     * does not cover a rollout's new values, so the search above can miss affected configs. If such
+     * a reference may exist, also visit every config that each rollout affects. */
     bool more = impact_write_may_affect_active_rollouts(worst_case_impact);
     for (size_t i = 0; more && i < s.rollouts->n && !write_impact->over; i++) {
         struct kv_txn txn;
@@ -241,8 +241,8 @@ static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span m
 }
 
 /* Returns a rollout whose flag would no longer compile in the environment `e` after the write, or
- * NULL. During a rollout, all users get one definition that merges the old and the new. It needs
- * its own check, because it can use a shared rule twice. */
+ * NULL. During a rollout, all users get one definition that merges the old and the new. That merged
+ * definition needs its own check, because it can use a shared rule twice. */
 static const struct rollout *find_broken_mix(struct impact *all, const struct impact_environment *e,
                                              struct arena *arena)
 {

@@ -68,7 +68,8 @@ static bool find_violation(struct surveyor *s, struct typed_value value, struct 
     return e != ERR_OK;
 }
 
-/* References are resolved with the caller's permissions, because an error can quote the value. */
+/* Validates one config, as seen from the environment, against the new schema. References are
+ * resolved with the caller's permissions, because an error can quote the value. */
 static void survey_value(struct surveyor *s, const struct kv_version *v, struct span environment,
                          struct span key)
 {

@@ -38,7 +38,8 @@ struct search {
     const struct shared_rules *variants;
 };
 
-/* Returns null if the text is not a JSON object with that field. */
+/* Returns the named field of a JSON object. Returns a JSON null if the text is not an object or
+ * lacks the field. */
 static struct fval field_of(struct span json, const char *name, struct arena *arena)
 {
     struct fval all;
@@ -81,8 +82,8 @@ static void scope_load(struct variant_checker *c, struct rule_scope *s, struct s
 /* ---- the results of a rule ---- */
 
 /* Returns true, and sets s->missing, if the rule can return a literal that is not one of the flag's
- * variants. The other search functions do the same. Set `truthy` inside an "or", which never
- * returns a false operand, to ignore false literals. */
+ * variants. The other search functions have the same result. Set `truthy` for an operand of "or",
+ * which never returns a false operand. Literals that count as false are then ignored. */
 static bool search_rule(struct search *s, const struct fval *rule, bool truthy, int depth);
 
 static bool search_shared(struct search *s, struct span name, bool truthy, int depth)
@@ -181,7 +182,7 @@ static bool is_broken(struct variant_checker *c, struct rule_scope *scope, struc
     return broken;
 }
 
-/* Finds the definition that the environment has or inherits. */
+/* Finds the definition of the flag `name` that the environment has or inherits. */
 static bool find_definition(const struct kv *kv, const struct kv_txn *txn, struct span environment,
                             struct span name, struct arena *arena, struct span *out)
 {
@@ -284,7 +285,7 @@ static bool breaks_any_flag(struct variant_checker *c, struct span written, stru
     return found;
 }
 
-/* ---- for the validator ---- */
+/* ---- the entry points for validating a write ---- */
 
 struct variant_checker *
 feature_flag_variant_validator_open(const struct config_callbacks *callbacks, const struct kv *kv,

@@ -144,8 +144,8 @@ struct consul_kv_plan {
 /* Returns an upper estimate of one entry's size in a response. */
 size_t consul_kv_estimate_entry_bytes(struct span key, size_t value_bytes);
 
-/* charge is called with the total size of the results as they grow. An error from it aborts
- * planning. */
+/* A memory budget for the results of a transaction. The callback `charge` receives the total size
+ * of the results each time it grows. If it returns an error, planning is aborted. */
 struct consul_kv_budget {
     enum err (*charge)(void *context, size_t bytes);
     void *context;

@@ -399,7 +399,8 @@ TEST(coordinate_deletes_overlapping_trees_once)
         ops[i] =
             (struct consul_kv_op){ .verb = COORDINATE_DELETE_TREE, .key = span_text(prefixes[i]) };
     EXPECT(consul_kv_plan_txn(w.kv, w.now_ms, ops, 5, NULL, &w.arena, &plan) == ERR_OK);
-    /* Two prefixes remain; each needs one delete for keys and one for metadata. */
+    /* Only the prefixes "a/" and "c/" remain. Each needs one delete for its keys and one for their
+     * metadata. */
     EXPECT(plan.n_ops == 4);
     EXPECT(span_equal(plan.ops[0].del.key, consul_kv_build_store_key(SPAN("c/"), &w.arena)));
     EXPECT(span_equal(plan.ops[2].del.key, consul_kv_build_store_key(SPAN("a/"), &w.arena)));

@@ -19,9 +19,9 @@ enum {
     /* These two limits keep a transaction's compares and nested operations within KV_OPS_MAX.
      *
      * If a key is written without being read, a concurrent change of its value need not fail the
-     * transaction. Allowing that takes three compares: on the key's create revision, lease and
-     * Consul metadata. With more than BLIND_SLOTS_MAX keys, each gets a single compare instead,
-     * which fails on any change.
+     * transaction. Tolerating such a change takes three compares: on the key's create revision,
+     * lease and Consul metadata. If the transaction has more than BLIND_SLOTS_MAX keys, each key
+     * gets a single compare instead, which fails on any change.
      *
      * At most SESSION_GUARDS_MAX sessions get a compare that checks that they still exist. */
     BLIND_SLOTS_MAX = 8,

@@ -127,7 +127,8 @@ bool consul_session_get(const struct kv *kv, struct span id, struct arena *arena
            consul_session_decode(kv_get(kv, consul_session_store_key(id, arena), 0), arena, out);
 }
 
-/* A lock whose session is gone counts as released. */
+/* Builds the Consul entry for the stored key `v`, including its metadata. A lock whose session is
+ * gone is reported as released. */
 void consul_kv_entry_from_kv_version(const struct kv *kv, const struct kv_version *v,
                                      struct arena *arena, struct consul_kv_entry *out)
 {

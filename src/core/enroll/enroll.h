@@ -1,6 +1,7 @@
 /* enroll: the formats with which machines join a cluster: the join token, and the stored records of
  * the cluster CA, tokens, pending joins and member certificates. See
- * docs/internals/formats/enrollment.md. Decoded spans point into the input. Pure. */
+ * docs/internals/formats/enrollment.md. Decoded spans point into the input. This module does no
+ * I/O. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -31,9 +32,10 @@ enum {
 /* holds the reason why the member refused to reset root's password */
 #define ENROLL_RESET_REFUSAL_FILE "reset-root.refused"
 
-/* A member's name: letters, digits and . _ - */
+/* True if the text is a valid member name, which consists of letters, digits and the characters . _
+ * - */
 bool enroll_is_valid_member_name(struct span text);
-/* A host name or an IP address, without brackets or a port. */
+/* True if the text is a host name or an IP address, without brackets or a port. */
 bool enroll_is_valid_host(struct span text);
 
 /* ---- the token, as the operator gets it ---- */
@@ -69,8 +71,8 @@ struct enroll_stored_token {
     struct span hash, creator; /* hash: SHA-256 of the secret */
     int64_t uses, used, until_s;
     uint64_t cluster; /* the id of the cluster that created the join token */
-    /* For ENROLL_REGION: `region` names the new region. `founder` becomes this cluster's region
-     * name if it has none when the token is used. */
+    /* For ENROLL_REGION: `region` is the name of the new region. `founder` is the region name to
+     * give this cluster if it has none yet when the token is used. */
     struct span region, founder;
     /* Fingerprint of the CA that the join token pins. The token becomes invalid when that CA is no
      * longer valid. */
@@ -101,8 +103,8 @@ bool enroll_decode_certificate(struct span in, struct enroll_certificate *out);
 
 /* A region's report on the certificates of its members. */
 struct enroll_region_report {
-    /* The region's replication writer id. It distinguishes the region from an earlier region of the
-     * same name. */
+    /* The id under which the region writes its replication records. It distinguishes the region
+     * from an earlier region of the same name. */
     uint64_t origin;
     /* Fingerprint of the CA that the region's members use. Empty while any member or admitted
      * machine does not use that CA yet. */

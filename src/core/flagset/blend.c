@@ -115,14 +115,15 @@ static bool has_same_field(const struct fval *object, const struct fval_member *
     return same;
 }
 
-/* Appends the text from *from up to a field that is not the last of its object, and moves *from
- * past the field's comma. */
+/* Copies the text from *from up to the start of the field `m` to `out`, and moves *from past the
+ * field and its comma. `m` must not be the last field of its object. */
 static void skip_field(const struct fval_member *m, const uint8_t **from, struct buf *out)
 {
     const uint8_t *start = m->raw.data - 1, *end = m->raw.data + m->raw.len;
     while (*start != '"')
         start--;
-    /* That quote closes the name. Every quote inside the name follows a backslash. */
+    /* `start` is at the closing quote of the field's name. Search backwards for the opening quote,
+     * which is the first one that does not follow a backslash. */
     start--;
     while (*start != '"' || start[-1] == '\\')
         start--;
@@ -153,7 +154,8 @@ struct span flagset_drop_repeated_fields(struct span definition, struct arena *a
     char why[FLAG_WHY_MAX];
     const uint8_t *from = definition.data;
     struct buf out;
-    /* The strict parser rules out repeated fields without the quadratic search. */
+    /* Try the strict parser first. It rejects repeated fields, so if it accepts the text, the
+     * quadratic search for them is unnecessary. */
     if (definition.len > FLAG_BYTES_MAX ||
         jdoc_read(definition, arena, &strict, &fault) == ERR_OK ||
         fval_read(definition, arena, &def, why) != ERR_OK)
@@ -186,8 +188,9 @@ bool flagset_change_only_switches_off(struct span before, struct span after, str
         return false;
     if (only_switches_off(before, after, arena))
         return true;
-    /* The change may drop repeated fields. It may not add a value behind a repeated name, because
-     * clients receive the text, and some JSON parsers use the first field. */
+    /* The change is also allowed to drop repeated fields. It is not allowed to add a value by
+     * repeating a field's name, because clients receive the text as it is, and some JSON parsers
+     * use the first of the repeated fields. */
     struct span plain = flagset_drop_repeated_fields(before, arena);
     return plain.len != before.len && only_switches_off(plain, after, arena);
 }
@@ -314,7 +317,8 @@ static bool may_leave_variants(const struct fval *rule, const struct fval *varia
 
 /* `s` and `other` are the two definitions of a flag, old and new, which are merged into one that
  * has the variants of both. The targeting rule of `s` might compute a variant name that only
- * `other` defines. That was an error before the merge, so this wraps the rule to keep it one. */
+ * `other` defines. That was an evaluation error before the merge, so this wraps the rule to make it
+ * an error afterwards too. */
 static void exclude_foreign_variants(struct side *s, const struct side *other, struct arena *arena)
 {
     const struct fval *rule = fval_find(&s->plain, SPAN("targeting"));

@@ -34,8 +34,8 @@ struct trie {
     uint32_t root;
 };
 
-/* A trie node that consumes four address bits at once, and so has 16 child links. A lookup may
- * reach a leaf with fewer than four bits. The leaf's link then also holds the number of address
+/* A trie node that consumes four address bits at once, and so has 16 child links. A lookup may need
+ * fewer than those four bits to reach a leaf. The leaf's link then also holds the number of address
  * bits that were not needed, shifted left by SPARE_SHIFT. */
 struct stride {
     uint32_t link[1 << STRIDE_BITS];
@@ -92,7 +92,8 @@ static unsigned bit_at(const uint8_t *bytes, unsigned i)
     return bytes[i / 8] >> (7 - i % 8) & 1;
 }
 
-/* Returns the link for a network, creating nodes as needed, or NULL if the trie is full. */
+/* Returns a pointer to the trie's child link for the network `n`, creating nodes as needed. Returns
+ * NULL if the trie is full. */
 static uint32_t *link_of(struct geo *g, struct trie *t, const struct geo_network *n)
 {
     uint32_t *link = &t->root;

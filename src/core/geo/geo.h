@@ -4,7 +4,7 @@
  * a GeoIP database, and then measured round trip times and the default. All these rules are
  * compiled into one binary trie. Sibling nodes with the same region list are merged, so that
  * client-subnet scopes (RFC 7871) are as wide as possible. IPv4 addresses are mapped into IPv6 as
- * ::ffff:a.b.c.d. Pure. */
+ * ::ffff:a.b.c.d. This module does no I/O. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -4,8 +4,8 @@
 
 #define DAY_MS (INT64_C(24) * 3600 * 1000)
 
-/* The entries are concatenated in `bytes`. Dropped entries at the front are reclaimed once they
- * fill half of it. */
+/* The journal's entries are concatenated in `bytes`. The space of dropped entries at the front is
+ * reclaimed once they make up half of that buffer. */
 struct journal {
     struct alloc *alloc;
     struct buf bytes;

@@ -1,12 +1,11 @@
 /* journal: a history of changes to things other than keys: users, roles, members, alarms, quotas,
- * and cluster restores. Each change adds a line with the time, actor, action and subject, but never
- * a secret.
+ * and cluster restores.
  *
- * The journal is replicated state. The command that makes a change writes its line, so all members
- * have the same lines, in the order of writing. The newest JOURNAL_LINES_MAX lines are kept, except
- * those more than JOURNAL_DAYS_MAX older than the newest.
- *
- * Pure: times come from the commands. */
+ * Each change adds an entry with the time, actor, action and subject, but never a secret. The
+ * journal is replicated state. The command that makes a change also writes its entry, so all
+ * members have the same entries in the same order. The newest JOURNAL_LINES_MAX entries are kept,
+ * except those that are more than JOURNAL_DAYS_MAX days older than the newest one. This module does
+ * no I/O and reads no clock: times come from the commands. */
 #pragma once
 #include <stdint.h>
 #include "base/alloc.h"
@@ -29,8 +28,10 @@ enum journal_what {
 
 struct journal_entry {
     uint8_t what;     /* the kind of change (enum journal_what) */
-    int64_t at_ms;    /* since 1970, by the clock of the member that received the request */
-    int64_t revision; /* the store's revision then, which orders the line among key changes */
+    int64_t at_ms;    /* Unix time, by the clock of the member that received the request */
+    /* The store's revision at the time of the change. It orders the entry among the changes to
+     * keys. */
+    int64_t revision;
     struct span who;  /* the actor; empty if unauthenticated or the cluster itself */
     struct span name; /* the user, role, member or other object that was changed */
     struct span more; /* what was granted, revoked or set; may be empty */
@@ -57,7 +58,8 @@ struct span journal_get_membership_change_requester(const struct journal *j, int
 uint64_t journal_get_cluster_id(const struct journal *j);
 void journal_set_cluster_id(struct journal *j, uint64_t cluster);
 
-/* The checkpoint encoding (docs/internals/formats/disk.md). Load needs an empty journal, and
- * returns ERR_CORRUPT for bad input. */
+/* These functions encode the journal for a checkpoint, and load it from one
+ * (docs/internals/formats/disk.md). Loading requires an empty journal, and returns ERR_CORRUPT for
+ * bad input. */
 void journal_save(const struct journal *j, struct buf *out);
 enum err journal_load(struct journal *j, struct span *in) MUST_CHECK;

@@ -1,7 +1,6 @@
-/* keys: the key prefixes that confman reserves for itself, and the rules for each.
- *
- * The table is in keys.def. The headers of secrets, accounts, tokens, flags and services repeat
- * their prefixes as literals, which must match the table. Pure. */
+/* keys: the key prefixes that confman reserves for itself, and the rules for each. The table is in
+ * keys.def. The headers of secrets, accounts, tokens, flags and services repeat their prefixes as
+ * literals, which must match the table. This module does no I/O. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

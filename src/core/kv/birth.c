@@ -6,8 +6,8 @@
  * even if the key was deleted and recreated, because versions are dropped oldest first.
  *
  * Members free compacted versions at different times, but must give the same answers. So if the
- * first version was compacted before this feature was enabled, every member stores a note saying
- * "unknown", even if it still has that version in memory. */
+ * first version was compacted before creation times began to be recorded, every member stores a
+ * note saying "unknown", even if it still has that version in memory. */
 #include "core/kv/kv_int.h"
 
 struct birth {

@@ -6,8 +6,8 @@
  * detectable, because the key's oldest version is then not the one that created it.
  *
  * Version numbers continue across deletions, so that a key never has the same number twice. When a
- * key's whole history is dropped, the counter `gone` is raised, and new keys start counting from
- * there. */
+ * key's whole history is dropped, its last number is forgotten too. So the store-wide counter
+ * `gone` is raised, and new keys start counting from there. */
 #include "core/kv/kv_int.h"
 
 enum { DAY_MS = 24 * 3600 * 1000 };
@@ -25,8 +25,8 @@ int64_t kv_oldest_retained_revision(const struct kv *kv)
 /* ---- which versions are kept ---- */
 
 /* Returns the index of the key's oldest version that is kept under `limit`, a maximum number of
- * versions. If a deletion directly precedes that version, it is kept too. Otherwise a recreated key
- * would look as if it had no earlier history. */
+ * versions. If a deletion directly precedes that version, the deletion is kept too. Otherwise a
+ * recreated key would look as if it had no earlier history. */
 static size_t first_within_count(const struct kv_cut *limit, const struct kv_key *key)
 {
     size_t n = key_before(key, limit->revision + 1, 0);
@@ -117,9 +117,9 @@ static void add_count_limit(struct kv_keeping *k, int64_t revision, int64_t vers
         gone++;
     r->n_cuts -= gone;
     memmove(r->cuts, r->cuts + gone, r->n_cuts * sizeof(*r->cuts));
-    /* Record the new retention limit: of its versions up to `revision`, each key keeps the newest
-     * `versions`. If the array of limits is full, extend the last limit to `revision` instead. The
-     * array fills up only if the limit is raised many times in a row. */
+    /* Record the new retention limit, under which each key keeps only its newest `versions`
+     * versions up to `revision`. If the array of limits is full, extend the last limit to
+     * `revision` instead. The array fills up only if the limit is raised many times in a row. */
     if (r->n_cuts == KV_CUTS_MAX)
         r->cuts[KV_CUTS_MAX - 1].revision = revision;
     else

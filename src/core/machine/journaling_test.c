@@ -55,7 +55,7 @@ TEST(machine_leaves_a_line_for_what_is_no_key)
     struct fixture t;
     fixture_open(&t);
     struct request user = { .type = REQUEST_USER_ADD, .auth = { .user = SPAN("bob") } };
-    /* The cluster version is too old for the journal. */
+    /* Nothing is journaled yet, because the cluster version is too old for the journal. */
     EXPECT(apply(&t, user) == ERR_OK && journal_count(t.m.journal) == 0);
     struct request level = { .type = REQUEST_LEVEL, .level = MACHINE_LEVEL };
     EXPECT(apply(&t, level) == ERR_OK && journal_count(t.m.journal) == 1);
@@ -164,7 +164,7 @@ TEST(machine_accepts_a_goal_only_from_an_administrator)
     struct auth_goal goal = { .user = root, .roles = &root, .n_roles = 1 };
     struct request r = { .type = REQUEST_AUTH_UPDATE, .goal = &goal };
     EXPECT(apply(&t, r) == ERR_OK);
-    goal.user = SPAN("ann"); /* the author of all commands */
+    goal.user = SPAN("ann"); /* the user who sends every command in this test */
     EXPECT(auth_user_add(t.m.auth, goal.user, SPAN("h"), false) == ERR_OK);
     EXPECT(auth_enable(t.m.auth) == ERR_OK);
     r.auth_revision = auth_revision(t.m.auth);

@@ -66,7 +66,8 @@ static struct kv_txn some_txn(struct pair *w, int depth)
                                     .result = (int32_t)below(w, 4),
                                     .number = below(w, 3) };
     for (int i = 0; i < OPS; i++) {
-        uint32_t roll = i ? below(w, depth ? 10 : 8) : below(w, 6); /* the first op is a write */
+        /* The first operation is always a write. */
+        uint32_t roll = i ? below(w, depth ? 10 : 8) : below(w, 6);
         if (roll < 3) {
             ops[i] = (struct kv_op){ .type = KV_OP_PUT, .put = some_put(w) };
         } else if (roll < 6) {

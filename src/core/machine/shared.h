@@ -5,12 +5,13 @@
 
 /* creates the replication state if there is none */
 void machine_open_region_replication_state(struct machine *m);
-/* Turns on the cross-region replication features that the current cluster version supports. A
- * checkpoint does not store these switches, and the leader may need them before it applies its next
- * command. */
+/* Turns on the cross-region replication features that the current cluster version supports. It is
+ * called before each command, and also after loading a checkpoint. A checkpoint does not store
+ * which features are on, and the leader may need them before it applies its next command. */
 void machine_enable_supported_replication_features(struct machine *m);
-/* Call at the start of each command if the machine has a replication state. `err` is the result of
- * the earlier checks. Operations on CRDT keys in the request are replaced by their results. */
+/* Checks a request against the rules for keys that are replicated between regions. Call it at the
+ * start of each command if the machine has a replication state. `err` is the result of the earlier
+ * checks. Operations on CRDT keys in the request are replaced by their results. */
 enum err machine_validate_request_for_replicated_keys(struct machine *m, struct request *r,
                                                       enum err err, struct arena *arena,
                                                       uint32_t *group) MUST_CHECK;

@@ -1,5 +1,6 @@
-/* Two regions join and compare while their messages are corrupted; nothing may crash or leak. Every
- * three input bytes select a message, an offset in it, and the bits to flip there. */
+/* Fuzzes replication between regions. Two regions join a federation and run anti-entropy while
+ * their messages are corrupted, and nothing may crash or leak. Every three input bytes select a
+ * message, an offset in it, and the bits to flip there. */
 #include "base/check.h"
 #include "core/machine/machine.h"
 #include "core/region/sync.h"

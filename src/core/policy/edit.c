@@ -24,7 +24,7 @@ static unsigned capabilities_of(json_t *rule)
     return all;
 }
 
-/* Returns a new rule with the constraints of `rule` and other capabilities. */
+/* Returns a new rule that has the constraints of `rule`, but the given capabilities. */
 static json_t *with_capabilities(json_t *rule, unsigned capabilities)
 {
     json_t *out = json_object(), *value;

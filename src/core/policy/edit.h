@@ -1,13 +1,13 @@
 /* edit: applies the access-reducing part of an ACL policy edit to another version of the policy.
- *
  * This is needed when two regions edit a policy concurrently and only one version wins.
  *
  * Any change of a rule can reduce access. Even a new rule can, because it hides the less specific
  * rules of all the token's policies. So for each path pattern that the edit changed, the result
  * allows only what both versions allow. If no rule can express that, the pattern is denied.
  *
- * The state machine uses these functions. Changing their results, policy_default, or the policies
- * that policy_parse_acl accepts requires a new cluster version. Pure. */
+ * The replicated state machine uses these functions, so all members must get the same results. A
+ * new cluster version is therefore required to change those results, policy_default, or the set of
+ * policies that policy_parse_acl accepts. This module does no I/O. */
 #pragma once
 #include "core/policy/policy.h"
 

@@ -76,8 +76,9 @@ static enum path_match match_path(struct span pattern, struct span path)
 
 enum { RANKS = 4 };
 
-/* Computes a pattern's specificity. In order of priority: a later first wildcard, no final "*",
- * fewer "+", more bytes. */
+/* Computes a pattern's specificity. A pattern is more specific if its first wildcard comes later.
+ * Ties go to the pattern without a final "*", then to the one with fewer "+", and then to the
+ * longer one. */
 static void rank(struct span p, int64_t out[RANKS])
 {
     out[0] = is_prefix(p) ? (int64_t)p.len - 1 : INT64_MAX;

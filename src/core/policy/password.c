@@ -4,7 +4,7 @@
 
 enum { ALPHABET_MAX = 256 };
 
-/* Adds the characters of a UTF-8 text that the alphabet lacks. */
+/* Appends to `alphabet` each character of the UTF-8 text that it does not contain yet. */
 static bool add_characters(json_t *alphabet, const char *text, char *why)
 {
     for (size_t n; *text; text += n) {

@@ -158,7 +158,8 @@ static bool read_ttl(json_t *body, const char *key, char *why)
     return json_object_set_new(body, key, json_integer(seconds)) == 0;
 }
 
-/* Rejects unsupported templates, because they would silently disable their rule, even a "deny". */
+/* Validates a rule's path pattern. An unsupported template variable is rejected, because it would
+ * silently disable its rule, even a "deny". */
 static bool check_pattern(const char *pattern, char *why)
 {
     char name[200];

@@ -170,11 +170,11 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
 
 /* True if a peer region and this region may hold different transactions under the same sequence
  * numbers of the writer `origin`. `tail` is the peer's last sequence number, with a cumulative hash
- * of the transactions up to it. Normally this compares that hash with ours.
+ * of the transactions up to it. Normally this function compares that hash with ours.
  *
- * If this region is the writer and no longer has the hash to compare, it assumes a difference. Its
- * disk may have been rolled back, and no other region can detect that (BRANCH_UNKNOWN in
- * renew.c). */
+ * If this region is the writer and no longer has the hash to compare, the function assumes a
+ * difference. Our disk may have been rolled back, and no other region can detect that
+ * (BRANCH_UNKNOWN in renew.c). */
 static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_t origin,
                             struct history_position tail)
 {
@@ -256,9 +256,10 @@ static void receive_group_heads(struct region_sync *y, struct sync_peer *p, stru
     g->forked = fork != 0;
     g->forked_own = fork && fork == (*y->state)->table->origin;
     track_written(y, p, group);
-    /* Forget which replication records the peer has reported as applied, if there is a sign that
-     * its disk was rolled back: it is running anti-entropy, its records differ from ours, or it
-     * reports fewer records than before. It may no longer have what it reported. */
+    /* Forget which replication records the peer has reported as applied if its disk may have been
+     * rolled back, because it may no longer have them. The signs of a rollback are that the peer is
+     * running anti-entropy, that its records differ from ours, or that it reports fewer records
+     * than before. */
     if (g->comparing || g->forked || !version_vector_dominates(&g->heads.applied, &g->counted)) {
         g->counted_epoch = g->counted.n = 0;
         buf_reset(&g->waiting);
@@ -327,9 +328,10 @@ bool region_sync_may_send_records_to(const struct region_sync *sync, struct span
     return shares_group(sync, p, group) && !p->groups[group].forked;
 }
 
-/* Refuses the peer's records if its heartbeat suggests that our disk was rolled back. One sign is
- * that we lack a record which all regions, including ours, once confirmed. Continuing would be
- * unsafe, because we may have missed deletions whose tombstones are gone. */
+/* True if we may accept replication records from the peer region. They are refused if the peer's
+ * heartbeat suggests that our disk was rolled back. One sign is that we lack a record which all
+ * regions, including ours, once confirmed. Continuing would be unsafe, because we may have missed
+ * deletions whose tombstones are gone. */
 bool region_sync_may_accept_records_from(const struct region_sync *sync, struct span region,
                                          uint32_t group)
 {
@@ -469,9 +471,11 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
         all = all && g->counted_epoch == t->epoch;
         lower_to(v, y->alloc, &g->counted);
     }
-    /* After a forced move, a stored entry can have a grant that was revoked concurrently. Only the
-     * home region removes it. Keep the revocation's marker until then, because this region may
-     * become the home first. Without such a marker, do not wait: there may be no home. */
+    /* After a forced move of the home region, a stored user, role or other entry can still grant
+     * access that was revoked concurrently. Only the home region removes such access. Keep the
+     * tombstone that records the revocation (its marker) until then, because this region may become
+     * the home first and need it. If there is no such marker, do not hold tombstones back, because
+     * there may be no home region to wait for. */
     if (group == AUTH_GROUP && !revocation_is_enforced_here(*y->state) &&
         regions_get_key_version_range_index((*y->state)->table, REGION_OWN_RULE) &&
         !version_vector_dominates(&(*y->state)->groups[group].stable, v) &&

@@ -112,7 +112,8 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
         bool outdated = is_outdated_source(y, g, group);
         if (outdated && y->now_ms - y->needy_ms[group] < NEWER_SOURCE_WAIT_MS)
             return 0;
-        /* With a lagging source, all our discarded deletions would become conflicts. */
+        /* If we have discarded writes, wait a while for a source that is not lagging. Copying from
+         * a lagging source would turn all our discarded deletions into conflicts. */
         if (!waited && s->groups[group].voids &&
             !sync_covers_writes_before_table(y, group, &g->heads.applied))
             return 0;
@@ -212,7 +213,7 @@ void anti_entropy_start_if_needed(struct region_sync *sync)
                        (!sync->comparison || anti_entropy_group_under_repair(sync));
          i++) {
         uint32_t group = t->groups[i].id;
-        /* Abandon a comparison that failed or that a previous leader began. */
+        /* Abandon an anti-entropy run that failed or that a previous leader began. */
         if (s->groups[group].comparison)
             sync_propose_command(
                 sync, (struct region_command){ .kind = REGION_DO_COMPARE, .group = group });

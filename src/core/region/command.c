@@ -217,7 +217,8 @@ static enum err do_move(struct execution *x)
 static enum err do_drain(struct execution *x)
 {
     struct regions *r = x->s->table;
-    /* The pending change may be this region's removal, after which it must write nothing. */
+    /* If a change to the region table is pending, keep refusing all writes to shared keys. The
+     * change may be this region's removal, after which it must write nothing. */
     bool may_be_leaving = r->drained == REGION_DRAIN_ALL && regions_proposed_table(r);
     if (!x->c->flag)
         r->drained = REGION_DRAIN_NONE;

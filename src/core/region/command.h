@@ -1,5 +1,5 @@
-/* command: the log command for cross-region replication, as the node proposes it
- * (REQUEST_REGION). */
+/* command: the Raft log command (REQUEST_REGION) that a node proposes for cross-region
+ * replication. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -24,15 +24,15 @@ enum region_command_kind {
     /* Sets the clock that timestamps replicated writes to the leader's time, which the command
      * carries. */
     REGION_DO_CLOCK,
-    /*
-     * Applies a replication record from another region. group: the replication group; origin: the
-     * writer's id; chain: the cumulative hash of the writer's earlier records; bytes: the record.
-     */
+    /* Applies the replication record `bytes` from another region. `group` is the replication group,
+     * `origin` the writer's id, and `chain` the cumulative hash of the writer's earlier records. */
     REGION_DO_RECORD,
-    REGION_DO_MOVE, /* Moves a prefix's home region. bytes: from region_home_move_encode. */
-    /* flag: true to refuse writes to shared keys, false to accept them again. number: 1 to keep
-     * publishing the service catalog and the mesh CA record, from cluster version 29 on; 2 to keep
-     * writing rollout reports too, from version 30 on. */
+    /* Moves a prefix's home region. `bytes` is the move, encoded by region_home_move_encode. */
+    REGION_DO_MOVE,
+    /* Stops or resumes this region's writes to shared keys. `flag` is true to refuse them, and
+     * false to accept them again. If `number` is 1, the region keeps publishing its service catalog
+     * and mesh CA record (from cluster version 29 on). If it is 2, the region also keeps writing
+     * rollout reports (from version 30 on). */
     REGION_DO_DRAIN,
     /* Recovers from a wrong clock: writes that no other region has applied yet are replicated again
      * with corrected timestamps. */
@@ -59,16 +59,15 @@ enum region_command_kind {
     /* Ends an anti-entropy run for the replication group `group`. `chain` is the id of the run, and
      * `number` is how many entries it merged from the other region. */
     REGION_DO_JOINED,
-    /* Repairs a damaged entry of `group`. number: the region table's version; bytes: the correct
-     * entry.
+    /* Repairs a damaged entry of the replication group `group`. `bytes` is the correct entry, and
+     * `number` is the region table's version.
      *
      * If `flag` is set, the command changes nothing. It only requests that the leader run a repair
      * against the region named in `bytes`. */
     REGION_DO_REPAIR,
-    /*
-     * Reports that a peer region has different records from the writer `origin` in `group`. number:
-     * the peer's last record; flag: the peer's cumulative hash of those records differs.
-     */
+    /* Reports that a peer region has different records from the writer `origin` in `group`.
+     * `number` is the last such record that the peer has. `flag` is true if the peer's cumulative
+     * hash of those records differs from ours. */
     REGION_DO_FORKED,
     /* Switches this region to a new id for its replication records, for example after a restore.
      * `number` is the value of regions_get_gossip_sequence_number. For each replication group,

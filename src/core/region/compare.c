@@ -124,7 +124,7 @@ void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t 
                                               sync_get_scratch_buffer(sync));
     if (!p) {
         /* There is no other region in the replication group to copy data from. So this anti-entropy
-         * run only removes the stored writes that replication has discarded. */
+         * run only removes the stored values whose replication records were discarded. */
         propose(sync, REGION_DO_COMPARE, 0, buf_all(&sync->bytes));
         c->phase = BEGUN;
         return;
@@ -373,9 +373,11 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* Call before `theirs` replaces our entry. A discarded deletion normally needs no conflict if the
- * source has no value either. But a lagging source may lack a third region's earlier write, which
- * would bring the key back unreported. */
+/* If our entry for the key is a deletion whose replication record was discarded, this may save the
+ * deletion as a conflict. Call it before `theirs`, the source region's entry, replaces ours.
+ * Normally no conflict is needed if the source has no value for the key either. But a lagging
+ * source may lack a third region's earlier write. That write would later bring the key back, and no
+ * conflict would report the lost deletion. */
 static void keep_discarded_deletion(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -472,9 +474,9 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
     /* If our entry was replicated before the prefix's sharing rule changed, all regions that shared
-     * it once had it. So the region that we are copying from lacks it only because the key was
-     * deleted. That is not a conflict. Store a tombstone, so that none is recorded; reshare.c
-     * removes the tombstone later. */
+     * the prefix once had the entry. So the region that we are copying from lacks it only because
+     * the key was deleted, which is not a conflict. Store a tombstone, so that no conflict is
+     * recorded. reshare.c removes the tombstone later. */
     if (region_entry_replicated_before_sharing_change(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
                                                region_entry_find_prefix_rule(*y->state, &here))) {
@@ -517,10 +519,10 @@ static bool visit_prune(void *context, const struct region_entry *e)
         region_entry_encode(&next, sync_get_scratch_buffer(y));
         c->entries++;
         /* The region that we are copying from lacks our value. Either it deleted the value, or it
-         * never had it. If it had deleted it, it would keep a tombstone at least until all regions
-         * have confirmed receiving the value. So if they have not all confirmed yet, it never had
-         * the value, and our histories have diverged unnoticed. Save the value as a conflict in
-         * that case. */
+         * never had it. After a deletion, it would keep a tombstone at least until all regions have
+         * confirmed receiving the value. So if some region has not confirmed that yet, the source
+         * never had the value, and our histories have diverged unnoticed. Save the value as a
+         * conflict in that case. */
         bool never_had = !e->fate && !entry_is_in_vector(e, &c->their_stable);
         propose_for(y, e, REGION_DO_ENTRY, never_had, buf_all(&y->bytes));
     }

@@ -234,7 +234,7 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         return;
     /* The losing value was written while its key was still local to this region. Other regions may
      * lose their own local values of the same key. Label the value with this region's id and the
-     * time of the write, so that each of these conflicts gets a different id. */
+     * time of the write, so that each region's conflict gets a different id. */
     if ((!why || !lost->hlc) && region_key_existed_before_prefix_was_shared(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);

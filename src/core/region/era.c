@@ -56,9 +56,9 @@ static uint64_t count_takeovers(const struct regions *r, struct span name)
     return n;
 }
 
-/* Returns the position of `name` in the sorted list of all present and former region names. If the
- * two sides of a split brain have removed each other, they still compute the same position, whereas
- * their table indexes would differ. */
+/* Returns the position of `name` in the sorted list of all present and former region names. The
+ * index in the region table is unsuitable: if the two sides of a split brain have removed each
+ * other, their indexes differ, but they still compute the same position. */
 static uint64_t rank_of(const struct region_table *t, struct span name)
 {
     uint64_t rank = 0;
@@ -120,7 +120,7 @@ static void write_takeover(struct region_state *s, uint32_t group, struct region
 
 /* Makes each home region of the prefix take key version numbers from a range of its own, so that
  * two regions never assign the same number (era.h). A prefix's first forced failover turns that
- * behavior on, so this records one unless there already is one. */
+ * behavior on, so this records a forced failover unless the prefix already has one. */
 static void start_eras(struct region_state *s, const struct region_prefix_rule *rule,
                        int64_t now_ms)
 {
@@ -143,11 +143,10 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
 }
 
 /* If the prefix's home region may have lost writes, makes its keys' version numbers jump to an
- * unused range (era.h), so that the lost writes' numbers are not reused.
- *
- * If the numbers have jumped before, start_eras does nothing, but they still jump again. The range
- * depends on the region table's version, which rose when the table recorded the data loss by
- * retiring that region's writer id. */
+ * unused range (era.h), so that the lost writes' numbers are not reused. If the numbers have jumped
+ * before, start_eras does nothing, and yet they jump again. That is because the range depends on
+ * the region table's version, which rose when the table recorded the data loss by retiring that
+ * region's writer id. */
 void key_version_range_skip_past_lost_writes(struct region_state *s,
                                              const struct region_prefix_rule *rule,
                                              struct span earlier_home, int64_t now_ms)
@@ -296,8 +295,10 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
     }
 }
 
-/* True if `rival` is the prefix's latest forced move, and has lost only because this region started
- * a new generation while it was the home already, as it does to break an earlier tie. */
+/* `rival` is another region's takeover of a prefix for which this region is the home. Returns true
+ * if `rival` is the prefix's latest forced move, and has lost only because this region raised the
+ * prefix's generation (its count of home moves) while it was already the home. This region does
+ * that to break a tie (region_break_home_ties). */
 static bool has_overtaken_forced_move(const struct regions *r, struct home_generation rival)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -310,8 +311,10 @@ static bool has_overtaken_forced_move(const struct regions *r, struct home_gener
            earlier && earlier + 1 == h->turn;
 }
 
-/* Returns the operation that starts the next generation: a handover if the operator chose the rival
- * last, and otherwise a takeover by this region. */
+/* Returns the operation that raises the prefix's generation (its count of home moves), to break a
+ * tie with `rival`, another region's takeover. If the rival region was the operator's most recent
+ * choice, the operation hands the prefix over to it. Otherwise this region takes the prefix over
+ * again. */
 static struct region_op build_tie_break(struct region_state *s, struct home_generation rival)
 {
     const struct regions *r = s->table;
@@ -328,9 +331,11 @@ static struct region_op build_tie_break(struct region_state *s, struct home_gene
     return takeover_of(r, move.prefix, rival.turn + 1, &s->out);
 }
 
-/* Writes of the same generation are ordered by timestamp. A late write of the losing home could
- * thus replace a write of ours and lower the key's version, and we would use a number twice. The
- * new generation outranks such writes, and its era is above the numbers that we have used. */
+/* Raises a prefix's generation (its count of home moves) if this region and another one both became
+ * its home with the same generation. Writes of the same generation are ordered by timestamp. A late
+ * write of the losing home could thus replace a write of ours and lower the key's version, and we
+ * would then assign a version number twice. Writes of the new generation win against such late
+ * writes, and their range of version numbers (era) is above the numbers that we have used. */
 void region_break_home_ties(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;

@@ -2,9 +2,10 @@
  * Compaction drops deletions from the store, so tombstones are kept here until every region has
  * them. A removed entry stays in its list while a pinned snapshot may still visit it.
  *
- * Tombstones are kept longer while a region is removed, because there may be a split brain. If our
- * side later rejoins the other side, our records since the split are discarded. The tombstones are
- * then needed to report our deletions as conflicts and to enforce our revocations. */
+ * Tombstones are kept longer while a region is removed from the federation, because that region may
+ * still be running as the other side of a split brain. If our side later rejoins the other side,
+ * our replication records since the split are discarded. The tombstones are then needed to report
+ * our deletions as conflicts and to enforce our revocations. */
 #include "core/region/state_int.h"
 
 enum {

@@ -3,12 +3,14 @@
  * store's history cannot provide them: it may be compacted, and users, roles and CRDT parts have no
  * history. Writes that lost to an unconfirmed write of this region are saved too, for restamp.c.
  *
- * A saved ("hidden") entry is stored in an item that has the stamp of the overwriting entry. So the
- * item is ignored once the key is written again, and can be dropped at any later time.
+ * A saved entry is called hidden. It is stored in a struct non_kv_item that has the replication
+ * timestamp of the overwriting entry. Once the key is written again, the timestamps no longer
+ * match, so the item is ignored and can be dropped at any later time.
  *
- * The entry to restore is the newest that our version vector covers, as no record will deliver it
- * again. A run advances the vector only if it finishes. An item can therefore hold two entries: the
- * one that the vector covers now, and then a newer one that it will cover after the run. */
+ * The entry to restore is the newest one that our version vector counts as applied, because no
+ * replication record will deliver that entry again. A run advances the vector only if it finishes.
+ * An item can therefore hold two entries: the one that the vector covers now, followed by a newer
+ * one that the vector will cover after the run. */
 #include "core/region/state_int.h"
 
 static struct non_kv_item *find_item(const struct region_state *s, const struct region_entry *e)
@@ -56,7 +58,8 @@ void anti_entropy_back_up_copied_entry(struct region_state *s, uint32_t group,
         entry_is_in_vector(winner, &g->applied) || entry_is_in_vector(winner, &g->theirs) ||
         entry_is_in_vector(loser, &g->applied) || !entry_is_in_vector(loser, &g->theirs))
         return;
-    /* A source sends its own hidden entries last, so a newer entry may have been saved already. */
+    /* The source region sends its own backups of overwritten entries last, so we may already have
+     * saved an entry that is newer than `loser`. */
     if (region_decode_hidden_entry(hidden_by(s, winner), &g->theirs, &kept) &&
         region_entry_compare_write_order(s, loser, &kept) <= 0)
         return;

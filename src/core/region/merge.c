@@ -6,11 +6,11 @@
  * key. */
 #include "core/region/reshare.h"
 
-/* ---- heads: a region's positions in a group's streams ---- */
+/* ---- heads: how far a region has applied each writer's records in a replication group ---- */
 
 /* Encodes how far this region has applied each writer's transactions in a replication group. If
  * `whole` is set, also encodes which transactions each writer had seen, and the home region of each
- * prefix. Heartbeats omit both to stay small. */
+ * prefix. Heartbeats omit these two parts to stay small. */
 void region_encode_group_replication_positions(const struct region_state *s, uint32_t group,
                                                bool whole, struct buf *out)
 {
@@ -161,9 +161,8 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
         row->chain = h->applied.chain;
         version_vector_copy(&row->seen, s->alloc, &h->seen);
     }
-    /* Take over the source's stable vector (the records that all regions have). The source has
-     * already dropped the tombstones of those records, so the data that we copied lacks them
-     * too. */
+    /* Adopt the source's stable vector (the records that all regions have). The source has already
+     * dropped the tombstones of those records, so the data that we copied lacks them too. */
     region_advance_fully_replicated_positions(s, c->group, &heads.stable);
     anti_entropy_abort_merge(s, c->group);
     regions_mark_local_region_joined(s->table, c->group);
@@ -247,8 +246,9 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
         keyring_back_up_keys_destroyed_in_split_brain(s, here, theirs);
 }
 
-/* True if `theirs` is a deletion from a key's history, and the key is already deleted here. Our
- * tombstone must stay, so that it becomes a conflict if it loses to the value that follows. */
+/* True if `theirs` is an old deletion from the key's history in the source region, and the key is
+ * already deleted here. `theirs` must then not replace our tombstone. The source sends a newer
+ * value next, and if our deletion loses to that value, it must be saved as a conflict. */
 static bool is_redundant_past_deletion(const struct region_state *s,
                                        const struct region_entry *here,
                                        const struct region_entry *theirs)

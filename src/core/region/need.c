@@ -1,5 +1,5 @@
 /* Determines how up to date a member must be before it runs a GLOBAL_QUORUM request. When in doubt,
- * the member must catch up on the whole group. */
+ * the member must catch up on all keys of the replication group. */
 #include "core/region/quorum.h"
 #include "core/region/state_int.h"
 

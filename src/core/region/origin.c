@@ -1,13 +1,13 @@
 /* Gives a region a new writer id (origin), discards replication records after histories have
- * diverged, and deletes the shared keys after this region has left.
+ * diverged, and deletes the shared keys after this region has left the federation.
  *
  * A replication record is identified by its region's writer id and a sequence number. That pair
  * must never identify two different records, but a region whose disk was rolled back would reuse
  * numbers. So it stops writing, and proposes a region table that gives it a new writer id.
  *
  * Each region that confirms the table reports the last record that it has under the old id, and
- * accepts no more. The proposer then decides which history survives, and the table lists the
- * regions that must discard records. */
+ * accepts no further records under that id. The proposer then decides which history survives, and
+ * the table lists the regions that must discard records. */
 #include "core/region/state_int.h"
 
 /* Discards the replication records after position `to` that were written under the writer id
@@ -157,9 +157,9 @@ void region_reconfigure_replication_for_new_table(struct region_state *s,
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
             reconcile_row_with_table(s, s->rows.items[i], before);
-    /* FATE_REISSUE marks discarded writes that this region planned to replicate again. The new
-     * region table cancels that plan if it ends the use of the id under which we write. In that
-     * case, save the remaining writes as conflicts for an operator to review (FATE_REVIEW). */
+    /* FATE_REISSUE marks discarded writes that this region planned to replicate again. If the new
+     * region table retires our writer id, that plan is canceled. In that case, save the remaining
+     * writes as conflicts for an operator to review (FATE_REVIEW). */
     for (struct writer_state *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate == FATE_REISSUE && !s->table->reissuing) {
             row->fate = FATE_REVIEW;
@@ -190,7 +190,7 @@ void region_pause_or_rewind_on_diverged_history(struct region_state *s,
         rewind_to(s, c->group, c->origin, (struct history_position){ 0 }, FATE_REVIEW);
 }
 
-/* ---- the new origin ---- */
+/* ---- switching to a new writer id (origin) ---- */
 
 void region_encode_log_ends_of_retired_writer_id(
     const struct region_state *s, const struct writer_final_position *last_record_by_group,

@@ -46,7 +46,7 @@ struct global_quorum_state {
     struct ballot ballots[REGIONS_MAX];
 };
 
-/* ---- heads: origin, number and chain hash of the last record of each stream ---- */
+/* ---- heads: the writer id, number and cumulative hash of each writer's last record ---- */
 
 static void head_write(struct buf *out, uint64_t origin, struct history_position tail)
 {
@@ -284,7 +284,8 @@ bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group
                      !lacks_takeover(s, group, &p->groups[group].heads.applied) &&
                      region_has_applied_version_vector(s, group, &p->groups[group].heads.applied);
     }
-    /* Exactly half of the regions is enough, because every majority includes one of them. */
+    /* Half of the regions is enough, because every majority includes at least one region of that
+     * half. */
     return 2 * confirmed >= all;
 }
 
@@ -358,13 +359,13 @@ static void begin_confirm_round(struct global_quorum_state *q, int64_t now_ms)
     begin_round(q, CONFIRMS, now_ms);
 }
 
-/* Called once a GLOBAL_QUORUM request has run locally. Normally it now waits until a majority of
- * regions confirm that they have the writes that it depends on.
+/* Called once a GLOBAL_QUORUM request has run locally. Normally the request now waits until a
+ * majority of regions confirm that they have the writes that it depends on.
  *
  * If it ran before this member had caught up with a majority of regions (q->early), the member must
- * catch up first. A request that made a replicated write can skip that, because the confirmations
- * give the same guarantee. A remote member that has applied the write has also applied everything
- * that its own region committed earlier. */
+ * catch up first. A request that made a replicated write can skip catching up, because the
+ * confirmations give the same guarantee: a remote member that has applied the write has also
+ * applied everything that its own region committed earlier. */
 void region_global_quorum_mark_request_executed(struct global_quorum_state *q, bool whole,
                                                 int64_t now_ms)
 {

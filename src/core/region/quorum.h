@@ -1,18 +1,19 @@
-/* quorum: the state machine of a GLOBAL_QUORUM request, which any member can run. Pure.
+/* quorum: the state machine of a GLOBAL_QUORUM request, which any member can run. It does no I/O.
  *
  * A request needs two rounds of votes from the other regions, as in the Attiya, Bar-Noy and Dolev
  * (ABD) register. In the catch-up round, this member waits until it has the records of a majority
  * of regions. Then it runs the request. In the confirmation round, it waits until a majority has
  * every record that the response depends on. Catching up moves the hybrid logical clock past the
- * timestamps of all completed requests, so the order does not depend on any wall clock.
+ * timestamps of all completed requests, so the order of requests does not depend on any wall clock.
  *
  * A write in the home region of its keys skips the catch-up round while a majority is reachable. No
  * other region writes those keys unless the home has moved, which the confirmation round detects.
  *
  * Before cluster version 12, an unconditional put also skipped the catch-up round if its member
- * lagged a majority of regions by at most REGION_FRESH_MS. While such an old region may exist, a
- * request completes only when all regions have voted, or REGION_FRESH_MS after a majority has.
- * Either way, a member applies the request's records before it runs a later put. */
+ * lagged a majority of regions by at most REGION_FRESH_MS. While some region may still be below
+ * that version, a request completes only when all regions have voted, or REGION_FRESH_MS after a
+ * majority has voted. In both cases, every member applies the request's records before it runs a
+ * later put. */
 #pragma once
 #include "core/kv/kv.h"
 #include "core/region/sync.h"
@@ -54,7 +55,7 @@ struct region_voters {
 };
 
 enum global_quorum_step {
-    REGION_QUORUM_WAIT,   /* waiting for votes, records, or the request itself */
+    REGION_QUORUM_WAIT,   /* waiting for votes or records, or for the request to finish */
     REGION_QUORUM_LINGER, /* waiting for time to pass: step again within a few ms */
     REGION_QUORUM_RUN,  /* run the request, then call region_global_quorum_mark_request_executed */
     REGION_QUORUM_DONE, /* return the response of the request */

@@ -4,7 +4,8 @@
 #include "base/siphash.h"
 #include "core/region/codec.h"
 
-/* TYPES: the size of enum kv_type; NAME_MAX: longest region name. */
+/* TYPES is the number of values in enum kv_type. NAME_MAX is the maximum length of a region's
+ * name. */
 enum { TYPES = 5, NAME_MAX = 63 };
 
 enum { MARK_AHEAD = 1 };

@@ -92,7 +92,9 @@ enum region_op_kind {
 
 enum {
     REGION_OPS_MAX = 10000,
-    REGION_DELETIONS_FREE = 1000, /* deletions per minute that never need a confirmation */
+    /* A user can delete this many shared keys per minute without having to confirm a mass
+     * deletion. */
+    REGION_DELETIONS_FREE = 1000,
     REGION_REQUEST_BYTES = 16,
     /* A record is one command in the receiver's log, so it must stay below COMMAND_BYTES_MAX. */
     REGION_RECORD_BYTES_MAX = (30 << 20) - 1024,
@@ -101,7 +103,8 @@ enum {
     REGION_OPS_BYTES_MAX = 29 << 20,
 };
 
-/* A prefix whose home is the writing region, and the number of times that its home has moved. */
+/* A prefix whose home is the region that wrote the record, and the number of times that the
+ * prefix's home has moved. */
 struct region_held {
     struct span prefix;
     uint64_t turn;
@@ -150,8 +153,9 @@ struct region_record {
      * record. */
     struct version_vector deps;
     /* True if the region wrote this record while anti-entropy was still copying other regions'
-     * writes to it. It is then not known exactly which of their records it had seen. `deps` lists
-     * all that it may have seen, and `applied` those that it certainly had. */
+     * writes to it. It is then not known exactly which of their records the region had seen. `deps`
+     * lists all the records that it may have seen, and `applied` those that it certainly had
+     * seen. */
     bool ahead;
     struct version_vector applied;
     int64_t time_ms; /* wall-clock time shown to users */
@@ -388,9 +392,9 @@ bool region_is_revocation_marker(struct span key);
 bool region_key_will_be_replicated(const struct region_state *s, struct span key);
 
 struct region_verdict {
-    /* ERR_REGION_ELSEWHERE if all keys have the same remote home, so that the request can be
-     * forwarded. Other errors: ERR_REGION_MIXED, _MOVING, _ABSENT, _JOINING, _DRAINED, _LEASE,
-     * _MANY, _RECORD_SIZE. */
+    /* The result of the check. It is ERR_REGION_ELSEWHERE if all keys have the same remote home, so
+     * that the request can be forwarded. Other errors: ERR_REGION_MIXED, _MOVING, _ABSENT,
+     * _JOINING, _DRAINED, _LEASE, _MANY, _RECORD_SIZE. */
     enum err err;
     uint32_t group;         /* the group written to; 0 if all keys are local */
     struct span key;        /* the request's first key that is shared between regions */
@@ -405,6 +409,8 @@ struct region_verdict {
     size_t bytes;
     bool typed;      /* true if the request writes a CRDT key */
     bool needs_home; /* true if it writes a key that only the prefix's home may write */
-    /* An input: the server has built the write, so `deletions` omits secret IDs and sessions. */
+    /* An input to the check: true if the server itself built the write. `deletions` then omits
+     * secret IDs and records of revoked tokens, so that the limit on mass deletion cannot block a
+     * login or a logout. */
     bool by_server;
 };

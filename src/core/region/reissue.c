@@ -132,7 +132,9 @@ bool region_continue_rereplicating_entries(struct region_sync *sync)
         sync->status.doubtful_copy_epoch != state_table(s)->epoch &&
         region_prefix_data_may_be_from_backup(s, rule)) {
         sync->status.doubtful_copy_epoch = state_table(s)->epoch;
-        return true; /* let the node report the possible data loss before the keys are sent */
+        /* Return without sending the keys, so that the node can first report the possible data
+         * loss. */
+        return true;
     }
     if (move.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return false;

@@ -3,8 +3,8 @@
  * A stream is the sequence of replication records of one writer. Hubs are regions that are
  * configured to pass streams on. A stream comes from the first listed hub that responds, or else
  * from the region that writes it. A hub receives only from hubs before it in the list, so hubs
- * never wait for each other. If for one second no records arrive although a third region has newer
- * ones, that region becomes the source for a while. Pure. */
+ * never wait for each other. If no records arrive for one second although a third region has newer
+ * ones, that region becomes the source for a while. This module does no I/O. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -55,10 +55,8 @@ struct region_received_record {
     uint64_t chain;  /* cumulative hash of the writer's earlier records */
     const struct region_record *record;
     int64_t wall_ms;
-    /*
-     * Returns the number of the writer's last record that is proposed or applied. The callback is
-     * NULL when no record is between proposal and apply.
-     */
+    /* Returns the number of the writer's last record that is proposed or applied. The callback is
+     * NULL if every proposed record has been applied. */
     uint64_t (*proposed)(const void *context, uint32_t group, uint64_t origin);
     const void *context;
 };

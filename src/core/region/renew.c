@@ -72,9 +72,9 @@ static bool end_is_verified(const struct region_sync *y, const struct region_ret
         version_vector_get(region_get_fully_replicated_positions(s, e->group), e->origin))
         return true;
     /* A region has stopped writing under the id e->origin, and we lack its last replication
-     * records. If it is another region, they will simply arrive later. If it is our own, we could
-     * reuse their sequence numbers for different records before we adopt the new region table. Our
-     * history may then differ from the other regions', so return false. */
+     * records. If the id is another region's, the records will simply arrive later. If it is our
+     * own, we could reuse their sequence numbers for different records before we adopt the new
+     * region table. Our history may then differ from the other regions', so return false. */
     if (e->last > version_vector_get(region_applied_version_vector(s, e->group), e->origin))
         return e->origin != s->table->origin;
     return sync_lookup_replication_log_checksum(y, e->group, e->origin, e->last, &chain) &&
@@ -261,8 +261,9 @@ static void end_group(struct region_sync *y, struct bisection *b)
     b->begun = false;
 }
 
-/* Returns the next record number to compare in the binary search for a fork. The first probe is the
- * highest number. It ends the search at once if nothing was written after the disk rollback. */
+/* Returns the next record number to compare in the binary search for the point where two histories
+ * diverge. The highest number is compared first, which ends the search at once if nothing was
+ * written after the disk rollback. */
 static uint64_t next_probe(const struct bisection *b, uint64_t serial)
 {
     return serial == 1 ? b->high : b->low + (b->high - b->low + 1) / 2;

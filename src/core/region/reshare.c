@@ -41,9 +41,9 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
         e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
     /* A key without a replication timestamp was local. But a local key can still have a timestamp
-     * if its prefix was shared, unshared and then shared again. Only the region that shares it
-     * again (rule->founder) replicates its old keys. In all other regions, the old keys count as
-     * local. */
+     * if its prefix was shared, unshared and then shared again. Only the region that shares the
+     * prefix again (rule->founder) replicates its own old keys. In all other regions, the old keys
+     * count as local. */
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
@@ -58,7 +58,7 @@ bool region_entry_replicated_before_sharing_change(const struct region_state *s,
     return rule && e->hlc <= rule->since && !region_key_existed_before_prefix_was_shared(s, e);
 }
 
-/* ---- failures during the copy ---- */
+/* ---- failures while a prefix's keys are being sent after a change of its sharing rule ---- */
 
 static bool is_copy(const struct region_state *s, const struct region_prefix_rule *rule,
                     const struct region_entry *e)
@@ -169,9 +169,9 @@ void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t la
 }
 
 /* After a prefix's sharing rule changes, the region rule->founder sends the prefix's keys to the
- * others. Returns true if its data is known to be newer than ours: we were restored from a backup
- * or had a disk rollback, and it has not failed since. If we have a key that it did not send, that
- * key must then have been deleted. */
+ * others. Returns true if the founder's data is known to be newer than ours: we were restored from
+ * a backup or had a disk rollback, and the founder has not failed since. If we have a key that the
+ * founder did not send, that key must then have been deleted. */
 static bool founder_has_newer_keys(const struct region_state *s,
                                    const struct region_prefix_rule *rule)
 {
@@ -356,7 +356,7 @@ void region_delete_leftover_key_after_sharing_change(struct region_state *s, uin
 
 /* True if all other regions of the replication group are ready for a pending change to how a key
  * prefix is shared. Each must have stopped writing the prefix, and must have every write in the
- * version vector `v`. We must also have applied all of its writes. */
+ * version vector `v`. We must also have applied all writes of each of those regions. */
 static bool peers_are_frozen(const struct region_sync *y, uint32_t group,
                              const struct version_vector *v)
 {

@@ -22,14 +22,14 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
 {
     return s->denylist_rules;
 }
-/* True if the key's prefix was sent again after a change of its rule, and this region knows that
- * only from an unfinished comparison. It may then still lack the key. Always false below cluster
- * version 29. */
+/* True if the keys of this key's prefix were sent again after its sharing rule changed, and this
+ * region has learned that only from an anti-entropy run that is still unfinished. This region may
+ * then still lack the key. Always false below cluster version 29. */
 bool region_key_awaits_comparison_after_sharing_change(const struct region_state *s,
                                                        struct span key);
-/* True if the write `loser`, which lost to `winner`, need not be stored as a conflict. That
- * requires two things. It only sent an existing value again after its prefix's sharing rule
- * changed. And the other regions already have that value or a newer one. */
+/* True if the write `loser`, which lost to `winner`, need not be stored as a conflict. That is the
+ * case if `loser` only sent an existing value again after its prefix's sharing rule changed, and
+ * the other regions already have that value or a newer one. */
 bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
                                                const struct region_entry *loser,
                                                const struct region_entry *winner);

@@ -42,8 +42,8 @@ uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync)
 }
 
 /* True if we have applied all records that the peer had at `since_ms`. This can be true while the
- * peer is still catching up. Waiting for the peer to finish could deadlock: it may need to copy
- * from us, and refuses to while our timestamps are in the future. */
+ * peer is still catching up. Waiting for the peer to finish could deadlock, because it may need to
+ * copy data from us, and it refuses to do so while our timestamps are in the future. */
 static bool has_records_of(const struct region_sync *y, const struct sync_peer *p, uint32_t group,
                            int64_t since_ms)
 {
@@ -202,9 +202,9 @@ bool clock_correction_propose_new_write_timestamps(struct region_sync *sync)
     while (r->queue.root && sync->pending < REGION_SYNC_WINDOW / 2) {
         struct queued_write *w = (void *)tree_remove(&r->queue, tree_first(&r->queue));
         /* r->hlc is the counter from which writes made with a wrong clock get their corrected
-         * timestamps. It is 0 if this leader does not know its starting value; use the current time
-         * then. If the replicated state has the starting value, next_timestamp uses that instead
-         * when the command is applied. */
+         * timestamps. It is 0 if this leader does not know the counter's starting value, and then
+         * starts at the current time. If the replicated state has the starting value,
+         * next_timestamp uses that instead when the command is applied. */
         if (!r->hlc)
             r->hlc = region_next_hlc(*sync->state);
         r->hlc += w->hlc != r->replaced_hlc;

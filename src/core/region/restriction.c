@@ -85,7 +85,7 @@ static bool set_has(json_t *set, json_t *item)
     return false;
 }
 
-/* Returns false if the set already has the item. */
+/* Adds the item to the set. Returns false if the set already has it. */
 static bool set_add(json_t *set, json_t *item)
 {
     if (set_has(set, item))
@@ -134,9 +134,9 @@ static void append_added(const struct change *c, json_t *list)
 }
 
 /* Repeats the edit `c` of a login allowlist on `current`, a concurrently written version of that
- * list. Items that the edit removed are removed from `current` too. Only if that removes something
- * are the edit's new items added. For example, an edit from [a] to [b] turns [a, x] into [x, b],
- * but leaves [x] unchanged. */
+ * list. Items that the edit removed are removed from `current` too. The edit's new items are added
+ * only if at least one item was removed from `current`. For example, an edit from [a] to [b] turns
+ * [a, x] into [x, b], but leaves [x] unchanged. */
 static json_t *repeat_allowed(const struct change *c, json_t *current)
 {
     if (c->field->nothing && !json_array_size(current))

@@ -2,12 +2,10 @@
  *
  * A conflict is resolved for the whole entry, so the revocations in a losing write would be lost.
  * Therefore each revoked grant (grant.h) is also replicated as a marker: the tombstone of a key
- * that never exists. Markers travel in records and by anti-entropy. Like other tombstones, they are
- * dropped once no concurrent write can arrive.
- *
- * If an entry has a revoked grant and its writer had not seen the marker, the home region rewrites
- * the entry without the grant. That is an ordinary write, so regions converge in any order of
- * arrival.
+ * that never exists. Markers are sent in replication records and by anti-entropy. Like other
+ * tombstones, they are dropped once no concurrent write can arrive. If an entry has a revoked grant
+ * and its writer had not seen the marker, the home region rewrites the entry without the grant.
+ * That is an ordinary write, so regions converge whatever the order in which writes arrive.
  *
  * The marker of a deleted Vault mount or AppRole makes the home region delete the keys below it too
  * (parent.h). A marker may also hold a restriction of a Vault record (restriction.h), which the
@@ -180,8 +178,9 @@ struct change {
  * they are replaced with a REGRANTED marker. Otherwise, if this region were later expelled, they
  * would be replicated again and revoke the new grant.
  *
- * Two kinds of marker are kept. That of a deleted role still applies to other users. That for the
- * deletion of `e` itself keeps a recreated `e` from getting its old password or keys back. */
+ * Two kinds of marker are kept. The marker of a deleted role is kept because it still applies to
+ * other users. The marker for the deletion of `e` itself is kept so that a recreated `e` cannot get
+ * its old password or keys back. */
 static void note_grant(struct region_state *s, const struct region_entry *e, uint64_t id)
 {
     struct items found = { 0 };
@@ -721,7 +720,7 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
 
 /* True if this is the home region of confman's own keys, such as users and roles. That region
  * rewrites entries that still grant revoked access. It does so even if an operator has stopped its
- * writes, because no other region can. */
+ * writes, because no other region is allowed to rewrite them. */
 bool revocation_is_enforced_here(const struct region_state *s)
 {
     uint8_t may = region_get_key_placement(s->table, REGION_OWN_RULE).may;

@@ -302,19 +302,21 @@ static bool peer_lacks_entry(struct anti_entropy_server *x, const struct region_
      * base64. */
     if (entry_is_conflict(e))
         return !x->repair && e->value.len <= REGION_OPS_BYTES_MAX && conflict_missing(x, e);
+    /* Always send tombstones, because older writes to the key may still reach the peer. */
     if (!comparison_uses_hash_for(e))
-        return true; /* always send tombstones, as older writes may still reach the peer */
+        return true;
     uint64_t hash = anti_entropy_hash_entry(x->id, e);
     return x->digests[comparison_bucket_index(hash, x->bits)] && !map_remove(&x->hashes, hash);
 }
 
-/* Sends a substitute for `e`, whose write was discarded. If an unfinished comparison stored `e`,
- * the substitute is the entry that `e` overwrote (hidden.c). The peer adopts our version vector,
- * which covers that entry, so it would never receive it as a record. Otherwise the key is sent
- * without a value, which tells the peer to keep its own entry.
+/* Sends a substitute for `e`, whose write was discarded. If an unfinished anti-entropy run stored
+ * `e`, the substitute is the entry that `e` overwrote (hidden.c). The peer adopts our version
+ * vector, which counts that entry as applied, so the peer would never receive the entry in a
+ * replication record. In all other cases the key is sent without a value, which tells the peer to
+ * keep its own entry.
  *
- * Hidden entries are read from the current state, and may be dropped once `e` has been replaced.
- * The peer must then start over with a new snapshot. */
+ * Overwritten entries are read from the current state instead of the snapshot, and may be dropped
+ * once `e` has been replaced. The peer must then start over with a new snapshot. */
 static void send_hidden_entry(struct anti_entropy_server *x, const struct region_entry *e)
 {
     const struct region_state *s = x->pin->state;
@@ -328,8 +330,9 @@ static void send_hidden_entry(struct anti_entropy_server *x, const struct region
     region_entry_encode(&sent, &x->body);
 }
 
-/* If an unfinished comparison has stored an entry ahead of our version vector, sends the entry that
- * it hides. The peer adopts that vector, so it must be able to restore the hidden entry too. */
+/* If an unfinished anti-entropy run has stored an entry that our version vector does not cover yet,
+ * sends our backup of the entry that it overwrote (hidden.c). The peer adopts our version vector,
+ * so it must be able to restore the overwritten entry too. */
 static void send_backup(struct anti_entropy_server *x, const struct region_entry *item)
 {
     const struct region_state *s = x->pin->state;

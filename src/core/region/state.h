@@ -135,23 +135,28 @@ void region_enable_saving_deleted_transit_keys(struct region_state *s, bool enab
  * Also, a region that revokes the same access twice writes the same revocation marker twice. The
  * later marker now always wins, so that the second revocation is not lost (entry.c). */
 void region_enable_rejoin_after_forced_failover(struct region_state *s, bool enabled);
-/* If two regions became the home of a prefix concurrently, the one that remains the home takes over
- * once more, so that its further writes win over those of the other. */
+/* Enables a rule for two regions that became the home of a prefix concurrently. The one that
+ * remains the home records another takeover, so that its further writes win over those of the other
+ * region. */
 void region_enable_breaking_home_ties(struct region_state *s, bool enabled);
-/* Anti-entropy does not replace a tombstone with a deletion from the source's history of the key.
- * Otherwise our deletion could lose to the source's value without leaving a conflict. */
+/* Enables the rule that anti-entropy does not replace our tombstone with an old deletion from the
+ * source region's history of the key. Otherwise our deletion could lose to the source's value
+ * without being saved as a conflict. */
 void region_enable_skipping_past_deletions(struct region_state *s, bool enabled);
-/* When a restamp is canceled, the home removes revoked grants that arrived while its writes were
- * paused. After a completed restamp, the comparison that follows does that. */
+/* Enables a rule for canceling the correction of timestamps from a wrong clock (restamp.c). The
+ * home region then removes the revoked grants that arrived while its writes were paused. If the
+ * correction completes instead, the anti-entropy run that follows it removes them. */
 void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool enabled);
-/* If anti-entropy delivers an entry that loses to one from an unfinished run, the loser is saved,
- * so that it can be restored if the winner is discarded (hidden.c). */
+/* Enables a rule for an entry that anti-entropy delivers, and that loses to an entry which an
+ * unfinished run has copied. The loser is saved, so that it can be restored if the winner is
+ * discarded (hidden.c). */
 void region_enable_hiding_copied_entries(struct region_state *s, bool enabled);
-/* After a prefix's list of regions changes, a put of a CRDT key is refused until the comparison
- * that copies the prefix has finished. */
+/* Enables the rule that, after a prefix's list of regions changes, a put of a CRDT key is refused
+ * until the anti-entropy run that copies the prefix has finished. */
 void region_enable_crdt_puts_awaiting_copy(struct region_state *s, bool enabled);
-/* A move of a home region that loses to another is saved until all regions have the winner. It
- * takes effect again if the winner's record is discarded (table_home.c). */
+/* Enables a rule for competing moves of a home region. The losing move is saved until all regions
+ * have the winning one. It takes effect again if the winner's replication record is discarded
+ * (table_home.c). */
 void region_enable_keeping_superseded_home_moves(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
@@ -216,6 +221,6 @@ struct region_snapshot *region_state_save(struct region_state *s, struct buf *ou
 bool region_snapshot_save_non_kv_items_step(struct region_snapshot *snapshot, size_t budget_bytes,
                                             struct buf *out);
 void region_snapshot_close(struct region_snapshot *snapshot); /* `snapshot` may be NULL */
-/* `s` must be newly opened. */
+/* Loads the replication state that region_state_save wrote. `s` must be newly opened. */
 enum err region_state_load(struct region_state *s, struct span *in) MUST_CHECK;
 enum err region_load_entries(struct region_state *s, struct span *in) MUST_CHECK;

@@ -60,12 +60,13 @@ struct writer_state {
      *
      * If `fate` is FATE_REISSUE, this struct describes our own discarded records, which we will
      * send again. The field then holds a sequence number up to which other regions may already have
-     * them. Those records are stored as conflicts instead, because repeating a write could bring
-     * back a deleted key. */
+     * those records. Records up to that number are stored as conflicts instead of being sent,
+     * because repeating a write could bring back a deleted key. */
     struct version_vector seen;
     struct history_position
         ahead;    /* anti-entropy has copied data up to this record, which may not be applied yet */
-    uint64_t cut; /* if records were discarded (`fate` is not 0), the last one that was kept */
+    /* If records were discarded (`fate` is not 0): the number of the last kept record. */
+    uint64_t cut;
     /* We have dropped the tombstones from this writer's replication records up to this sequence
      * number. Valid only if `fate` is 0, which means that none of these records were discarded. */
     uint64_t forgotten;
@@ -111,7 +112,8 @@ struct group {
     /* True if some keys may still hold values from writes that were discarded, as after a disk
      * rollback. Other regions must not copy our data by anti-entropy while this is set. */
     bool voids;
-    /* State of the running anti-entropy comparison with another region. */
+    /* `comparison` is the id of the running anti-entropy run, or 0 if there is none. `entries` is
+     * the number of entries that it has merged so far. */
     uint64_t comparison, entries;
     struct buf heads;
     struct version_vector theirs;
@@ -339,7 +341,7 @@ void region_purge_fully_replicated_tombstones(struct region_state *s, uint32_t g
 void region_tally_tombstone_kept_for_removed_region(struct region_state *s,
                                                     struct non_kv_item *item);
 
-/* ---- hidden.c: entries that a comparison has overwritten ahead of the version vector ---- */
+/* ---- hidden.c: backups of entries that an unfinished anti-entropy run has overwritten ---- */
 
 /* Saves the entry `local`, so that it can be restored if anti-entropy is aborted. Call before
  * anti-entropy replaces it with `remote`. */
@@ -352,12 +354,15 @@ void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_
 void anti_entropy_back_up_write_that_lost_conflict(struct region_state *s, uint32_t group,
                                                    const struct region_entry *local,
                                                    const struct region_entry *loser);
-/* Saves `loser` if the running comparison will add it to our version vector, but will not add
- * `winner`, the entry that the key keeps. */
+/* Saves `loser`, an entry that anti-entropy delivered and that lost to `winner`, the entry that the
+ * key keeps. It is saved only if our version vector will cover `loser`, but not `winner`, once the
+ * current anti-entropy run ends. */
 void anti_entropy_back_up_copied_entry(struct region_state *s, uint32_t group,
                                        const struct region_entry *winner,
                                        const struct region_entry *loser);
-/* Finds the newest entry that `applied` covers in `saved`, the value of a SPACE_HIDDEN item. */
+/* `saved` is the value of a SPACE_HIDDEN item, and holds backups of a key's overwritten entries.
+ * Decodes the newest one that the version vector `applied` covers into *out. Returns false if there
+ * is none. */
 bool region_decode_hidden_entry(struct span saved, const struct version_vector *applied,
                                 struct region_entry *out);
 /* Call this when another region's write `loser` loses to our entry `local`. `local` may have won
@@ -400,9 +405,9 @@ struct region_snapshot *region_snapshot_open(struct region_state *s, uint32_t gr
 bool region_snapshot_is_valid(const struct region_snapshot *snapshot);
 void region_snapshot_restart_scan(struct region_snapshot *snapshot);
 const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_snapshot *snapshot);
-/* region_snapshot_visit_next_entries passes the snapshot's entries (including discarded ones) and
- * conflicts to this callback, until it returns false or the step's budget is used up.
- * region_snapshot_visit_next_entries returns true if more remain. */
+/* The callback of region_snapshot_visit_next_entries. That function passes it the snapshot's
+ * entries (including discarded ones) and conflicts, until the callback returns false or the step's
+ * budget is used up. The function returns true if more entries remain. */
 typedef bool pin_visit(void *context, const struct region_entry *e);
 bool region_snapshot_visit_next_entries(struct region_snapshot *snapshot, pin_visit *visit,
                                         void *context);
@@ -539,8 +544,9 @@ void key_version_range_skip_past_used_versions(struct region_state *s,
  * start replicating as the home region. New writes then get higher version numbers than the
  * prefix's existing keys. */
 void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, int64_t now_ms);
-/* Starts a new generation for each prefix whose home is this region, if another region has taken
- * the prefix over with the current generation number too. */
+/* Raises the generation (the count of home moves) of each prefix whose home is this region, if
+ * another region has also become its home with the same generation. This region's further writes
+ * then win over those of the other region. */
 void region_break_home_ties(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
@@ -606,7 +612,9 @@ void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_
 void revocation_remove_all_revoked_grants(struct region_state *s,
                                           const struct version_vector *before);
 bool revocation_is_enforced_here(const struct region_state *s);
-/* True if a marker is covered neither by the stable vector nor by `enforced`. */
+/* True if some revocation marker may not have been enforced by a home region yet. That is a marker
+ * whose replication record has not reached all regions, and is not covered by the version vector
+ * `enforced`. */
 bool revocation_has_unenforced_marker(const struct region_state *s,
                                       const struct version_vector *enforced);
 

@@ -1,7 +1,8 @@
 #include "base/test.h"
 #include "core/region/state_int.h"
 
-/* Uses each record's number as its hash. */
+/* Saves a cumulative hash for each replication record from `first` to `last`. The record's number
+ * stands in for its hash. */
 static void keep_hashes(struct region_state *s, uint64_t first, uint64_t last)
 {
     struct writer_state *row = &s->rows.items[0];

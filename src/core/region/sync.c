@@ -148,9 +148,9 @@ void region_sync_on_disconnect(struct region_sync *sync, struct span region)
 
 /* ---- maintaining the table ---- */
 
-/* True if another region of the group has authentication enabled. For a region that has not sent
- * this member a heartbeat yet, uses the answer that an earlier leader stored in the replicated
- * state. */
+/* True if another region of the replication group has authentication enabled. Each region reports
+ * that in its heartbeats. For a region that has not sent this member one yet, uses the value that
+ * an earlier leader stored in the replicated state (auth_groups). */
 static bool peer_has_auth(const struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;

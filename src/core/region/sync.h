@@ -39,7 +39,9 @@ enum {
 struct region_settings {
     uint64_t seed;          /* a random number */
     size_t tombstones_max;  /* expel unresponsive regions at this many tombstones; 0 for never */
-    int64_t expel_after_ms; /* tombstones_max removes only regions that are silent for this long */
+    /* A region must be unresponsive for this long before it is expelled because of
+     * tombstones_max. */
+    int64_t expel_after_ms;
     int64_t repair_ms;      /* interval between anti-entropy repairs; 0 for on demand only */
     size_t answer_bytes;    /* size limit of a reply; 0 means REGION_ANSWER_BYTES */
 };
@@ -144,9 +146,7 @@ struct region_sync_status {
      * which indicates a disk rollback. */
     uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
-    /* Tells the node to report a possible data loss: this region is about to send the others a
-     * prefix's keys that may come from an old backup. The value is the region table's version at
-     * that moment. */
+    /* the region that the running anti-entropy comparison or repair reads from, or empty */
     uint64_t doubtful_copy_epoch;
     uint64_t entries; /* entries received by anti-entropy comparisons and repairs */
 };
@@ -157,13 +157,13 @@ struct region_peer_status {
     bool clock_ahead; /* anti-entropy waits until our clock reaches the peer's timestamps */
     bool differs;     /* the last repair found that the peer has wrong or missing entries */
     bool auth;        /* true if the peer region has authentication enabled */
-    bool drained;     /* true if the peer region refuses writes */
+    bool drained;     /* true if an operator has stopped the peer's writes */
     bool other_seal;  /* the peer has a different seal key */
     uint64_t lost;    /* records that the peer wrote and that no remaining region received */
-    /* Number of records that the peer wrote before it was removed and that no other region
-     * received. They are not counted in `lost`, because they become conflicts on the peer if it
-     * rejoins with its data. The count stays after a rejoin, because we cannot tell whether the
-     * peer kept its data or was restored from a backup. */
+    /* Number of replication records that the peer wrote before it was removed, and that no other
+     * region received. They are not counted in `lost`, because the peer keeps them as conflicts if
+     * it rejoins with its data. The count is not reset by a rejoin, because we cannot tell whether
+     * the peer kept its data or was restored from a backup. */
     uint64_t left_behind;
     /* True if the record counts `lost` and `left_behind` may overstate the data loss. The peer was
      * sending the existing keys of a prefix to other regions, so some of the counted replication
@@ -187,6 +187,7 @@ void anti_entropy_server_on_request(struct anti_entropy_server *server, struct s
 bool anti_entropy_server_continue_request(struct anti_entropy_server *server, int64_t now_ms,
                                           struct buf *reply);
 
-/* True if authentication is off in this region but on in another region of the group. Anybody could
- * then control this region, so it must not become a home region or remove other regions. */
+/* True if authentication is off in this region but on in another region of the replication group.
+ * Anybody could control this region while its authentication is off, so it must not become a home
+ * region or remove other regions. */
 bool region_auth_is_disabled_only_locally(const struct region_sync *sync, uint32_t group);

@@ -10,8 +10,9 @@ enum {
     SYNC_RETRY_MS = 1000,
     SYNC_SILENT_MS = 5000,  /* a region that is silent for longer gets no requests */
     SYNC_ANSWER_MS = 30000, /* timeout for the reply to a request */
-    /* Timeout for the first of a series of requests to another region, as in anti-entropy. It is
-     * short because that request is cheap to answer, and is lost if the region is not connected. */
+    /* Timeout for the first request of an exchange with another region, such as an anti-entropy
+     * run. It can be short because that request is cheap to answer. It should be short because the
+     * request is lost if the region is not connected. */
     SYNC_OPEN_MS = 3000,
     SYNC_RETURN_S = 60, /* how long a pending rejoin may block other table changes */
     /* The maximum number of times that we ask a peer to repair its wrong entries and then check it
@@ -32,8 +33,8 @@ enum message_kind {
     MESSAGE_HASHES,
     MESSAGE_ENTRIES,
     MESSAGE_LACKS,
-    /* Ends the exchange, and gets no reply. A nonempty body asks the source region to run a repair
-     * of its own. */
+    /* Ends the exchange, and gets no reply. A nonempty body asks the receiving region to run an
+     * anti-entropy repair of its own. */
     MESSAGE_CLOSE,
     MESSAGE_REFUSED,
     MESSAGE_FORKED,
@@ -53,13 +54,15 @@ struct peer_group {
      * most SYNC_RECHECKS. */
     int rechecks;
     int64_t recheck_ms;
-    /* Version vectors of the replication records that the peer has, which decide when tombstones
-     * can be dropped. `counted` is the one in use. A newer one stays encoded in `waiting` until
-     * this region has applied all of its records too. */
+    /* These fields hold version vectors of the replication records that the peer has applied.
+     * `counted` is the vector that decides which tombstones can be dropped. A newer vector from a
+     * heartbeat stays encoded in `waiting` until this region has applied all the records that it
+     * covers, and then replaces `counted`. */
     struct buf waiting;
     struct version_vector counted;
     uint64_t counted_epoch;
-    /* What the peer had applied at its first heartbeat with version `first_epoch` of the table. */
+    /* The version vector of records that the peer had applied when its heartbeats first reported
+     * version `first_epoch` of the region table. */
     struct version_vector first;
     uint64_t first_epoch;
     /* The number of the last replication record that the peer region reports having written, for
@@ -69,7 +72,8 @@ struct peer_group {
      * reported a write, and 0 otherwise. Its latest replication records may then hold only copies
      * of old data, so losing them need not mean losing client writes. */
     uint64_t copying_origin;
-    int64_t covered_ms; /* everything the peer had at this time is applied here; 0 if unknown */
+    /* We have applied every write that the peer had at this time; 0 if no such time is known. */
+    int64_t covered_ms;
 };
 
 struct sync_peer {
@@ -142,9 +146,10 @@ struct region_sync {
     struct region_state *const *state;
     struct region_io io;
     struct region_settings set;
-    /* For AUTH_GROUP, the maximum of the stable vectors in the heartbeats that have been counted
-     * (peer_group.counted). A home region has enforced the revocations in these records, and this
-     * region has applied the resulting writes. */
+    /* A version vector of the auth records (AUTH_GROUP) whose revocations are fully enforced: a
+     * home region has removed the revoked grants, and this region has applied those removals. It is
+     * the maximum of the stable vectors (the records that all regions have) in the heartbeats that
+     * were accepted into peer_group.counted. */
     struct version_vector enforced;
     /* Identifies the backup that this region was restored from. It is zero if there was no restore,
      * or once it has been stored in REGION_BACKUP_KEY. */
@@ -307,8 +312,8 @@ static inline size_t comparison_bucket_index(uint64_t hash, unsigned bits)
     return bits ? (size_t)(hash >> (64 - bits)) : 0;
 }
 
-/* True if anti-entropy compares the entry's hash to decide whether to send it. That excludes
- * tombstones, which are always sent, and values that replication treats as absent (e->fate is
+/* True if anti-entropy compares the entry's hash to decide whether to send the entry. False for
+ * tombstones, which are always sent, and for values that replication treats as absent (e->fate is
  * set). */
 static inline bool comparison_uses_hash_for(const struct region_entry *e)
 {

@@ -47,7 +47,7 @@ enum {
 /* The policy of a prefix. Stored in tables and in the log: never renumber. */
 enum region_kind {
     REGION_LOCAL,      /* not shared with other regions */
-    REGION_HOME,       /* written in one region, read in all regions of the group */
+    REGION_HOME,       /* written only in its home region, read in all regions of the group */
     REGION_REPLICATED, /* written in every region; the last writer wins */
 };
 
@@ -131,9 +131,9 @@ struct region_retired_writer {
     uint32_t rewinds;
     uint64_t common, common_chain;
 };
-/* The value of region_retired_writer.last while the writer's final record is unknown. It becomes
- * known once every region has acknowledged the proposed region table and reported the last record
- * that it has from that writer. */
+/* The value of region_retired_writer.last while the writer's final record is unknown. The final
+ * record is known once every region has confirmed the proposed region table and reported the last
+ * record that it has from that writer. */
 #define REGION_LAST_OPEN UINT64_MAX
 
 struct region_table {
@@ -208,9 +208,10 @@ bool regions_self_is_replication_group_coordinator(const struct regions *r, uint
 /* True if a region was removed without its consent, and is not back. */
 bool region_table_has_expelled_region(const struct region_table *t);
 bool regions_local_region_is_drained(const struct regions *r);
-/* Which writes to shared keys an operator has stopped. Checkpoints store these numbers. A region
- * can leave the federation only with REGION_DRAIN_ALL. REGION_DRAIN_EXCEPT_CATALOG also leaves the
- * region's mesh CA record writable. REGION_DRAIN_EXCEPT_STATUS adds its rollout reports. */
+/* Says which writes to shared keys an operator has stopped in this region. Checkpoints store these
+ * numbers. REGION_DRAIN_ALL stops all of them, and a region can leave the federation only in that
+ * state. With REGION_DRAIN_EXCEPT_CATALOG, the region still writes its service catalog and its mesh
+ * CA record. With REGION_DRAIN_EXCEPT_STATUS, it also still writes its rollout reports. */
 enum region_drain {
     REGION_DRAIN_NONE,
     REGION_DRAIN_ALL,
@@ -220,11 +221,12 @@ enum region_drain {
 enum region_drain regions_local_drain_mode(const struct regions *r);
 /* True once every region has confirmed that all its members support cluster version 12. Only then
  * may a region write something that an older release would misread. The result never becomes false
- * again, and older regions are refused from then on. It is false if there is no table.
+ * again, and regions with an older release are refused from then on. It is false if there is no
+ * region table.
  *
- * Regions learn of the upgrade at different times. But each learns of it before it applies a record
- * that was written after the upgrade, because a record waits for the table version that its writer
- * had. */
+ * Regions learn of the upgrade at different times, but always before they apply a record that was
+ * written after it. That is because a region applies a record only once it has the table version
+ * that the record's writer had. */
 bool regions_all_confirmed_min_cluster_version(const struct regions *r);
 /* Returns the other regions that have yet to confirm our proposed change to the region table. Bit i
  * stands for region i of the proposed table. Returns 0 if we have no proposal pending. */
@@ -269,8 +271,10 @@ struct region_record_stamp { /* a timestamp that orders two changes of a home re
     uint64_t hlc, origin, number;
 };
 
-/* These apply a home handover (REGION_OP_HAND) or takeover (REGION_OP_HOME) from any region's
- * record. They return ERR_CORRUPT if the operation's body is malformed. */
+/* These two functions apply a change of a prefix's home region from any region's replication
+ * record. In a handover (REGION_OP_HAND), the current home passes the prefix to another region. In
+ * a takeover (REGION_OP_HOME), a region becomes the home. They return ERR_CORRUPT if the
+ * operation's body is malformed. */
 enum err regions_apply_home_region_handover(struct regions *r, struct span body,
                                             struct region_record_stamp stamp) MUST_CHECK;
 enum err regions_apply_home_region_takeover(struct regions *r, struct span body,
@@ -278,10 +282,11 @@ enum err regions_apply_home_region_takeover(struct regions *r, struct span body,
 /* The ways in which the leader or an operator moves a prefix's home region. Stored in the log:
  * never renumber. */
 enum region_move_kind {
-    /* Hand over to another region, which takes over once it has all our records. */
+    /* Hands the prefix over to another region, which becomes its home after it has received all our
+     * replication records. */
     REGION_MOVE_HAND = 1,
     REGION_MOVE_FORCE, /* take over without the current home's consent */
-    REGION_MOVE_TAKE,  /* take over a home that was handed to this region */
+    REGION_MOVE_TAKE,  /* become the home of a prefix that was handed to this region */
     /* Announces that the keys which existed before the prefix was shared have all been replicated.
      * Other regions may write the prefix only after that. */
     REGION_MOVE_OPEN,
@@ -370,7 +375,8 @@ enum region_change_kind {
      * replication record. This change makes the regions agree on that number again, if no remaining
      * region has that record. Proposed automatically. */
     REGION_CHANGE_RECOUNT,
-    /* makes regions_all_confirmed_min_cluster_version return true; proposed automatically */
+    /* Makes regions_all_confirmed_min_cluster_version return true. The server proposes this change
+     * by itself. */
     REGION_CHANGE_UPGRADE,
     REGION_CHANGE_UNSHARE, /* ends the sharing of `prefix` */
     /* Activates a prefix's new replication settings, which have been waiting in
@@ -386,10 +392,12 @@ struct region_change {
     struct span name;
     const struct span *urls;
     size_t n_urls;
-    /* For a removal: allow removing a home region, the last copy of a prefix, or a majority of
-     * regions. */
+    /* For a removal: allows removing a home region, the region with a prefix's last copy, or a
+     * majority of the regions. */
     bool force;
-    struct span prefix; /* for a new rule: shared by the regions in `names`, or by all if none */
+    /* For a new rule: the prefix to share among the regions in `names`, or among all regions if
+     * `names` is empty. */
+    struct span prefix;
     uint8_t rule_kind, rule_type;
     struct span webhook; /* new merge webhook for an existing prefix with the "siblings" policy */
     const struct span *names;

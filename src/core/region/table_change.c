@@ -280,8 +280,9 @@ static enum err remove_region(const struct regions *r, const struct region_chang
             (span_equal(home.region, name) || span_equal(home.handed, name)))
             return ERR_REGION_HOME;
     }
-    /* Refuse to remove a prefix's last copy. Until all regions are upgraded, only the leader checks
-     * this, because older members would apply the command without the check. */
+    /* Refuse to remove the region that has a prefix's last copy. Until all regions are upgraded,
+     * the check is skipped here and only the leader makes it, because members with an older release
+     * would apply the command without checking. */
     if (t->upgraded && !c->force && region_find_prefix_losing_last_replica(t, UINT32_C(1) << at, 0))
         return ERR_REGION_LAST_COPY;
     replace_founder(r, d, name);

@@ -132,7 +132,8 @@ enum step {
     STEP_PEER_CONFIRMED, /* the sender has confirmed this region's proposal */
     STEP_REFUSED,        /* the sender refused our proposal, so it is withdrawn */
     STEP_CONFIRM,        /* confirm the sender's proposal, replacing any pending one */
-    /* the sender holds a table change that we proposed, but have since lost in a disk rollback */
+    /* The sender has confirmed a table change that we proposed, but a disk rollback has since
+     * erased our own record of the proposal. */
     STEP_FORGOTTEN,
     STEP_WITHDRAWN /* the pending proposal was withdrawn by its proposer */
 };
@@ -217,8 +218,8 @@ static bool sender_has_priority(const struct regions *r, const struct gossip *w)
     size_t theirs = w->next.n_regions < now ? w->next.n_regions : now;
     size_t ours = r->next.table.n_regions < now ? r->next.table.n_regions : now;
     bool first = theirs != ours ? theirs < ours : w->origin < r->origin;
-    /* The sender's proposal also wins if the sender is a removed region that wants to rejoin. It
-     * could not confirm our proposed table, which omits it. */
+    /* The sender's proposal also wins if the sender is a removed region that wants to rejoin. The
+     * sender could not confirm our proposal, because our proposed table does not list it. */
     return first || (ours == now && region_find_index_by_name(&r->now.table, w->from) < 0 &&
                      !regions_local_region_removal_reason(r));
 }
@@ -251,7 +252,8 @@ static enum step evaluate_as_confirmer(const struct regions *r, const struct gos
 {
     bool stands = w->next.epoch && w->proposer == r->proposer && w->serial == r->serial;
     if (!r->now.table.epoch && w->now.epoch >= r->next.table.epoch)
-        /* the proposal to add us is obsolete: another table took its epoch */
+        /* We are still joining, and the proposal to add us is obsolete: a different table has taken
+         * effect with the proposed version number or a later one. */
         return STEP_WITHDRAWN;
     if (w->origin == r->proposer)
         return stands || w->version <= r->seen  ? STEP_NOTHING
@@ -540,7 +542,8 @@ enum err regions_gossip_apply(struct regions *r, struct span word, struct arena 
     }
     for (int i = 0; i < 3 && err == ERR_OK && step != STEP_NOTHING; i++) {
         apply_step(r, &w, step, arena, around);
-        /* one message can hold both a newer table and a proposal for the next */
+        /* Evaluate the message again, because it can hold both a newer table and a proposal for the
+         * table after that. */
         step = evaluate(r, &w);
     }
     return err;

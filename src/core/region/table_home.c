@@ -1,12 +1,14 @@
 /* Determines which region may write a key, from the prefix rules and the operations that move a
- * home region (REGION_OP_HAND and REGION_OP_HOME).
+ * prefix's home region (REGION_OP_HAND and REGION_OP_HOME).
  *
- * Such an operation holds the prefix, the new home region, and a generation number that increases
- * with each move. The operation with the highest generation wins, and timestamps break ties.
+ * Such a move holds the prefix, the new home region, and a generation number that increases with
+ * each move. The move with the highest generation wins, and timestamps break ties.
  *
- * The winner's record can be discarded until all regions have it, for example if its writer is
- * expelled. No record would deliver the moves that it superseded again, so they are kept until
- * then. A comparison copies them too, because it adopts a version vector that covers them. */
+ * Until all regions have the winning move, its replication record may still be discarded, for
+ * example if its writer is expelled. An earlier move then applies again, but its record would not
+ * be delivered a second time. So superseded moves are kept until all regions have the winner.
+ * Anti-entropy copies them too, because the receiving region adopts a version vector that marks
+ * their records as received. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 #include "core/keys/keys.h"
@@ -146,8 +148,9 @@ static bool is_paused(const struct regions *r, const struct region_prefix_rule *
            span_equal(r->now.table.target.prefix, rule->prefix);
 }
 
-/* A drained region's services keep running, so their catalog, mesh issuer and rollout reports must
- * stay current. */
+/* True if this region may still write the key while it is drained. A drained region's services keep
+ * running, so their catalog, the region's mesh CA record and its rollout reports must stay
+ * current. */
 static bool is_published_while_drained(const struct regions *r, struct span key)
 {
     if (span_starts(key, keys_prefix(KEYS_ROLLOUT_SEEN)))

@@ -89,7 +89,9 @@ struct regions {
      * table. It is sent to the other regions in gossip. */
     bool auth;
     uint64_t proof;       /* fingerprint of the seal key */
-    uint32_t auth_groups; /* bit (id - 1) is set if a peer in that group has authentication on */
+    /* Bit (id - 1) is set if another region of the replication group `id` has authentication
+     * enabled. */
+    uint32_t auth_groups;
     /* True if the cluster version supports recovery from repeated restores
      * (region_enable_recovery_from_multiple_restores). Not saved in checkpoints. */
     bool restore_rules;
@@ -119,7 +121,8 @@ struct regions {
     VEC(uint32_t) joining; /* replication groups whose data this region has yet to catch up on */
     VEC(struct prefix_home) homes;
     VEC(struct home_generation) turns;
-    /* The moves that lost to those in `homes`. Each borrows its `prefix` pointer from there. */
+    /* The home region moves that were superseded by those in `homes`. Each one's `prefix` points to
+     * memory that its entry in `homes` owns. */
     VEC(struct prefix_home) superseded;
     bool keeps_superseded; /* see region_enable_keeping_superseded_home_moves; not saved */
 };
@@ -192,7 +195,8 @@ void region_add_home_move_to_history(struct regions *r, struct span prefix,
 /* Undoes the home region changes that the writer `writer_id` made after the given record number. */
 void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t writer_id,
                                          uint64_t record_number);
-/* Drops the superseded moves of the group's prefixes whose current move is covered by `stable`. */
+/* Drops the superseded home region moves of each prefix in the replication group, if the prefix's
+ * current move is in `stable`, the version vector of records that all regions have. */
 void region_prune_superseded_home_moves(struct regions *r, uint32_t group,
                                         const struct version_vector *stable);
 /* Forgets the home region, and its past moves, of each key prefix that the new region table `t`

@@ -18,9 +18,10 @@ static void save_table(struct buf *out, const struct region_owned_table *c)
     buf_close(&bytes);
 }
 
-/* Encodes two lists: the current and the superseded moves of each prefix's home region, then the
- * history of which region became its home when. A byte 1 precedes each item, and a byte 0 ends each
- * list. Older releases ignore superseded moves, because they keep only the newest. */
+/* Encodes two lists. The first has the current and the superseded moves of each prefix's home
+ * region. The second is the history of when each region became a prefix's home. The byte 1 precedes
+ * each item, and the byte 0 ends each list. Older releases keep only the newest move of a prefix,
+ * so they ignore the superseded ones. */
 void region_encode_home_region_assignments(const struct regions *r, uint32_t group, struct buf *out)
 {
     for (size_t i = 0; i < r->homes.n + r->superseded.n; i++) {
@@ -224,7 +225,9 @@ static bool load_status(struct regions *r, struct span *s)
         in.bad = in.bad || report.place >= r->next.table.n_regions;
         VEC_PUSH(&r->reports, r->alloc, report);
     }
-    r->keeps_superseded = true; /* keep what was saved; the cluster version is applied later */
+    /* Load any superseded home moves that the checkpoint has. The cluster version normally decides
+     * whether they are kept, but it is applied only after loading. */
+    r->keeps_superseded = true;
     region_decode_and_merge_home_region_assignments(r, &in);
     r->keeps_superseded = false;
     r->version = version;

@@ -228,7 +228,8 @@ enum err region_rewrite_crdt_put_as_merged_value(struct region_state *s, struct 
 {
     if (!region_get_crdt_type_of_key(s->table, put->key))
         return ERR_OK;
-    /* The write would replace this region's own earlier component, such as its counter total. */
+    /* Refuse the write while this region may still lack the key's stored parts. Otherwise it could
+     * overwrite an earlier part from this region, such as its counter total. */
     if (region_key_awaits_comparison_after_sharing_change(s, put->key))
         return ERR_REGION_JOINING;
     struct crdt *t = crdt_load_state_of_key(s, put->key, arena);

@@ -89,7 +89,9 @@ static void check_key_deletion(struct check *j, struct span key)
     size_t parts = type ? crdt_count_state_components_of_key(j->state, key) : 0;
     j->out->ops += parts;
     j->out->bytes += parts * (PART_OVERHEAD_BYTES + key.len);
-    /* The limit on mass deletion must not block logins, which use up secret IDs, or logouts. */
+    /* Do not count the server's own deletions of AppRole secret IDs and revocation records against
+     * the limit on mass deletion. The limit must not block logins, which use up secret IDs, or
+     * logouts. */
     bool exempt = j->out->by_server && (span_starts(key, SPAN(KEYS_SECRET_IDS)) ||
                                         span_starts(key, keys_prefix(KEYS_REVOKED)));
     j->out->deletions += check_key(j, key, false) && !exempt;

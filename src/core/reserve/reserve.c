@@ -52,8 +52,8 @@ static bool deletes_any_key(const struct kv *kv, const struct kv_delete *d, stru
     return kv_range(kv, &range, arena, &found) == ERR_OK && found.count;
 }
 
-/* Like revokes_mount_tokens, but false if the method was disabled before and has nothing left to
- * delete. A client could repeat that request until the reserve is used up. */
+/* Like revokes_mount_tokens, but false if the auth method was disabled before and has no keys left
+ * to delete. Otherwise a client could repeat the request until the reserve is used up. */
 static bool disables_mount(const struct write *w)
 {
     if (!revokes_mount_tokens(w))
@@ -72,9 +72,10 @@ static bool uses_secret_id(const struct write *w)
     return span_starts(w->put->key, SPAN(KEYS_SECRET_IDS)) && changes_a_field(w);
 }
 
-/* True if the transaction only stores a wrapping token and an auth method's small response. Other
- * paths must not qualify, because the default policy lets every token wrap data of its choice. Nor
- * must rewrapping: it can be repeated, and its deletion of a token has the highest log priority. */
+/* True if the transaction only stores a Vault wrapping token and the small response from an auth
+ * method that it wraps. Responses from other paths must not qualify, because the default policy
+ * lets every token wrap data of its choice. Rewrapping must not qualify either: a client can repeat
+ * it, and it deletes a token, which gives it the highest log priority. */
 static bool wraps_response(const struct write *w)
 {
     const struct kv_op *first = &w->txn->success[0];
@@ -86,14 +87,16 @@ static bool wraps_response(const struct write *w)
            span_starts(token.path, SPAN("auth/"));
 }
 
-/* True if the put changes an existing user, role or configuration of a Vault auth method. The
- * mark of an imported secret matches too, but the put of the secret must qualify by itself. */
+/* True if the put changes an existing user, role or configuration of a Vault auth method. The key
+ * that marks a secret as imported (SECRETS_IMPORT_MARK) has the same prefix, and also matches. That
+ * is harmless, because the put of the secret itself must still qualify under its own rule. */
 static bool edits_auth_method(const struct write *w)
 {
     return w->old && span_starts(w->put->key, SPAN("confman/vault/data/"));
 }
 
-/* The policy "default" exists before it is first stored. */
+/* True if the put changes an existing Vault policy. The policy "default" always counts as existing,
+ * even if it has never been stored. */
 static bool edits_policy(const struct write *w)
 {
     return w->old || span_is(span_from(w->put->key, keys_prefix(KEYS_POLICY).len), "default");
@@ -335,7 +338,8 @@ static const struct rule {
     { KEYS_MESH_REVOKED, always, RESERVE_EMERGENCY, true },
     { KEYS_CLUSTER_CA, overwrites, RESERVE_EMERGENCY, true },
     { KEYS_SERVICE, deregisters, RESERVE_EMERGENCY, true },
-    /* Any service can toggle maintenance mode indefinitely, which must not block kill switches. */
+    /* Maintenance mode gets a lower class than an emergency. Any service can toggle it
+     * indefinitely, which could use up the space that kill switches need. */
     { KEYS_MAINTENANCE, always, RESERVE_UPKEEP, true },
     { KEYS_SERVICE, adds_host_for_maintenance, RESERVE_UPKEEP, false },
     { KEYS_SERVICE, reports_status, RESERVE_UPKEEP, true },
@@ -355,7 +359,8 @@ static const struct rule {
     { KEYS_TOKEN, always, RESERVE_LOGIN, false },
     { KEYS_CUBBYHOLE, wraps_response, RESERVE_LOGIN, false },
     { KEYS_VAULT, uses_secret_id, RESERVE_LOGIN, true },
-    /* These edits may revoke access, but a client can repeat them indefinitely. */
+    /* These edits may revoke access, but get the lowest class because a client can repeat them
+     * indefinitely. */
     { KEYS_APPROLE, overwrites, RESERVE_LOGIN, false },
     { KEYS_VAULT, edits_auth_method, RESERVE_LOGIN, false },
     { KEYS_POLICY, edits_policy, RESERVE_LOGIN, false },
@@ -369,8 +374,10 @@ static const struct rule *find_rule(const struct write *w, int keys)
     return NULL;
 }
 
-/* An edit of a service account is an emergency only if it leaves less to revoke. Replacing a key or
- * a role revokes access too, but can be repeated indefinitely. `goal` may be NULL. */
+/* Returns the reserve class for an edit of a service account. The edit is an emergency only if it
+ * disables the account or leaves it with fewer keys or roles. Replacing a key or a role also
+ * revokes access, but gets a lower class because it can be repeated indefinitely. `goal` describes
+ * the accompanying change of roles, and may be NULL. */
 static enum reserve_class class_of_account_edit(const struct write *w, const struct auth *auth,
                                                 const struct auth_goal *goal)
 {
@@ -393,8 +400,9 @@ static enum reserve_class class_of_account_edit(const struct write *w, const str
     return revoked || replaces_key ? RESERVE_UPKEEP : RESERVE_LOGIN;
 }
 
-/* Every put adds a version to the store, even if its record does not grow. Edits that a client can
- * repeat therefore get a lower class than their rule's. */
+/* Returns the reserve class of a put that matches `rule`. An edit that a client can repeat gets a
+ * lower class than the rule's, because every put adds a version to the store, even if the record
+ * does not grow. */
 static enum reserve_class class_of_put(const struct write *w, const struct rule *rule,
                                        const struct machine *m, const struct request *r)
 {
@@ -503,7 +511,9 @@ static enum log_priority priority_of_delete(const struct kv *kv, const struct kv
 static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_txn *t,
                                          enum log_priority of_puts, struct arena *arena)
 {
-    /* A write with a class is retried after a conflict, so it must get as far as the conflict. */
+    /* If the write qualifies for the reserve, use the priority of its success branch even if its
+     * compares would fail now. The write is retried after a failed compare, but only if it gets
+     * into the log first. */
     bool succeeds = of_puts != LOG_PRIORITY_OTHER || kv_compares_hold(kv, t);
     enum log_priority best = LOG_PRIORITY_OTHER;
     for (size_t i = 0; i < (succeeds ? t->n_success : t->n_failure); i++) {
@@ -521,7 +531,8 @@ static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_tx
     return best;
 }
 
-/* A full region proposes another region's records only if an emergency write is among them. */
+/* Replication records get emergency priority, because a region that is out of space proposes
+ * another region's records only if they include an emergency write. */
 static enum log_priority priority_of_region_command(const struct region_command *c)
 {
     if (c->kind == REGION_DO_RECORD)
@@ -534,8 +545,9 @@ static bool may_reduce_access(const struct auth_goal *g)
     return g && (g->deletes_user || g->exact || g->n_taken || g->n_roles_taken);
 }
 
-/* A denied command enters the log too, because the state machine authorizes it. The additional
- * rules for raw writes were checked by the member that received the request. */
+/* True if the state machine would deny the request. Such a request still uses log space, because it
+ * is authorized only when it is applied. The additional rules for raw writes are skipped here,
+ * because the member that received the request has checked them. */
 static bool is_denied(const struct machine *m, struct request r)
 {
     r.plain = false;
@@ -564,7 +576,9 @@ enum log_priority reserve_log_priority(const struct machine *m, const struct req
     };
     if (is_denied(m, *r))
         return LOG_PRIORITY_OTHER;
-    /* The class of a service account edit already reflects its goal. */
+    /* A change of users or roles (r->goal) that may reduce access is an emergency. Skip this test
+     * if the request has a class: the class of a service account edit already takes r->goal into
+     * account. */
     if (!class && may_reduce_access(r->goal))
         return LOG_PRIORITY_EMERGENCY;
     if (r->type == REQUEST_DELETE)
@@ -576,7 +590,8 @@ enum log_priority reserve_log_priority(const struct machine *m, const struct req
     if (r->type == REQUEST_AUTHENTICATE &&
         auth_admin(m->auth, r->auth.user, auth_revision(m->auth)) == ERR_OK)
         return LOG_PRIORITY_RECOVERY;
-    /* A renewal has to clear its lease's TTL checkpoint. Making new checkpoints is optional. */
+    /* Give priority to clearing a lease's TTL checkpoint, because a renewal cannot do without it.
+     * Writing a new TTL checkpoint is optional, and gets no priority. */
     if (r->type == REQUEST_LEASE_NOTE && r->notes.n == 1 && !r->notes.items[0].remaining_ms)
         return LOG_PRIORITY_UPKEEP;
     if (by_type[r->type])

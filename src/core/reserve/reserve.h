@@ -21,19 +21,21 @@ struct request_reserve emergency_space_compute_write_priority(const struct machi
  * revocation needs. */
 int64_t emergency_space_limit_for_write_priority(enum reserve_class class);
 
-/* On a full disk, only the preallocated log is left. Each value is the part of a log segment, in
- * units of 1/LOG_PRIORITY_PARTS, that a command must leave for more urgent ones. */
+/* The priority of a command when the disk is full and only the preallocated log space is left. Each
+ * value is the amount of that space that the command must leave free for more urgent commands, in
+ * units of 1/LOG_PRIORITY_PARTS of a log segment. */
 enum log_priority {
     LOG_PRIORITY_OTHER = 40, /* includes the commands that are denied or delete nothing */
     LOG_PRIORITY_DELETE = 32,
     LOG_PRIORITY_LOGIN = 24,
     LOG_PRIORITY_UPKEEP = 16,
     LOG_PRIORITY_RECOVERY = 8,
-    LOG_PRIORITY_EMERGENCY = 1, /* the rest is for elections and membership changes */
+    LOG_PRIORITY_EMERGENCY = 1, /* leaves space for elections and membership changes */
 };
 enum { LOG_PRIORITY_PARTS = 64 };
 
-/* `class` is the request's class in a full store. */
+/* Returns the request's priority for log space on a full disk. `class` is its reserve class, from
+ * emergency_space_compute_write_priority. */
 enum log_priority reserve_log_priority(const struct machine *m, const struct request *r,
                                        enum reserve_class class, struct arena *arena);
 

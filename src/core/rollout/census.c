@@ -122,7 +122,7 @@ static void drop_superseded(struct rollout_census *c)
     c->n = n;
 }
 
-/* Radix sort, one byte per pass. */
+/* Sorts the clients with a radix sort, one byte per pass. */
 void rollout_census_sort_and_dedup(struct rollout_census *c, struct arena *arena)
 {
     struct rollout_client *other = arena_alloc(arena, (c->n + 1) * sizeof(*other));

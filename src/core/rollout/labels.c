@@ -135,7 +135,8 @@ struct span rollout_labels_to_json(struct span labels, struct arena *arena)
 void rollout_label_add_if_missing(struct span labels, struct span name, struct span value,
                                   size_t *count, struct buf *out)
 {
-    /* Worst case: every byte escaped. */
+    /* Compute the longest that the header could become, assuming that every byte is
+     * percent-encoded. */
     size_t longest = 3 * (labels.len + value.len + 1) + out->len + name.len;
     if (!value.len || value.len > ROLLOUT_LABEL_MAX || !rollout_label_name_valid(name) ||
         rollout_get_label(labels, name).len || *count >= ROLLOUT_LABELS_MAX ||

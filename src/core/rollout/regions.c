@@ -177,7 +177,8 @@ struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout 
             rollout_keep_worse_gate_result(
                 &all,
                 rollout_make_gate_result(ROLLOUT_HOLDS, "region %.*s is silent", SPAN_ARG(name)));
-        /* Without a report, the region may just be about to write its first one. */
+        /* A blocked region puts the rollout on hold. But if it has no report yet, the result is
+         * only pending, because it may be about to write its first one. */
         if (seen->blocked)
             rollout_keep_worse_gate_result(
                 &all, rollout_make_gate_result(seen->revision ? ROLLOUT_HOLDS : ROLLOUT_PENDING,

@@ -136,7 +136,9 @@ struct rollout_plan {
     const struct jdoc *reporters; /* users whose clients are counted; NULL for all users */
     int64_t bake_s, away_s, unhealthy_s, restarts_percent, errors_max;
     int64_t draft, approvals; /* id of the draft being published, and its number of approvals */
-    bool beside;  /* True if the rollout need not wait for older rollouts on related keys. */
+    /* True if the rollout may run alongside older rollouts on related keys, instead of waiting for
+     * them. */
+    bool beside;
     bool guarded; /* a guard requires this rollout */
     /* The environments whose guards require this rollout. If there are any, only clients in them or
      * their descendants are counted, and the wave sizes apply to each environment separately. */
@@ -400,7 +402,8 @@ const struct kv_version *rollout_find_local_flag_override(const struct rollout_v
 struct rollout_version_info {
     struct span key; /* key of the config or flag itself */
     int64_t id;      /* the rollout that changes the key, or 0 */
-    /* version shown to the client: the key's before the rollout, or 1 if it is new */
+    /* The version number shown to the client. It is the key's version before the rollout, or 1 if
+     * the rollout creates the key. */
     int64_t number;
     bool staged;     /* true if the new value was served */
     bool local;      /* true if this region's override, which switches the flag off, was served */
@@ -474,7 +477,8 @@ struct span rollout_extra_client_labels_from_registry(struct rollout_index *inde
 
 /* These values are sent between members and must never change. */
 enum rollout_client_flag {
-    /* The client takes part in waves. Unset if it has no labels or reads only feature flags. */
+    /* The client is assigned to a wave. This flag is unset if the client has no labels or reads
+     * only feature flags. */
     ROLLOUT_IS_UNIT = 1,
     ROLLOUT_IS_GONE = 2,
     ROLLOUT_IS_SILENT = 4, /* the client does not send acknowledgements */
@@ -499,7 +503,7 @@ enum rollout_client_flag {
     ROLLOUT_HAS_READ = 1 << 24, /* a polling client has read, or failed to read, the new values */
     /* The next two flags are sent only if the rollout's plan lists environments. */
     ROLLOUT_HAS_ENVIRONMENT = 1 << 25, /* the encoded client includes `environment` */
-    /* The client reads in none of the plan's environments, so waves do not count it. */
+    /* The client reads configs from none of the plan's environments, so waves do not count it. */
     ROLLOUT_UNGUARDED = 1 << 26,
     /* The rollout does not count this client, because its user is not in the plan's "reporters"
      * list. Members send this flag only before the rollout starts, and only from cluster version
@@ -664,7 +668,8 @@ struct rollout_inputs {
     size_t n_regions;
     bool tracks;        /* the cluster version supports tracking individual client processes */
     struct span region; /* this cluster's region */
-    bool survives_drain; /* a drain would not stop this region's reports */
+    /* True if this region would keep writing its rollout reports while it is drained. */
+    bool survives_drain;
 };
 
 /* Evaluates the gates and computes the rollout's next state. Returns true if *next must be written.
@@ -729,8 +734,8 @@ struct span rollout_region_report_key(struct span region, int64_t id, struct are
 struct rollout_region_report rollout_region_report_load(const struct kv *kv, struct span region,
                                                         int64_t id, int64_t revision,
                                                         struct arena *arena);
-/* Evaluates the local clients in a region other than the home region, which alone advances the
- * rollout. Returns the report to write, or an empty span if there is none. */
+/* Evaluates the local clients in a region other than the home region, which is the only one that
+ * advances the rollout. Returns the report to write, or an empty span if there is none. */
 struct span rollout_build_region_report(const struct rollout *r,
                                         const struct rollout_region_report *last_local_report,
                                         struct rollout_leader_state *leader,

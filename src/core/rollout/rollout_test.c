@@ -100,7 +100,8 @@ TEST(rollout_a_wave_grows_until_somebody_acknowledges)
     EXPECT(r.state.units == 2);
 }
 
-/* Returns how many of 1,000 evenly spread readers outside the census have the new values. */
+/* Takes 1,000 clients that the rollout does not know about, with evenly spread hashes, and returns
+ * how many of them get the new values. */
 static int count_other_readers(void)
 {
     int n = 0;
@@ -471,7 +472,8 @@ TEST(rollout_an_empty_wave_without_bake_time_is_refilled_under_a_hook)
            rollout_first_wave_for_client(&r.state, census.clients[1].place));
 }
 
-/* Lets the last client of the census connect only after the single wave has begun. */
+/* Starts a rollout with a single wave, and connects its last client only after the wave has begun.
+ * Returns that client. */
 static struct rollout_client *join_later(uint32_t flags)
 {
     setup("\"waves\":[{}],\"bake_s\":86400", 3);

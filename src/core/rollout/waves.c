@@ -56,10 +56,11 @@ static int64_t bound_for_units(const struct rollout_plan *p, const struct rollou
     return goal;
 }
 
-/* ---- guarded environments ----
- *
- * All environments share one bound and one limit, which let none get ahead of the plan. An
- * environment that a wave leaves behind catches up in steps during later waves. */
+/* ---- guarded environments ---- */
+
+/* A wave uses the same hash threshold and limit in all environments. They are chosen so that no
+ * environment gets more clients than the plan allows. If an environment gets fewer than planned, it
+ * catches up in steps during later waves. */
 
 /* Advances the client list's filter (c->only) to the next environment. Returns false after the last
  * one. */
@@ -301,8 +302,8 @@ struct wave_builder {
     struct span label; /* the client label whose distinct values fill the `zones` array */
     struct rollout_client_group_counts zones[ROLLOUT_WAVES_MAX];
     struct rollout_wave waves[ROLLOUT_ALL_WAVES_MAX];
-    /* `n` is the number of items in `waves`, and `end` is its current limit. The limit is set once
-     * for the config waves and again for the flag waves. */
+    /* `n` is the number of items in `waves`, and `end` is the most that it may currently reach.
+     * `end` is set once for the config waves and again for the flag waves. */
     size_t n_zones, n, end;
     bool over;
 };
@@ -361,7 +362,8 @@ static const char *no_clients_message(const struct wave_builder *x, int64_t unna
                         (long long)unnamed);
 }
 
-/* With several regions, the default waves go region by region, starting with the home region. */
+/* Fills x->zones with the zones that waves can go through one by one. With several regions, the
+ * default waves use the regions as zones, starting with the home region. */
 static void find_zones(struct wave_builder *x)
 {
     x->label = x->regions.n > 1 && !x->asked->n_waves ? SPAN("region")

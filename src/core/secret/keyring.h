@@ -62,7 +62,8 @@ struct keyring_loss {
     /* An archive entry below KEYRING_NEW, with the encryption keys that only the losing ring
      * has. */
     struct keyring_entry keep;
-    /* true if only the encryption keys in `keep` would be lost, so no conflict is reported */
+    /* True if the encryption keys in `keep` are all that would be lost. No conflict is reported
+     * then, because those keys are archived. */
     bool only_keys;
 };
 /* Finds the encryption keys that would be lost when a conflict between regions replaces the key

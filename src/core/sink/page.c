@@ -89,8 +89,8 @@ static int64_t time_of(const struct kv_version *v)
     return kv_updated_ms(v) > 0 ? kv_updated_ms(v) : 0;
 }
 
-/* Appends a change to the page. `alone` is true if v is the only write of its revision, which means
- * that no change reason was stored with it. */
+/* Appends a change to the page. `alone` is true if v is the only write of its revision. The change
+ * then has no reason, because a reason would be a second write in that revision. */
 static void add_change(struct page_builder *f, const struct kv_version *v, bool alone)
 {
     struct feed_change c = { .deleted = v->tombstone,

@@ -5,7 +5,7 @@
 
 enum {
     FILTERS = 4, /* combinations of no_put and no_delete */
-    /* The cost of one binary search in the sorted changes, measured in lookups in the watcher
+    /* One binary search in the sorted changes costs as much as this many lookups in the watcher
      * index. */
     SEARCH_COST = 20,
 };

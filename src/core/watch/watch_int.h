@@ -9,7 +9,9 @@ struct run {
     struct index index;
     struct entry *first; /* circular list of the watchers; NULL if this struct is unused */
     int64_t next;
-    size_t look; /* history entries per step; fewer if each matches many watchers */
+    /* Number of history entries to read per step. It is lowered if each entry matches many
+     * watchers. */
+    size_t look;
     /* The following fields are used while a revision with very many changes is read over several
      * steps. No watcher is added to this group until that revision has been delivered. */
     /* Collects the watchers' events while a revision is read over several steps; otherwise NULL. */
@@ -40,7 +42,7 @@ struct watch_hub {
      * unsynced ones that are waiting to read history. */
     int64_t n, n_behind, n_waiting;
     uint64_t seq;
-    bool keeps; /* true if an idle element of `runs` may still have memory to free */
+    bool keeps; /* true if an unused element of `runs` may still hold memory to free */
 };
 
 /* Converts a watcher to the entry that contains it as its first member. */
