@@ -1,20 +1,23 @@
 /* Limits the total memory of the send queues of push streams.
  *
  * Once the member's memory use reaches --queue-bytes-max, a stream gets an update only when its
- * queue is empty. That is no bound, because one update can be large. So updates also wait while the
- * queues together hold too much, and the streams that are not being read are then aborted. */
+ * queue is empty. That alone does not limit memory, because one update can be large. So updates
+ * also wait while the total size of all queues is too high, and the streams whose clients are not
+ * reading are then aborted. */
 #include "node/call/admit.h"
 #include "node/call/call_int.h"
 
-/* The memory of all queues at which each kind of message waits, in percent of --queue-bytes-max.
- * The steps keep new clients from delaying established ones, and the large updates of flagd and xDS
- * from delaying watches. */
+/* Each kind of message is held back once all queues together use this percentage of
+ * --queue-bytes-max. The thresholds differ so that new clients cannot delay established ones, and
+ * the large updates of flagd and xDS cannot delay watches. */
 enum { INITIAL_STATE_PERCENT = 100, FULL_STATE_PERCENT = 150, CHANGES_PERCENT = 200 };
-/* While memory is short, a client has this long to empty its queue, even if it keeps reading. */
+/* While memory is short, a client must empty its send queue within this time or its stream is
+ * aborted, even if the client is still reading. */
 enum { STREAM_DRAIN_S = 60 };
 
-/* All growth since the last tick counts as queues. The rest of the member's memory must not count,
- * or it could pause the streams for good. */
+/* True if the send queues use at most `percent` of --queue-bytes-max. Memory outside the queues is
+ * measured on each tick, and any growth since then is attributed to the queues. That other memory
+ * must not count, or it could pause the streams forever. */
 static bool queues_are_below(const struct serve *s, size_t percent)
 {
     return net_memory_used_bytes(s->net) <= s->non_queue_bytes + s->queue_bytes_max * percent / 100;
@@ -56,7 +59,8 @@ bool admit_has_space_for_new_stream(const struct node *n)
     return queues_are_below(n->state.serve, INITIAL_STATE_PERCENT);
 }
 
-/* Leaves out the output of an HTTP/2 connection, which net_stream_unsent_bytes can include. */
+/* Returns the bytes that are queued for this call alone. It subtracts the output buffer that all
+ * streams of an HTTP/2 connection share, which net_stream_unsent_bytes can include. */
 static size_t own_queued_bytes(const struct call *call)
 {
     size_t queued = call_queued_bytes(call);
@@ -73,13 +77,15 @@ inline void admit_record_stream_queue(struct call *call)
         call->queue_peak_bytes = queued;
 }
 
-/* A queue keeps its memory until it is empty, even after its call has ended. */
+/* Returns the memory that a push stream's send queue holds. That is the queue's peak size, because
+ * a queue keeps its memory until it is empty, even after its call has ended. */
 static size_t held_by_call(const struct call *call)
 {
     return call->pushes && call->conn && own_queued_bytes(call) ? call->queue_peak_bytes : 0;
 }
 
-/* Returns the output that streams have passed on to their connection. */
+/* Returns the unsent bytes that push streams have moved from their own queues to their connection's
+ * output buffer. */
 static size_t held_by_conn(const struct conn *c)
 {
     return c->pushes && !(c->call && c->call->pushes) ? net_conn_unsent_bytes(&c->net) : 0;

@@ -93,20 +93,22 @@ struct call {
     unsigned changing;   /* number of transactions proposed so far (node/rest) */
     bool begun;          /* the response headers have been sent */
     bool ended;          /* the response is complete */
-    bool pushes;         /* is a push stream, whose queue admit_stream.c limits */
-    uint8_t undrained_s; /* seconds of memory shortage since that queue was last empty */
+    bool pushes;         /* the call is a push stream; admit_stream.c limits its send queue */
+    /* Seconds for which memory has been short since the push stream's send queue was last empty. */
+    uint8_t undrained_s;
     bool input_over;
     bool watches_health;
     bool asked; /* a request message has been received */
-    /* the call's write to the service registry is accepted locally, without a Raft commit */
+    /* True if the call's write to the service registry was accepted provisionally: on this member
+     * only, without a Raft commit. */
     bool provisional;
     bool unsaved;  /* that provisional write could not be saved on disk */
     bool proposed; /* a write was submitted and may still be committed */
     bool writes;   /* True if the request is a write, so its refusal goes to the audit log. */
     /* True if the raw write bypasses a guard with the "override" permission. */
     bool overrides_guard;
-    /* How often the write about to be proposed has already failed because of concurrent writes
-     * (call_begin_retry). */
+    /* The number of times that the write about to be proposed has already failed because of
+     * concurrent writes. call_begin_retry sets it. */
     uint8_t conflicts;
     /* A copy of a raw key-value write, such as an etcd Put, that was checked against the guards. If
      * a concurrent write makes that check outdated, the copy is checked and proposed again. */
@@ -143,7 +145,9 @@ struct call {
     struct loop_timer deadline; /* fires at the gRPC client's timeout */
     struct http_header *cors;   /* in the arena; added to every HTTP response */
     size_t n_cors;
-    int64_t looked_ms;  /* remaining lease TTL from the leader; -1 if not found */
+    /* The lease's remaining TTL as reported by the leader, or -1 if the leader did not find the
+     * lease. */
+    int64_t looked_ms;
     const char *detail; /* The encoded details of an etcd error, in the arena; NULL if none. */
     struct caller caller;
     struct slow_trace slow;
@@ -288,8 +292,9 @@ void snapshot_handle_rest(struct call *call);
  * the caller must end the call. */
 void call_flagd_send_ready(struct call *call, struct span user);
 void call_flagd_send_changes(struct call *call, struct span user, const struct watch_batch *batch);
-/* Reports as changed the flags whose schedule starts or ends in `elapsed`, or all if it is NULL. */
 struct flagset_period;
+/* Tells a flagd client that the flags whose schedule starts or ends within the period `elapsed`
+ * have changed. If `elapsed` is NULL, all flags are reported as changed. */
 void call_flagd_send_names(struct call *call, struct span user,
                            const struct flagset_period *elapsed);
 

@@ -73,7 +73,8 @@ struct serve {
     size_t export_at; /* round-robin position in `exports` */
     VEC(struct range_stream *) range_streams;
     size_t range_stream_at;      /* round-robin position in `range_streams` */
-    VEC(struct call *) physical; /* compactions waiting for memory to be freed */
+    /* Compact calls with etcd's `physical` flag, which wait until the compacted memory is freed. */
+    VEC(struct call *) physical;
     /* Long-lived calls, such as lease keep-alives and health watches. They are ended at
      * shutdown. */
     VEC(struct call *) standing;
@@ -87,7 +88,7 @@ struct serve {
     struct answer_shares answer_shares;
     size_t queue_bytes_max; /* limit on the memory of all connection queues */
     size_t non_queue_bytes; /* memory outside stream queues; 0 if not measured */
-    bool status_is_public;  /* an address of --listen-metrics is not loopback */
+    bool status_is_public;  /* true if --listen-metrics has a non-loopback address */
     /* True if authentication must be enabled, because nothing else protects some listener on a
      * non-loopback address. */
     bool auth_needed;
@@ -358,9 +359,11 @@ void call_route_http_request(struct call *call, const struct http_request *r);
 void call_reject_oversized(struct call *call, const struct http_request *r);
 /* Audits an HTTP request that is refused for its size before it is authenticated. */
 void call_audit_oversized(struct call *call);
-/* Gives a call that will not reach its API that API's error format and name in the audit log. */
+/* Prepares a call that is refused before it reaches its API's handler. The refusal then uses that
+ * API's error format, and the audit log shows that API's name. */
 void call_prepare_early_refusal(struct call *call, const struct http_request *r);
-/* Returns the encoder for a path of the client listeners. Any thread may call this. */
+/* Returns the function that encodes errors for the API at `path` on the client listeners. Any
+ * thread may call this. */
 http_error_encoder *call_find_error_encoder(const void *node, struct span path);
 /* Starts a method call over any transport: counts it, reads its metadata and sets up its kind of
  * stream. The caller must report a returned error to the client. */

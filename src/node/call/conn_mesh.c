@@ -8,8 +8,9 @@ static void on_close_timer(void *context)
     net_close_after_flush(context);
 }
 
-/* Withholds all later changes from the connection's calls, and closes it. Closing waits for a
- * timer, because the request that revoked the certificate may use this connection. */
+/* Closes the connection if its mesh certificate has been revoked. From now on, its calls are sent
+ * no further changes. The closing itself is left to a timer, because the request that revoked the
+ * certificate may be using this connection. */
 static void close_if_revoked(struct conn *c)
 {
     struct node *n = c->node;

@@ -1,9 +1,10 @@
 /* The pipeline's steps for requests to the key-value store.
  *
- * etcd's API, and most routes of REST, gRPC, OFREP and flagd, decode to a struct request. It
- * already names its keys and its consistency, and the state machine authorizes it on the state that
- * it reads or changes. These requests are the hot path, so they go through the pipeline's steps
- * without a call_request. etcd's clients rely on the order of the errors. */
+ * etcd's API, and most routes of REST, gRPC, OFREP and flagd, decode to a struct request. That
+ * struct already names its keys and its consistency level, and the state machine authorizes the
+ * request against the same state that the request reads or changes. These requests are the hot
+ * path, so they go through the pipeline's steps without a struct call_request. The order of the
+ * checks matters, because etcd's clients rely on which error is reported first. */
 #include "api/rest/admin/region.h"
 #include "base/check.h"
 #include "node/call/call_int.h"
@@ -65,7 +66,7 @@ static void run_held_messages(struct call_request *request)
     while (!call->ended && span_u32(&rest, &len) && span_take(&rest, len, &message))
         (call_flagd(call) ? call_flagd_on_request : call_decode_and_dispatch)(call, message);
     if (call->watch && call_gateway(call) && !call->ended)
-        /* etcd's JSON gateway stopped parsing the request body during the wait. */
+        /* Resume etcd's JSON gateway, which stopped parsing the request body during the wait. */
         call_gateway_resume(call);
 }
 
@@ -351,8 +352,9 @@ void call_execute_after_lease_ttl(struct call *call, enum err e, int64_t ttl_ms)
         return;
     }
     call->looked_ms = e == ERR_OK ? ttl_ms : -1;
-    /* A leader with a slow disk can apply a grant after its followers. If the lease still exists
-     * here after another read index, it has not ended, and its countdown has yet to start. */
+    /* The leader may not know the lease yet, because a leader with a slow disk can apply a lease
+     * grant later than its followers. So wait for another read index. If the lease still exists
+     * here after that, it has not expired, and its TTL has not started to count down. */
     if (e == ERR_LEASE_NOT_FOUND) {
         forward_await_read_index(call->node, &call->waiter, 0);
         return;

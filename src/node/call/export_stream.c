@@ -8,7 +8,9 @@
 struct export_stream {
     struct work work;
     struct call *call;
-    struct span user; /* whose fair share a streamed export counts against; may be empty */
+    /* The user whose share of the concurrent export streams this one counts against; may be
+     * empty. */
+    struct span user;
     struct rest_export *text;
     bool whole; /* the pages are collected in `file` instead of being streamed */
     struct buf file;

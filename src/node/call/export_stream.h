@@ -11,7 +11,7 @@ struct node;
 struct reply;
 
 enum {
-    EXPORT_STREAMS_MAX = 128,       /* one user can have half of them */
+    EXPORT_STREAMS_MAX = 128,       /* most concurrent streams; one user can have half of them */
     EXPORT_QUEUE_BYTES = 512 << 10, /* encoding pauses at this many unsent bytes */
     EXPORT_US = 500,                /* time budget per loop iteration for all exports */
 };

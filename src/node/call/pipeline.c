@@ -135,8 +135,9 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     CHECK(request->stage == CALL_RUNNING);
     if (consistency == CALL_LOCAL || call->current)
         return true;
-    /* A write that is decided on this member's old state would not reach the others until the stall
-     * ends. They have a quorum, so make the client move to one of them. */
+    /* Refuse the write if this member is stalled while the other members have a quorum, so that the
+     * client moves to one of them. Otherwise the write would be based on this member's old state,
+     * and would not reach the others until the stall ends. */
     if (consistency == CALL_AVAILABLE && request->writes && replica_is_stalled_behind_quorum(n)) {
         call_refuse(request, ERR_UNHEALTHY);
         return false;
@@ -340,10 +341,11 @@ static enum err send_proposal(struct call *call, const struct request *r, bool p
                    : replica_propose(call->node, r, &call->waiter, 0);
 }
 
-/* True for the two writes with which a sink's runner takes over: its lease grant, and the put of
- * its lock key with that lease. A full store must accept them, or a flag that is switched off would
- * not reach the target. Only the member's child processes are known to be runners. Their status
- * reports do not qualify, because one a second would use up the reserve. */
+/* True for the two writes with which a process takes over running a sink: granting its lease, and
+ * putting the sink's lock key with that lease. A full store must accept them, or the sink could not
+ * export a flag that has been switched off. Only this member's child processes qualify, because no
+ * other client is known to run a sink. Their status reports do not qualify, because one report per
+ * second would use up the reserve space. */
 static bool takes_over_sink(const struct call *call, const struct request *r)
 {
     if (!call->from || !call->from->child)
@@ -482,8 +484,8 @@ static void on_reply(struct call *call, const struct reply *reply)
 
 /* ---- audit ---- */
 
-/* Writes that were proposed already have an audit record from audit_begin_write_record, so this
- * adds one only for the others. */
+/* Writes an audit record only if the write has not been proposed. A proposed write already has one
+ * from audit_begin_write_record. */
 void call_refuse(struct call_request *request, enum err e)
 {
     struct call *call = request->call;

@@ -118,8 +118,8 @@ struct call_ops {
     /* Encodes the error response when any pipeline step refuses the request. If NULL, call_end
      * sends the protocol's default error response. */
     void (*refused)(struct call_request *request, enum err e);
-    /* The call has ended, or call_detach_request_without_response was called: release what is
-     * outside the call's arena. */
+    /* Called when the call has ended, or by call_detach_request_without_response. Releases the
+     * resources that are outside the call's arena. */
     void (*gone)(struct call_request *request);
 };
 

@@ -62,7 +62,7 @@ struct regional_hooks {
     /* Returns the call's confirm_deletions, from its query or else from its headers. */
     int64_t (*confirmed_deletions)(const struct call *call);
     /* Validates the dry run of a request that overrides flags in one region only
-     * (rest->override_region). Such a request may only switch flags off. */
+     * (rest->override_region). Such a request is allowed to switch flags off and nothing else. */
     enum err (*overrides)(struct call *call, const struct request *r);
     /* Forwards a Consul API request to another region, on behalf of its caller. `done` gets the
      * response, or NULL with ERR_REGION_UNREACHABLE or ERR_HOME_SILENT. The hook may also reject
@@ -99,7 +99,8 @@ struct forwarded_call {
     /* Called exactly once, even if the node stops. The call is invalid afterwards. */
     void (*answered)(struct forwarded_call *r, const struct http_answer *a);
     /* Why the call was refused, for the audit log of the forwarding region. The response may not
-     * show it: Consul's API answers a failed condition with 200, and etcd's errors share texts. */
+     * show the reason: Consul's API answers a failed condition with 200, and different etcd errors
+     * can have the same text. */
     enum err refusal;
 };
 /* Creates a call for a user whom another region has authenticated. */

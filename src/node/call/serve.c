@@ -39,7 +39,8 @@ static bool calls_step(struct node *n)
 static bool calls_run(struct node *n)
 {
     status_track_leader_loss(n);
-    /* `standing` lists the long-lived calls, which include the gRPC health watches. */
+    /* Only long-lived calls (`standing`) can be gRPC health watches, so skip this if there are
+     * none. */
     if (n->state.serve->standing.n)
         call_notify_health_watchers(n);
     bool more = call_resume_some_postponed_calls(n);

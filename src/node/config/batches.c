@@ -145,7 +145,8 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     out.err = batch_validate_step(&world, b, n->machine.kv, &r->txn, &n->turn, &out.faults);
     if (out.err != ERR_OK)
         return rejection_text(n, &out);
-    /* Guards also apply to the state between two steps, because the batch may stop there. */
+    /* Check the guards for each step, not only for the final result, because the batch may stop
+     * after this step. */
     config_validate_request(&world, &consent, NULL, false, n->machine.kv, r, &n->turn, &guards,
                             &out);
     if (out.kind != OUTCOME_WRITES)
@@ -233,7 +234,8 @@ static void on_step_reply(struct waiter *t, const struct reply *reply)
 
 static const struct waiter_ops flight_ops = { .replied = on_step_reply };
 
-/* Verifies a part of the batch's result. Returns true if more remains, or else ends the batch. */
+/* Verifies the next part of the batch's result, and returns true if more remains to be verified.
+ * Otherwise marks the batch as done, or as stopped if verification failed. */
 static bool verify_and_end(struct node *n, struct running *r, const struct batch *b)
 {
     struct change_author author = { n, kv_author(n->machine.kv, b->head) };
@@ -263,8 +265,8 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
             return false;
         bool from_begin = !r->from.len;
         /* There is no stored step after r->from. An earlier step may still be stored because its
-         * proposal failed, so scan again from the start. All are written when a scan from the
-         * start finds no step. */
+         * proposal failed, so scan again from the start. If a scan from the start finds no step,
+         * all steps have been written. */
         buf_reset(&r->from);
         return !from_begin || verify_and_end(n, r, &b);
     }

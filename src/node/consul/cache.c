@@ -65,7 +65,8 @@ struct list_encoder {
     struct consul_api *api;
     const struct consul_snapshot *snapshot;
     size_t bytes_max;
-    /* The worker thread writes these two. `answer` has the status, and the text of an error. */
+    /* The worker thread sets `response` and `answer`. `answer` holds the HTTP status and, on
+     * failure, the error text. */
     struct worker_response *response;
     struct http_answer *answer;
     struct span zipped; /* the compressed body; valid as long as the result */
@@ -191,7 +192,9 @@ static bool encode_on_core_thread(struct consul_query *q, const struct catalog *
     struct consul_view view = consul_catalog_view_for_caller(q, c);
     view.first_attempt = true;
     consul_build_read_response(&q->call, &view, body, &q->owner->arena, out);
-    return out->status != 400; /* Only an exhausted filter gives these lists that status. */
+    /* For these lists, status 400 can only mean that the filter ran out of the small step budget
+     * that it gets on the core thread. */
+    return out->status != 400;
 }
 
 void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c)

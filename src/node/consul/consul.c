@@ -144,7 +144,8 @@ static size_t members_of(struct node *n, struct consul_member *out, size_t *self
     return count;
 }
 
-/* Limits the time for which one catalog response occupies the core thread. */
+/* Reserves memory for a catalog response. Also limits its size, so that encoding it cannot occupy
+ * the core thread for too long. */
 static enum err charge_catalog_response(void *query, size_t bytes)
 {
     enum { CORE_THREAD_BYTES_MAX = 64 << 20 };
@@ -387,7 +388,7 @@ static void look_at_catalog(struct consul_query *q)
         read_catalog(q, c);
     else if (q->call.kind == CONSUL_PREPARED)
         consul_execute_prepared_query(q, c);
-    else if (q->call.filter) /* The filter may need the worker thread. */
+    else if (q->call.filter) /* An expensive filter may have to run on the worker thread. */
         consul_respond_from_catalog(q, c);
     else
         read_agent(q, c);
@@ -556,8 +557,9 @@ static void describe_lookup(struct consul_query *q)
             call_acl_resource_for_key(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
     bool status = op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
     q->request.unmetered = servers || status;
-    /* These responses are the same for all callers, so an anonymous one need not reconnect first to
-     * show a mesh certificate. */
+    /* An anonymous client that connected before the mesh CA was loaded must normally reconnect, so
+     * that it can present a mesh certificate. Skip that for these requests, whose responses are the
+     * same for all callers. */
     const struct call *call = q->owner;
     q->request.credential_optional = (status || op == CONSUL_CATALOG_DATACENTERS) &&
                                      call->from->predates_mesh_ca && !call->from->certificate.len &&
@@ -573,7 +575,8 @@ static void describe_registration(struct consul_query *q)
     bool service = q->call.entry && q->call.entry->has_service;
     if (service)
         q->resource = service_key(q, q->call.record.name);
-    /* The errors of a catalog write can reveal a member's address, which only users may see. */
+    /* Require an authenticated user, because the errors of a catalog write can reveal a member's
+     * address. */
     q->resource.verb = CALL_USER;
     q->request.n_resources = q->call.entry != NULL;
     q->request.writes = true;

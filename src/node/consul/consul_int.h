@@ -31,7 +31,8 @@ struct consul_topic;
 struct consul_query {
     struct consul_call call;
     struct call *owner;
-    struct span agent; /* the caller's host */
+    /* The Consul node that the request acts on; by default, the caller's IP address. */
+    struct span agent;
     /* The Consul node on whose behalf a `confman agent` is calling; empty for other callers. */
     struct span agent_node;
     struct call_request request;
@@ -44,8 +45,9 @@ struct consul_query {
     int64_t prefix_revision;
     int unready_ms;      /* time spent waiting for the catalog to be built */
     int64_t deadline_ms; /* see consul_remaining_blocking_wait_ms; 0 before the first wait */
-    bool too_stale;      /* The read has exceeded ?max_stale, and now needs a quorum. */
-    bool confirming;     /* The read is waiting for a quorum because it has exceeded ?max_stale. */
+    /* This member's state was older than ?max_stale allows, so the read needs a read index. */
+    bool too_stale;
+    bool confirming; /* True while the read waits for the read index that `too_stale` requires. */
     bool zips;           /* the client accepts gzip */
     /* Hashes of the caller's permissions (auth_permissions_stamp), taken when the query began to
      * wait and when it was last checked. They reveal a change of permissions. */
@@ -143,21 +145,24 @@ void consul_wake_queries_on_kv_changes(struct node *n, const struct machine_done
 /* Wakes the queries affected by the last change of `c`, which may be a copy of another region's
  * catalog. */
 void consul_wake_affected_queries(struct node *n, const struct catalog *c);
-/* Limits the X-Consul-Index of another region's catalog to the store's revision. The copy's own
- * revision can be ahead, because it rises with every key that is loaded. Another member could later
- * report the same index for a different state, and a blocking query would miss the change.
+/* Adjusts the X-Consul-Index for a read of the local copy of another region's catalog. The result
+ * never exceeds the index of the store's revision. The copy's own revision can be higher, because
+ * it rises with every key that is loaded. If that were reported, another member could later report
+ * the same index for a different state, and a blocking query would miss the change.
  *
- * For the same reason, the index of the service list is at least the revision at which the copy was
- * loaded: a service may have been deleted until then. */
+ * The index of the service list is also raised to at least the revision at which the copy was
+ * loaded. A service may have been deleted at any earlier revision, and a blocking query must not
+ * miss that either. */
 uint64_t consul_limit_remote_index(const struct consul_query *q, const struct catalog *c,
                                    uint64_t index);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
 /* Limits a blocking query's wait to the time since a checkpoint was installed, but not below 1 s.
  *
- * Loading a checkpoint ends all blocking queries, so they miss the permission changes that it
- * brings. The index does not reflect permissions, so a retry looks like an up-to-date query. With
- * this limit a retry soon gets the current result, and the waits double until they are normal. */
+ * Loading a checkpoint ends all blocking queries, so they miss any permission changes in the
+ * checkpoint. X-Consul-Index does not reflect permissions, so a retried query looks up to date and
+ * would block. With this limit it returns the current result soon. Each further wait is then about
+ * twice as long, until the limit has no effect. */
 int64_t consul_limit_wait_after_checkpoint(struct node *n, int64_t wait_ms);
 /* Wakes the blocking queries of users whose permissions have changed. Results are filtered by
  * permission, so they may differ now even though the data has not changed. */
@@ -179,7 +184,8 @@ void consul_cache_clear_on_state_machine_dropped(struct node *n);
 
 /* ---- consul.c ---- */
 
-/* Answers the CONSUL_READABLE_HEADER of a request from `confman agent`, if it has one. */
+/* If a request from `confman agent` lists instances in CONSUL_READABLE_HEADER, adds that header to
+ * the response, with the instances that the caller may read. */
 void consul_add_readable_header(struct consul_query *q, struct http_answer *a);
 /* Responds with an error and returns true if the request's region or this one has been removed. */
 bool consul_refuse_if_datacenter_is_gone(struct consul_query *q) MUST_CHECK;
@@ -251,7 +257,8 @@ bool consul_keys_has_write_op(const struct consul_call *c);
 /* Sets the resources and consistency in q->request. */
 void consul_keys_set_acl_resources(struct consul_query *q);
 void consul_keys_handle_request(struct consul_query *q);
-/* True if the caller has its fair share of the `limit` keys that may exist below a prefix. */
+/* True if the caller has used up its fair share of the `limit` keys that may exist below a prefix.
+ * That is when it has written at least as many of them as can still be created. */
 bool consul_share_is_used_up(const struct consul_query *q, struct span prefix, size_t limit);
 bool consul_query_keys_may_have_changed(const struct consul_query *q);
 

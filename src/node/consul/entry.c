@@ -508,8 +508,9 @@ static bool may_put(struct call *call, struct span id, const struct catalog_reco
             CALL_PUT, catalog_build_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, turn)));
 }
 
-/* The node is written first, so the permissions for the later writes are checked in advance.
- * Otherwise a refused registration would change the node. */
+/* True if the caller may write all the instances that the registration affects. This is checked in
+ * advance because the Consul node is written first, so a later refusal would leave the node
+ * changed. */
 static bool may_put_instances(struct call *call)
 {
     const struct consul_call *c = &consul_of(call)->call;
@@ -521,8 +522,9 @@ static bool may_put_instances(struct call *call)
     return !c->entry->has_service || may_put(call, c->id, &c->record);
 }
 
-/* Authorizes a registration and starts its writes. The request is compared with the stored node
- * last: if another error could follow, it would confirm a guess of the address or metadata. */
+/* Authorizes a registration and starts its writes. The check that compares the request with the
+ * stored node must come last. If a different error could follow that check, the error would show
+ * that the check had passed, and so confirm a guess of the node's address or metadata. */
 static void register_if_allowed(struct call *call)
 {
     struct http_answer a;

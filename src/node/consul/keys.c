@@ -464,8 +464,8 @@ static bool validate_session_checks(struct consul_query *q)
     return true;
 }
 
-/* A user is refused once it holds at least as many keys as there are free slots. That cannot happen
- * while more than half of the slots are free, so counting is skipped then. */
+/* A user's share is used up once it has at least as many keys as can still be created. That cannot
+ * happen while fewer than half of `limit` keys exist, so the user's keys are not counted then. */
 bool consul_share_is_used_up(const struct consul_query *q, struct span prefix, size_t limit)
 {
     struct node *n = q->owner->node;

@@ -278,7 +278,9 @@ void consul_wake_queries_on_remote_reload(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
     const struct catalog_regions *remote = registry_remote_catalogs(n);
-    int64_t loaded = remote ? remote->loaded_revision : 0; /* A removed region has no copies. */
+    /* `remote` is NULL if this region was removed, because it then has no copies of other regions'
+     * catalogs. */
+    int64_t loaded = remote ? remote->loaded_revision : 0;
     if (registry_is_loading_remote_catalogs(n) || loaded == w->remote_loaded_revision)
         return;
     w->remote_loaded_revision = loaded;

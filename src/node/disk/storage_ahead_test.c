@@ -133,7 +133,8 @@ TEST(storage_read_ahead_changes_no_result)
     EXPECT(same_both_ways(dir, 0, &s) && s.err == ERR_OK);
     EXPECT(s.pieces == PIECES && s.entries == ENTRIES - CHECKPOINT_INDEX);
 
-    /* The error names the end of the rejected piece, not the read-ahead position. */
+    /* The error message must give the end offset of the rejected piece, not the offset that
+     * read-ahead has reached. */
     snprintf(place, sizeof(place), "at byte %d;", CHECKPOINT_HEAD + CHECKPOINT_PIECE + PIECE_BYTES);
     EXPECT(same_both_ways(dir, 1, &s) && s.err == ERR_CORRUPT && strstr(s.why, place));
 

@@ -9,8 +9,8 @@
 
 enum {
     GEO_FILE_BYTES_MAX = 512 << 20,
-    /* Before recompiling the map for new measurements, pause for this many times as long as the
-     * last compilation took. */
+    /* Before the map is recompiled for new round-trip measurements, pause for the duration of the
+     * last compilation times this factor. */
     RELEARN_PAUSE_FACTOR = 50,
 };
 

@@ -1,5 +1,5 @@
-/* Serves GET /v1/doctor: asks the other members for their facts, adds what the replicated state
- * says, and responds with the findings. */
+/* Serves GET /v1/doctor. It requests status data (facts) from the other members, adds data from the
+ * replicated state, and responds with the problems found. */
 #include "node/doctor/doctor.h"
 #include <string.h>
 #include "api/http/http.h"
@@ -246,7 +246,8 @@ static void ask_members(struct survey *s)
     VEC_PUSH(&d->surveys, &n->alloc, s);
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
         add_member(s, &replica_cluster(n)->members[i]);
-    /* The local member has been removed from the cluster, but is still running. */
+    /* Add the local member if the membership does not list it. That happens if it has been removed
+     * from the cluster but is still running. */
     if (!s->cluster.self)
         add_member(s, &(struct member){ .id = n->header.member_id });
     loop_timer_set(n->loop, &s->timer, loop_now_ms(n->loop) + DOCTOR_WAIT_MS);

@@ -1,4 +1,5 @@
-/* Collects this member's facts, and warns in the log of certificates that are about to expire. */
+/* Collects the status data (facts) that this member reports to `confman doctor`, and logs warnings
+ * about certificates that are about to expire. */
 #include "node/doctor/facts.h"
 #include "base/time.h"
 #include "base/version.h"

@@ -653,8 +653,8 @@ static void check_regions(struct doctor_report *r)
                       span_is(a->kind, "clock_skew") || span_is(a->kind, "removed") ||
                       (c->standby && span_is(a->kind, "duplicate"));
         if (blocks && !r->unwritable) {
-            /* This alarm blocks writes to the keys that regions share. Its text starts with the
-             * cause, so report it as the reason why writes fail. */
+            /* This alarm blocks writes to the keys that regions share. The alarm's text starts with
+             * the cause, so use that text as the reason why writes fail. */
             r->unwritable = f->action;
             r->local_keys_writable = true;
         }

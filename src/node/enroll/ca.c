@@ -73,7 +73,8 @@ enum err enroll_issue_member_cert(struct node *n, const struct enroll_ca *ca, st
     return out->len ? ERR_OK : ERR_BAD_REQUEST;
 }
 
-/* Issues a member's certificate, and tries it in a handshake. Returns NULL, or why it fails. */
+/* Tests the CA by issuing a member certificate for `hosts` and using it in a TLS handshake. Returns
+ * NULL on success, or else the reason for the failure. */
 static const char *try_ca(const struct enroll_ca *ca, struct span ca_key, const char *hosts,
                           struct arena *arena)
 {

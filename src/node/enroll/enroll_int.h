@@ -45,7 +45,9 @@ struct enroll {
         bool adds;                      /* true if the running change adds that region */
         size_t attempts;
         int64_t retry_ms;
-        enum err logged; /* the result of the last region table change */
+        /* The result of the last region table change. A repeat of the same error is not logged
+         * again. */
+        enum err logged;
     } regions;
 
     struct password_reset {

@@ -252,7 +252,8 @@ static const char *needed_hosts(struct renewal *r, struct span file)
     return arena_format(&r->arena, "%s%s%s", own, own[0] ? "," : "", registered);
 }
 
-/* Returns true if there is nothing more to do until the next periodic check. */
+/* Updates the certificate files. Returns true if there is nothing more to do until the next
+ * periodic check. */
 static bool update_files(struct renewal *r)
 {
     struct node *n = r->node;

@@ -264,8 +264,10 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                                          : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
-    /* For revision 0, this index reflects only provisional writes. After a merge drops them, it
-     * stays raised until the namespace's revision advances. */
+    /* Invalidate the cached response when provisional (uncommitted) registry writes change the
+     * catalog. With revision 0, the blocking-query index depends only on such writes. If they are
+     * later dropped instead of committed, the index stays raised until the namespace's revision
+     * advances. */
     state[1] ^= catalog_blocking_query_index(c, SPAN(CATALOG_NS), SPAN_NONE, 0) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);

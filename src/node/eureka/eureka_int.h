@@ -51,15 +51,16 @@ struct eureka_query {
     struct call *owner;
     struct call_request request;
     struct call_resource resource;
-    struct span agent; /* the caller's host */
+    /* The caller's host, under which the instances that it registers are stored. */
+    struct span agent;
     bool zips;         /* the client accepts gzip */
     enum err refused;  /* set if the response exceeded the memory budget */
     bool waits;        /* true if the list is large, and must wait for the worker thread */
     /* Used by writes. */
     struct catalog_record record;
     struct span id; /* the instance's ID in the catalog */
-    /* The other hosts from which the instance is registered, and whose copies this request has yet
-     * to change. */
+    /* An instance that is registered from several hosts has one copy for each host in the catalog.
+     * These are the other hosts whose copies this request has yet to change. */
     struct span *copies;
     size_t n_copies;
     struct span copy; /* the host whose copy is being changed; empty during the first write */

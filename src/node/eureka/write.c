@@ -12,9 +12,10 @@ static const struct catalog_instance *find_instance(struct eureka_query *q)
                                 q->copy.len ? q->copy : q->agent, &q->owner->arena, &q->record);
 }
 
-/* Sets q->copies to the hosts, other than `host`, that have the request's instance under the
- * catalog ID `id`. The host is part of an instance's key. Registrations from two hosts therefore
- * both succeed if they are concurrent, or reach different sides of a partition. */
+/* Sets q->copies to the hosts, other than `host`, from which the request's instance is registered
+ * under the catalog ID `id`. An instance can have one such copy per host, because the host is part
+ * of its key. Copies arise when registrations from two hosts are concurrent, or reach different
+ * sides of a partition, so that both succeed. */
 static void find_copies(struct eureka_query *q, struct span id, struct span host)
 {
     struct node *n = q->owner->node;
@@ -22,7 +23,8 @@ static void find_copies(struct eureka_query *q, struct span id, struct span host
     const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
     struct catalog_record r;
     q->n_copies = 0;
-    /* A Eureka ID that is longer than the catalog's has the form HOST:ID, so it has no copies. */
+    /* If the Eureka ID is longer than the catalog ID, it has the form HOST:ID. It then names a
+     * single host, so there are no copies on other hosts. */
     if (!s || q->call.id.len > id.len)
         return;
     struct catalog_list all = catalog_service_instances_with_id(s, id, SPAN_NONE);
@@ -46,9 +48,11 @@ static struct catalog_write make_write(struct eureka_query *q, const struct cata
 
 static void change_copies(struct eureka_query *q);
 
-/* Looks up the other copies after a status override has changed the first, with the result `e`. If
- * the instance concurrently registers from a new host, that copy either exists by now, or will
- * inherit the override (see moved_from). The first copy may already have been removed. */
+/* Called after a status override has been written, with the result `e`, to the first of an
+ * instance's per-host copies. Looks up the copies on other hosts. Doing so only now covers a
+ * concurrent registration from a new host: its copy either exists already, or will inherit the
+ * override (see moved_from). It is not an error if the first copy has been removed and others
+ * exist. */
 static enum err find_copies_after_override(struct eureka_query *q, enum err e)
 {
     if (e != ERR_OK && e != ERR_INSTANCE_NOT_FOUND)
@@ -59,7 +63,8 @@ static enum err find_copies_after_override(struct eureka_query *q, enum err e)
     return q->n_copies ? ERR_OK : e;
 }
 
-/* Continues with the instance's next copy, or responds. */
+/* Called after each write. Continues with the instance's copy on the next host, or responds if none
+ * is left. */
 static void finish(struct call *call, enum err e)
 {
     struct http_answer a = { .status = eureka_of(call)->call.op == EUREKA_REGISTER ? 204 : 200 };
@@ -153,8 +158,9 @@ static void on_registered(struct call *call, enum err e)
 }
 
 /* Registers q->record. With `anew`, it replaces the old record entirely
- * (catalog_build_overwrite_instance_txn). An edit of the stored record needs a quorum, because
- * merging it later would also commit the rest of this member's copy, which may be stale. */
+ * (catalog_build_overwrite_instance_txn). A request that edits the stored record needs a quorum,
+ * and is never accepted provisionally. Committing it later would also write back the unedited
+ * fields as this member saw them, and they may be stale. */
 static void rewrite(struct eureka_query *q, struct span agent, bool anew, registry_revise *revise)
 {
     struct catalog_write ask = { .op = CATALOG_REGISTER,
@@ -261,8 +267,9 @@ static bool authorize_vips(struct eureka_query *q, struct span list)
     return true;
 }
 
-/* Returns the host of `previous` if it is not the caller's, and the caller is allowed to read that
- * copy, as a compare requires. */
+/* Returns the host from which the instance `previous` was registered, or an empty span if that is
+ * the caller's own host. The result is also empty if the caller may not read the keys of
+ * `previous`, because the write compares those keys, which needs read permission. */
 static struct span previous_host(struct eureka_query *q, const struct catalog_instance *previous)
 {
     static const char *const compared[] = { CATALOG_SERVICES, CATALOG_MAINTENANCES };
@@ -380,7 +387,8 @@ static enum err set_override(struct call *call, const struct catalog_instance *s
     info.overridden = wanted_override(eureka_of(call));
     info.forced_up = info.overridden == EUREKA_UP;
     enum err e = build_record(eureka_of(call), &info);
-    /* Keep the status of the lease, so that an override does not revive an expired instance. */
+    /* Keep the stored status of the TTL check that represents the Eureka lease, so that an override
+     * does not revive an expired instance. */
     struct catalog_check *lease = &eureka_of(call)->record.checks[0];
     struct catalog_record old;
     catalog_read_instance_record(stored, &call->arena, &old);
@@ -419,7 +427,8 @@ static void override(struct eureka_query *q, const struct catalog_instance *i)
     ask.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
     if (ask.on)
         ask.text = span_text(eureka_status_text(q->call.status));
-    /* If the second write needs a quorum, do not accept the first without one. */
+    /* override_up may follow this write with a second one, which needs a quorum. In that case
+     * require a quorum for this write too. */
     ask.strict = !ask.on && changes_override_up(q, i);
     registry_submit_catalog_write(q->owner, &ask, ask.on ? finish : override_up);
 }
@@ -435,8 +444,9 @@ static enum err merge_metadata(struct call *call, const struct catalog_instance 
     return q->why ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-/* Applies the request to one copy of the instance. A registration removes the copies on other
- * hosts, as when a container restarts with a new address, because they would confuse clients. */
+/* Applies the request to `i`, the instance's copy on one host. A registration removes the copies on
+ * other hosts, because they would confuse clients. Such a copy is left behind when a container
+ * restarts with a new address, for example. */
 static void change(struct eureka_query *q, const struct catalog_instance *i)
 {
     if (q->call.op == EUREKA_CANCEL || q->call.op == EUREKA_REGISTER) {
@@ -451,8 +461,9 @@ static void change(struct eureka_query *q, const struct catalog_instance *i)
     }
 }
 
-/* True if the request is a registration whose caller is not allowed to remove the current copy. The
- * registration has already succeeded, so it must not be reported as refused. */
+/* True if the request is a registration, and its caller is not allowed to remove the instance's
+ * copy on the host q->copy. That copy is then kept without an error, because the registration
+ * itself has already succeeded. */
 static bool must_keep_copy(struct eureka_query *q)
 {
     if (q->call.op != EUREKA_REGISTER)

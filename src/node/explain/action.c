@@ -23,7 +23,8 @@ static void add_update(struct can_i_evaluation *x, struct span key)
     add_resource(x, call_acl_resource_for_key(CALL_PUT, key));
 }
 
-/* "write" stands for both put and delete. */
+/* True if the verb in the can-i query covers `verb`. The query's verb "write" covers both put and
+ * delete. */
 static bool includes(const struct can_i_evaluation *x, const char *verb)
 {
     return span_is(x->query->verb, verb) ||

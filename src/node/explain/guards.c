@@ -17,7 +17,8 @@ static const char *remedy_for(enum err e)
     return "ask root to check the guards: confman guard list";
 }
 
-/* `name` is NULL if the caller is not allowed to see the guard's name. */
+/* Sets the result to a refusal by a guard. `name` is NULL if the caller is not allowed to see the
+ * guard's name. */
 static void refuse(struct can_i_evaluation *x, enum err e, const struct span *name, const char *why)
 {
     struct can_i_result *r = &x->result;

@@ -210,7 +210,7 @@ void probers_report_result_if_needed(struct node *n, struct catalog_probe_report
         t->busy = false;
     if (!i || report->at >= i->n_checks)
         return;
-    /* The check or its instance's address has changed during the probe. */
+    /* The result is outdated if the check or its instance's address changed during the probe. */
     bool outdated = catalog_instance_mod_revision(i) != report->revision;
     if (!outdated && registry_try_handle_probe_result_locally(n, i, report))
         return;
@@ -285,11 +285,11 @@ static bool should_probe(struct node *n, uint64_t id)
            (knows && (!is_shared(n) || now - c->since_ms >= PROBERS_STEADY_MS));
 }
 
-/* ---- the leader: members whose address has changed ----
- *
- * Instances registered from a member's own host are stored under that member's address. After a
- * change they are moved a few at a time, and CATALOG_PROBERS gets the new address once nothing is
- * left at the old one. */
+/* ---- the leader: members whose address has changed ---- */
+
+/* Instances that are registered from a member's own host are stored under that member's address.
+ * When the address changes, they are moved to the new one a few at a time. The list of probing
+ * members (CATALOG_PROBERS) gets the new address only after all instances have moved. */
 
 static bool has_records(const struct catalog_agent *a)
 {

@@ -22,7 +22,7 @@ enum {
     HEARTBEAT_HELD_MS = 10 * 60 * 1000,
     HEARTBEAT_EXPIRE_US = 2000, /* time budget per loop iteration for expiry */
     HEARTBEAT_PAGE = 2000,      /* instances scanned per message of heartbeat ages */
-    HEARTBEAT_QUEUE = 4 << 20,  /* maximum bytes queued for the requesting leader */
+    HEARTBEAT_QUEUE = 4 << 20,  /* limit on the bytes of heartbeat ages queued for a new leader */
     PORT_PROBES_MAX = 200,      /* port probes started at once without a quorum */
     PORT_PROBES_MS = 200,       /* interval between rounds of port probes without a quorum */
 };

@@ -179,7 +179,7 @@ bool credential_is_trusted(struct node *n, const struct bearer_origin *o)
     return true;
 }
 
-/* ---- references, for writes that are authorized again later ---- */
+/* ---- references to credentials, for writes that are authorized again later ---- */
 
 /* Returns the time at which the Vault token stored at `key` stops working. That is the earliest
  * expiry of the token, of its ancestors, and of the credential with which the first ancestor was

@@ -34,9 +34,11 @@ struct span principal_name(const struct principal *p); /* returns an empty span 
 void principal_unref(struct principal *p);             /* releases one reference; p may be NULL */
 
 enum {
-    /* Most distinct password checks that may wait for a worker thread; more are rejected. */
+    /* Maximum number of distinct password checks that may wait for a worker thread; more are
+     * rejected. */
     LOGIN_QUEUE_MAX = 1000,
-    /* Most calls that may wait for this node to apply the log entry that issued their token. */
+    /* Maximum number of calls that may wait for this node to apply the log entry that issued their
+     * token. */
     LOGIN_WAIT_MAX = 1000,
     /* How long a call with an unknown service account key waits for this member to catch up. */
     LOGIN_CATCH_UP_MS = 1000,
@@ -297,8 +299,8 @@ enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
 /* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */
 
-/* Most auth commands proposed to reconcile one user or role; reached only if concurrent changes
- * interfere. */
+/* Maximum number of auth commands proposed to reconcile one user or role. It is reached only if
+ * concurrent changes interfere. */
 enum { RECONCILE_STEPS_MAX = 1000 };
 struct auth_goal;
 

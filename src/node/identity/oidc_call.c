@@ -231,8 +231,9 @@ void oidc_poll_device_login(struct call *call)
 
 /* ---- bearer tokens that lack claims ---- */
 
-/* Computes the cache key that marks a token as rejected by userinfo, so that the query is not
- * repeated. It must not be the hash of any text, or that text would pass as a verified token. */
+/* Computes the token cache key which records that the userinfo endpoint has rejected `token`, so
+ * that the query is not repeated. The same cache holds verified tokens by their hash. One bit of
+ * the key is therefore flipped, or the text that hashes to it would pass as a verified token. */
 static void no_userinfo_key(struct call *call, struct span token, uint8_t hash[TOKEN_HASH])
 {
     login_hash_credential(call->node, ARENA_JOIN(&call->arena, SPAN("userinfo "), token), hash);

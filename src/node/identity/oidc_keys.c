@@ -96,7 +96,8 @@ static const char *parse_discovery(struct oidc *o)
     return NULL;
 }
 
-/* Covers the key material, because an issuer may replace a key but keep its ID. */
+/* Returns a fingerprint of a signing key. It includes the key material and not just the key's ID,
+ * because an issuer may replace a key but keep its ID. */
 static uint64_t key_fingerprint(const struct oidc *o, const struct oidc_key *k, const char *alg)
 {
     const struct span parts[] = {
@@ -136,7 +137,8 @@ bool oidc_key_is_withdrawn(const struct node *n, uint64_t fingerprint)
     return fingerprint && map_get(&n->state.identity->withdrawn_keys, fingerprint);
 }
 
-/* Installs a new key set. The tokens of keys that it lacks stop working, also in open streams. */
+/* Installs a new key set. Tokens that were signed with a key that is not in the new set become
+ * invalid, even for streams that are already open. */
 static void replace_keys(struct oidc *o, const struct oidc_key *keys, size_t n)
 {
     struct logins *l = &o->node->state.identity->logins;
@@ -144,7 +146,9 @@ static void replace_keys(struct oidc *o, const struct oidc_key *keys, size_t n)
     size_t n_old = o->keys.n;
     uint64_t *old = ARENA_ARRAY(&o->node->turn, uint64_t, n_old + 1);
     bool some_withdrawn = false;
-    if (withdrawn->n >= WITHDRAWN_KEYS_MAX && !l->look) { /* Their streams have ended. */
+    /* The full table of withdrawn keys can be cleared once no recheck of open streams is pending,
+     * because the streams that depended on those keys have then ended. */
+    if (withdrawn->n >= WITHDRAWN_KEYS_MAX && !l->look) {
         map_close(withdrawn);
         map_open(withdrawn, &o->node->alloc);
     }

@@ -1,12 +1,13 @@
 /* Decides which roles a token of an OIDC issuer grants and revokes.
  *
  * A user can hold several valid tokens whose claims differ, but has only one set of roles. The key
- * "confman/revoked/USER" therefore records what the newest token said about each rule of the map.
- * Its value is the expiry of the record in Unix milliseconds, and then " RULE,ISSUED,UNTIL" for
- * each rule (see struct rule_state). Earlier releases read and write only the expiry.
+ * "confman/revoked/USER" therefore records whether the newest token matched each of the rules that
+ * map claims to roles. Its value is the expiry of the record in Unix milliseconds, and then "
+ * RULE,ISSUED,UNTIL" for each rule (see struct rule_state). Earlier releases read and write only
+ * the expiry.
  *
- * Writing the record can fail, so it never grants a role. It only stops a token from granting or
- * revoking one. */
+ * Writing the record can fail, so the record itself never grants a role. It only stops a token from
+ * granting or revoking one. */
 #include "base/format.h"
 #include "base/number.h"
 #include "base/text.h"
@@ -20,7 +21,9 @@ enum { REFRESH_S = OIDC_SKEW_S };
 struct rule_state {
     int64_t id;
     int64_t issued_s; /* "iat" of the newest token that had the rule's claim; 0 if none had */
-    int64_t until_s;  /* 0 if that token did not match; else when the matching tokens expire */
+    /* 0 if the newest token with the rule's claim did not match the rule. Otherwise, the time at
+     * which the last of the matching tokens expires. */
+    int64_t until_s;
 };
 
 struct record {
@@ -29,7 +32,8 @@ struct record {
     struct rule_state rules[OIDC_RULES_MAX];
 };
 
-/* The ID does not depend on the rule's position, so it survives changes to the map. */
+/* Returns an ID for a rule that maps a claim to a role. It is a hash of the rule's claim and value,
+ * so it stays the same when rules are added, removed or reordered. */
 static int64_t rule_id(struct node *n, const struct oidc_rule *rule)
 {
     uint8_t hash[TOKEN_HASH];
@@ -54,7 +58,8 @@ static void load_record(const struct oidc *o, struct span user, struct record *r
     struct span rest = v ? kv_value(v) : SPAN("0");
     r->expires_ms = cut_number(&rest, ' ');
     for (size_t i = 0; i < o->n_rules; i++) {
-        /* A record of an earlier release covers all the roles that the user has. */
+        /* A record written by an earlier release has only an expiry. Assume that every rule has
+         * matched whose role the user currently has. */
         bool covered = !rest.len && auth_has_role(n->machine.auth, user, o->rules[i].role);
         r->rules[i] = (struct rule_state){ .id = rule_id(n, &o->rules[i]),
                                            .until_s = covered ? r->expires_ms / 1000 : 0 };
@@ -87,8 +92,9 @@ static void propose_record(const struct oidc *o, const struct record *r)
              slog_quote(err_text(e)));
 }
 
-/* Applies what the token says about rule i. With `decides`, it does so even if a newer token
- * disagrees. Returns true if the change must be stored. */
+/* Records in `s` whether the token with the claims `c` matches rule i. Normally the token is
+ * ignored if a newer token disagrees with it; `decides` overrides that. Returns true if the change
+ * must be stored. */
 static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t i, bool decides,
                        int64_t now_s)
 {
@@ -97,10 +103,11 @@ static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t
     bool older = c->issued_s && c->issued_s < s->issued_s;
     bool differs = c->matched[i] != (s->until_s > 0);
     if (older && differs) {
-        /* A response of the userinfo endpoint is current, whatever "iat" says. */
+        /* Claims from the userinfo endpoint are current, however old the token's "iat" is. */
         if (!decides && !c->from_userinfo[i])
             return false;
-        /* Outdate the recorded token, or its next verification would undo this change. */
+        /* Advance the recorded "iat", so that the token that set it counts as older. Otherwise that
+         * token would undo this change the next time it is verified. */
         if (s->issued_s < now_s)
             s->issued_s++;
     }
@@ -114,9 +121,10 @@ static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t
            s->until_s - before.until_s > REFRESH_S;
 }
 
-/* A record of an earlier release does not say which rule granted a role, so load_record assumes
- * that all did. As in that release, a token with the claim of any of them decides about the role.
- * Returns true if the record has changed. */
+/* A record written by an earlier release does not say which rule granted a role, so load_record
+ * assumes that all rules for that role matched. This drops those assumptions for `role`. As in that
+ * release, a token that has the claim of any one of these rules then decides whether the user keeps
+ * the role. Returns true if the record has changed. */
 static bool drop_assumed_matches(const struct oidc *o, struct record *r, struct span role)
 {
     bool changed = false;
@@ -130,16 +138,17 @@ static bool drop_assumed_matches(const struct oidc *o, struct record *r, struct 
     return changed;
 }
 
-/* Issuers omit claims for some clients, so a bearer token says nothing about a claim that it lacks.
- * In an interactive login, a missing claim means that the user has no value for it. */
+/* Updates the record from a token's claims, and returns true if it must be stored. If a bearer
+ * token lacks a rule's claim, that rule is left unchanged, because issuers omit claims for some
+ * clients. In an interactive login, a missing claim means that the user has no value for it. */
 static bool merge_token(const struct oidc *o, struct record *r, const struct oidc_claims *c,
                         bool by_login)
 {
     int64_t ends_ms = (c->expires_s + OIDC_SKEW_S) * 1000;
     bool changed = false, outlives = c->expires_s * 1000 > r->expires_ms;
     int64_t now_s = loop_wall_ms(o->node->loop) / 1000;
-    /* An additional issuer serves workloads, whose claims can describe a job and not its user. A
-     * newer job's token then says nothing about an older job. */
+    /* An additional (named) issuer serves workloads, whose claims can describe a job and not its
+     * user. The token of a newer job must then not override the token of an older job. */
     bool decides = by_login || o->is.name[0];
     for (size_t i = 0; i < o->n_rules; i++) {
         if (!c->there[i] && !by_login)
@@ -152,7 +161,7 @@ static bool merge_token(const struct oidc *o, struct record *r, const struct oid
     return changed;
 }
 
-/* Several rules can grant the same role. */
+/* Returns the latest expiry among the rules that grant `role`; there can be several. */
 static int64_t role_expiry_s(const struct oidc *o, const struct record *r, struct span role)
 {
     int64_t until_s = 0;

@@ -38,7 +38,8 @@ static void append_origin(struct call *call, struct buf *ticket)
         o.ends_ms = 0;
     buf_open(&bytes, call->arena.alloc);
     bearer_origin_write(&o, &bytes);
-    if (call->caller.signing_key) /* Earlier releases ignore these bytes. */
+    /* Append the OIDC signing key's fingerprint, which earlier releases ignore. */
+    if (call->caller.signing_key)
         buf_u64(&bytes, call->caller.signing_key);
     buf_u8(ticket, '.');
     base64_encode(buf_all(&bytes), true, ticket);
@@ -110,10 +111,12 @@ static bool origin_is_valid(struct call *call, struct span user, struct span tex
                             loop_now_ms(n->loop));
 }
 
-/* Verifies a ticket and returns its user, or an empty span if the ticket is invalid. An open stream
- * outlasts the ticket's own expiry: once a reconnection is refused, OpenFeature's web provider
- * stays STALE, and if it has a polling interval, it does not open another stream. A ticket without
- * an origin is the exception, because its stream would outlast the credential indefinitely. */
+/* Verifies a ticket and returns its user, or an empty span if the ticket is invalid.
+ *
+ * A stream that is already open is not ended when its ticket expires. The client's reconnection
+ * would be refused, after which OpenFeature's web provider stays STALE and, if it has a polling
+ * interval, does not open another stream. A ticket that does not name its credential (ORIGIN) is
+ * the exception, because its stream would outlast that credential indefinitely. */
 static struct span verify_ticket(struct call *call, struct span ticket, struct span environment,
                                  bool opening)
 {

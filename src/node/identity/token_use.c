@@ -1,5 +1,6 @@
-/* Tracks the idle time of simple tokens. A token stays valid at all members while it is used at
- * one. Otherwise a client would lose its login when it fails over, or contacts every member. */
+/* Tracks the idle time of simple tokens. Using a token at any one member keeps it valid at all
+ * members. Otherwise a client would lose its login when it fails over to another member, or when it
+ * contacts every member. */
 #include "node/identity/login_int.h"
 
 /* A member tells the others that a token is in use at most this many times per token TTL, to limit
@@ -25,7 +26,8 @@ void login_cache_newly_issued_token(struct node *n, const struct reply *reply)
     bool knows_lag = l->caught_up_ms && n->machine.applied_index > replica_last_index_at_startup(n);
     if (knows_lag && lag_ms < age_ms)
         age_ms = lag_ms;
-    /* A TTL that was raised after the login must not bring back an expired token. */
+    /* Use the TTL from the time of the login, unless the current TTL is shorter. Raising the TTL
+     * later must not bring back an expired token. */
     int64_t ttl_ms = reply->login.ttl_ms;
     if (!ttl_ms || ttl_ms > l->ttl_ms)
         ttl_ms = l->ttl_ms;

@@ -46,8 +46,10 @@ static void encode_error_after_admission(enum err e, const char *detail, struct 
     http_build_error(e, text, arena, out);
 }
 
-/* The join token needs a second write, so any later error must report that the first one stays in
- * effect. Replacing the error encoder also covers errors that end the call directly. */
+/* Called when the write of the service's user has finished. Issuing the join token needs a second
+ * write, so any later error must tell the client that the service is admitted nonetheless. The
+ * call's error encoder is replaced, so that this also applies to errors that end the call
+ * directly. */
 static void on_user_written(struct call *call, enum err e)
 {
     static const struct work_ops admitted = { .problem = encode_error_after_admission };

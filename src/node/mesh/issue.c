@@ -160,7 +160,8 @@ enum err mesh_issue_certificate(struct mesh_call *c)
 {
     struct txn t = { .arena = &c->node->turn };
     enum err e = authorize_issue(c, &t);
-    /* The active regions may not trust this cluster's CA, and its revocations are outdated. */
+    /* A standby or removed cluster issues no certificates. The active regions may not trust its CA,
+     * and its list of revocations is outdated. */
     const char *inactive = region_explain_why_shared_keys_are_unusable(c->node);
     if (e == ERR_OK && inactive)
         e = http_refuse(&c->detail, ERR_REGION_JOINING,

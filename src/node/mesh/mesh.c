@@ -200,7 +200,8 @@ static bool on_iteration(struct node *n)
 static void on_tick(struct node *n)
 {
     n->state.mesh->logged = 0;
-    /* Make the clients of a stalled member move to one that receives changes. */
+    /* End the xDS streams of a stalled member, so that its clients move to a member that receives
+     * changes. */
     if (replica_is_stalled(n))
         mesh_end_xds_streams(n);
     follow_regions(n);

@@ -81,7 +81,7 @@ size_t mesh_count_healthy_instances(struct node *n, struct mesh_name name, struc
 
 void mesh_schedule_xds_push(struct node *n);
 void mesh_streams_reauthorize(struct node *n); /* call after permissions have changed */
-/* ends all xDS streams with the error "unavailable" */
+/* Ends all xDS streams with the error "unavailable". */
 void mesh_end_xds_streams(struct node *n);
 void mesh_visit_xds_client_status(struct node *n, xds_visit *visit, void *context);
 
@@ -149,7 +149,8 @@ enum err mesh_revoke_certificate(struct mesh_call *c);
 
 void mesh_load_regional_issuers(struct node *n); /* called by mesh_load_ca */
 void mesh_ensure_regional_issuer(struct node *n);
-/* Returns the revocation lists of all trusted issuers. `wiped` receives private keys. */
+/* Returns the revocation lists of all trusted issuers. Private keys are decrypted into the arena
+ * `wiped`. */
 struct span mesh_get_current_crls(struct node *n, struct arena *wiped);
 void mesh_write_regional_ca_status(struct mesh_call *c);
 /* Handles `confman mesh revoke --local` and `confman mesh renew --local`. */

@@ -93,10 +93,12 @@ static enum err sign_lists(struct node *n, struct ca_region_record *r,
     return ERR_OK;
 }
 
-/* A region's stored lists lack recent revocations while it is unreachable, and just after it has
- * rejoined. All regions can decrypt its keys, so this member signs replacements and keeps them in
- * memory. A sealed member returns the stored lists, because sidecars would refuse all certificates
- * of an issuer without a list. */
+/* Returns the revocation lists of all trusted issuers.
+ *
+ * A region's stored lists lack recent revocations while that region is unreachable, and just after
+ * it has rejoined. Every region can decrypt the other regions' signing keys, so this member signs
+ * up-to-date lists and keeps them in memory. A sealed member cannot sign. It returns the stored
+ * lists, because sidecars would refuse all certificates of an issuer that has no list. */
 struct span mesh_get_current_crls(struct node *n, struct arena *wiped)
 {
     struct mesh *m = n->state.mesh;
@@ -111,7 +113,8 @@ struct span mesh_get_current_crls(struct node *n, struct arena *wiped)
         all.items[i] = m->regions.items[i];
         complete &= sign_lists(n, &all.items[i], serials, wiped) == ERR_OK;
     }
-    /* The shared issuers' lists lack the revocations that the home region has yet to adopt. */
+    /* The lists of the issuers that all regions share lack any revocations that the home region has
+     * not yet copied from the regions' own records. Sign new lists in that case. */
     struct ca_state ca = m->authority;
     for (size_t i = 0; serials.n > ca.n_revoked && i < ca_signer_count(&ca); i++)
         complete &= mesh_sign_crl(n, &ca.signers[i], serials, ca.version + 1, wiped) == ERR_OK;

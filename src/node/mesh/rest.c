@@ -36,7 +36,8 @@ static bool dates_the_ca(enum mesh_verb verb)
     return verb == MESH_INIT || verb == MESH_ROTATE || verb == MESH_RENEW;
 }
 
-/* True if this cluster is becoming a region, so that the mesh CA may be about to arrive. */
+/* True if this cluster is joining a federation and has not received the shared data yet. That data
+ * may include a mesh CA. */
 static bool awaits_first_copy(const struct node *n)
 {
     if (!regions_current_table(n->machine.regions))

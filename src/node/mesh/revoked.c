@@ -44,8 +44,8 @@ static bool adopt_key(void *context, struct span key, const struct kv_version *v
     struct span serial = span_from(key, keys_prefix(KEYS_MESH_REVOKED).len);
     if (ca_is_serial_revoked(a->authority, serial))
         return true;
-    /* Keep a revocation even if it appears to have expired, because the clock may be wrong. Drop an
-     * expired one only if the CA's revocation list is full. */
+    /* Restore a revocation even if it appears to have expired, because the clock may be wrong.
+     * Delete an expired revocation only if the CA's revocation list is full. */
     if (number_read(kv_value(v), &until_ms) &&
         (until_ms / 1000 > now_s || a->authority->n_revoked < AUTHORITY_REVOKED_MAX)) {
         a->added += ca_revoke_serial(a->authority, serial, now_s, true);

@@ -21,7 +21,8 @@ struct mesh_stream {
     struct call *call;
     struct mesh_stream *next, *prev;
     struct xds_session *session; /* NULL until the request has passed the pipeline */
-    struct buf held; /* the messages received until then, each with a 32-bit length prefix */
+    /* Messages received before `session` exists, each with a 32-bit length prefix. */
+    struct buf held;
 };
 
 static void send(void *context, struct span message)
@@ -174,7 +175,8 @@ static void handle_message(struct mesh_stream *s, struct span message)
 
 static void handle_held_messages(struct mesh_stream *s)
 {
-    /* A message can end the call, which frees s->held. */
+    /* Move the messages out of s->held first, because handling a message can end the call, which
+     * frees that buffer. */
     struct buf held = s->held;
     struct span message, rest = buf_all(&held);
     uint32_t len;

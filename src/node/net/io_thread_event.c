@@ -206,11 +206,11 @@ const struct net_events io_thread_events = { .secured = on_secured,
                                              .end = on_end,
                                              .closed = on_closed };
 
-/* ---- back-pressure ----
- *
- * The core thread computes a connection's unsent output as the bytes that it has written minus the
- * bytes that the network thread has reported as sent. That covers both the bytes still in a batch
- * and those queued on the network thread. */
+/* ---- back-pressure ---- */
+
+/* The core thread computes a connection's unsent output as the bytes that it has written minus the
+ * bytes that the network thread has reported as sent. The result includes both the bytes that are
+ * still in a batch and those queued on the network thread. */
 
 void io_thread_count_bytes_queued_on_stream(struct io_thread_stream *s, size_t bytes)
 {
@@ -239,8 +239,9 @@ void io_thread_report_sent_bytes_to_core(struct net_conn *c)
     /* Report to the core thread how much of the connection's output has been sent.
      *
      * If the connection carries only HTTP/2 streams or complete HTTP/1.1 responses, `c->written`
-     * stays 0. To save events, unsent bytes are then reported only if they fill the output buffer,
-     * or if they wait for the client and so count against the memory limit of streams. */
+     * stays 0. To save events, unsent bytes are then reported in only two cases: they fill the
+     * output buffer, or the socket is full. In the second case they are waiting for the client to
+     * read, and so count against the memory limit of streams. */
     size_t queued = net_conn_unsent_bytes(c);
     bool reports = c->written || queued >= OUTPUT_BYTES || c->transport->socket_full;
     int64_t taken = c->written - (int64_t)(reports ? queued : 0);

@@ -106,7 +106,7 @@ struct net_events {
      * and the current request stay valid until net_release_closed_conn. */
     void (*gone)(struct net_conn *c);
 
-    struct net_stream *(*stream)(struct net_conn *c); /* allocates a zeroed stream */
+    struct net_stream *(*stream)(struct net_conn *c); /* allocates a zeroed struct net_stream */
     void (*head)(struct net_stream *s, const struct net_head *head);
     /* Delivers a complete HTTP/2 request that a network thread has already parsed. The `head`,
      * `data` and `end` callbacks are not called for such a request. */
@@ -195,8 +195,8 @@ void net_end_streaming_response(struct net_conn *c, bool shutting_down);
 size_t net_conn_unsent_bytes(const struct net_conn *c); /* bytes not yet written to the socket */
 /* Requests a call of the `drained` callback once all output so far is sent. */
 void net_notify_when_output_drained(struct net_conn *c);
-/* Marks the connection as carrying a secret. Shared buffers are wiped at the end of the loop
- * iteration, and its own buffers whenever they are released. */
+/* Marks the connection as carrying a secret. The buffers that all connections share are then wiped
+ * at the end of the loop iteration, and the connection's own buffers whenever they are released. */
 void net_conn_enable_buffer_wiping(struct net_conn *c);
 void net_close_after_flush(struct net_conn *c);
 /* Sends GOAWAY, so that an HTTP/2 client reconnects for new requests. Open streams continue. Has no

@@ -78,7 +78,7 @@ struct transport {
      * iteration. */
     bool dirty, closing, gone;
     bool local;       /* a unix socket */
-    bool maybe_plain; /* no input yet, and the listener accepts TLS and plaintext */
+    bool maybe_plain; /* true until the first input, if the listener accepts TLS and plaintext */
     bool busy;        /* HTTP/1.1: a request is being served */
     bool heard_all;   /* HTTP/1.1: the peer has half-closed and awaits its responses */
     bool said_all;    /* true if the server, not the peer, started the close */

@@ -127,10 +127,11 @@ struct net_batch {
 
 /* The batches that one thread fills, sends to the other thread, and reuses. */
 struct net_batches {
-    struct net_batch *open; /* being filled; NULL if there is nothing to send */
+    struct net_batch *open; /* the batch being filled; NULL if there is nothing to send */
     struct net_batch *spares;
     int n_spares;
-    /* The batches wipe their freed memory if this allocator does. They never allocate from it. */
+    /* The batches copy this allocator's setting for wiping freed memory. They never allocate from
+     * it. */
     const struct alloc *like;
 };
 

@@ -8,7 +8,8 @@
 
 static const struct span preface = { (const uint8_t *)"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 24 };
 
-/* Once we have sent a WebSocket close frame, other input does not extend the timeout. */
+/* Restarts the keepalive timeout, unless we have sent a WebSocket close frame. From then on, input
+ * must not extend the timeout. */
 void transport_restart_keepalive_timeout(struct transport *t)
 {
     if (t->ws && ws_ending(t->ws))
@@ -24,7 +25,7 @@ static http_error_encoder *error_encoder(const struct transport *t, enum err e)
     const struct net_options *o = t->on->options;
     if (t->encode_error)
         return t->encode_error;
-    if (e != ERR_BODY_TOO_LARGE) /* The path may be unknown. */
+    if (e != ERR_BODY_TOO_LARGE) /* After other errors, the request's path may be unknown. */
         return http_build_error;
     return o->find_error_encoder(o->context, http1_refused_head(t->http1)->path);
 }

@@ -131,7 +131,8 @@ void net_stream_check_stall(struct net_stream *s, enum net_eviction evict)
      * as stalled while the socket itself has unsent output, or while the client is reading another
      * stream that this function monitors. */
     size_t unsent = h2_stream_queued(s->h2);
-    /* A push stream refills its queue, so the same length does not prove that nothing was sent. */
+    /* A push stream refills its queue, so an unchanged queue length does not prove that nothing was
+     * sent. */
     bool progressed = h2_stream_take_progress(s->h2);
     if (progressed && s->checked_bytes)
         t->stream_progress_at = t->stall_clock;

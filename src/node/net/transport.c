@@ -308,8 +308,8 @@ static bool send_output(struct transport *t, size_t most)
 
 static void update_poll_events(struct transport *t)
 {
-    /* A transport that is marked dirty is flushed again anyway, so it need not wait for the
-     * socket. */
+    /* Do not poll for writability if the transport is marked dirty, because it will be flushed
+     * again anyway. */
     bool waits = t->out.len && !t->dirty;
     int events = (may_read(t) ? LOOP_READ : 0) | (waits ? LOOP_WRITE : 0);
     if (events != t->events) {

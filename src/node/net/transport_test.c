@@ -21,7 +21,8 @@ TEST(transports_flush_spreads_many_connections_over_iterations)
         transport_mark_dirty(&transports[i]);
     }
     EXPECT(transports_flush(&l) && flushes > 0 && flushes < CONNECTIONS);
-    /* A connection that is marked again must queue behind those that have not been flushed yet. */
+    /* A connection that is marked dirty again must queue behind those that have not been flushed
+     * yet. */
     transport_mark_dirty(&transports[0]);
     while (transports_flush(&l))
         continue;

@@ -7,7 +7,7 @@
 #include "node/host/new_cluster.h"
 #include "node/offline/offline.h"
 
-/* Overrides a setting that has a value, and adds a warning. */
+/* Overrides a setting and adds a warning, unless the setting is empty. */
 static void replace(struct params *p, const char *name, char *setting, const char *value)
 {
     if (!setting[0] || strcmp(setting, value) == 0)

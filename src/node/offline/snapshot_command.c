@@ -67,9 +67,9 @@ static void print_numbers(struct jsonw *w, const struct machine *m,
     }
 }
 
-/* Prints the status of a backup. It includes a hash for comparing backups. In confman's format that
- * is the digest of all applied commands, and in etcd's format the value of `etcdctl endpoint
- * hashkv`. */
+/* Prints the status of a backup, including a hash for comparing backups. For a backup in confman's
+ * format, the hash is the digest of all applied commands. For one in etcd's format, it is the value
+ * that `etcdctl endpoint hashkv` reports. */
 static void print_status(const struct machine *m, const struct snapshot_info *info, bool json)
 {
     struct buf out, members;

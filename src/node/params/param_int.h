@@ -22,8 +22,8 @@ extern const struct param param_table[PARAM_COUNT];
 
 /* ---- param.c ---- */
 
-/* Looks up a parameter by name. If it is unknown, returns NULL and writes an error to `why` that
- * suggests the closest known name. */
+/* Looks up a parameter by name. If the name is unknown, returns NULL and writes to `why` an error
+ * that suggests the closest known name. */
 const struct param *param_find(const char *name, size_t len, const char *where, char *why);
 enum { PARAM_VARIABLE_MAX = 64 };
 void param_variable_name(const struct param *row, char out[PARAM_VARIABLE_MAX]);

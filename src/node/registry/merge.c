@@ -41,9 +41,10 @@ static void on_replied(struct waiter *t, const struct reply *reply)
     merging_of(n)->proposals--;
 }
 
-/* Lets a merge use the space reserve and exceed quotas. Its writes were acknowledged, and until
- * they are committed their instance gets no health results and other members cannot deregister it.
- * The lowest class leaves the rest of the reserve to health changes and emergency writes. */
+/* Lets a merge use the space reserve and exceed quotas. The merged writes were already acknowledged
+ * to their clients. Until they are committed, their instance gets no health results and other
+ * members cannot deregister it. A merge without a reserve class of its own gets the lowest,
+ * RESERVE_LOGIN, which leaves the rest of the reserve to health changes and emergency writes. */
 static struct request_reserve reserve_for_merge(struct node *n, const struct request *r)
 {
     enum reserve_class class =
@@ -61,11 +62,13 @@ static void propose(struct node *n, const struct provisional_merge *m)
     *p = (struct merge_proposal){ { .ops = &ops }, n, m->newest, m->losers, m->group.len };
     memcpy(p->group, m->group.data, m->group.len);
     r.author = m->author.len ? m->author : r.author;
-    /* While nothing can commit, each retry would only use up log space. */
+    /* Do not use the space reserve while nothing can be committed, because each retry would only
+     * use up log space. */
     if (request_cost(&r) && !replica_quorum_is_stalled(n))
         r.reserve = reserve_for_merge(n, &r);
-    /* Below MACHINE_LEVEL_RESERVE, a quota or an alarm refuses the merge only when it is applied.
-     * The dry run keeps those retries out of the log. */
+    /* Below cluster version MACHINE_LEVEL_RESERVE, a quota or an alarm can refuse the merge, but
+     * only when its log entry is applied. Do a dry run first, so that retries that would be refused
+     * stay out of the log. */
     if (request_check(&r, &n->turn) == ERR_OK && replica_dry_run(n, &r) == ERR_OK &&
         replica_propose(n, &r, &p->waiter, 0) == ERR_OK)
         merging_of(n)->proposals++;
@@ -73,8 +76,8 @@ static void propose(struct node *n, const struct provisional_merge *m)
         mem_free(&n->alloc, p, sizeof(*p) + p->size);
 }
 
-/* Authorizes a write that was accepted without a quorum again, before it is committed. This member
- * has obtained a read index since accepting the write
+/* Checks the permissions of a write again before it is committed. The write was accepted without a
+ * quorum, but this member has obtained a read index since then
  * (provisional_writes_set_cutoff_for_next_merge). It therefore knows every revocation that was
  * acknowledged before the write was accepted. */
 static enum err authorize(void *context, const struct provisional_access *a)

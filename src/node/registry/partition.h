@@ -57,8 +57,8 @@ struct merging {
     /* Before it commits the writes that it accepted without a quorum, this member asks the other
      * members how long ago each conflicting write was accepted. This is when it asked. */
     int64_t since_ms;
-    /* this member's applied Raft index when it asked the other members for the ages of conflicting
-     * writes */
+    /* This member's applied Raft index when it asked the other members for the ages of conflicting
+     * writes. */
     uint64_t applied;
     size_t proposals; /* proposals in flight */
 };

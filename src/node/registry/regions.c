@@ -40,7 +40,8 @@ struct remote {
     struct node *node;
     struct mirror mirrors[REGIONS_MAX];
     struct catalog_region items[REGIONS_MAX];
-    struct catalog_regions view; /* has the first `view.n` mirrors; the rest are still loading */
+    /* Lists the first `view.n` mirrors; the others are still loading. */
+    struct catalog_regions view;
     size_t n_mirrors;
     bool loaded;      /* The first load is complete. */
     bool was_current; /* This member was up to date when it last looked at the region table. */
@@ -75,8 +76,8 @@ static const struct region_table *own_table(const struct node *n)
                                                                                           : NULL;
 }
 
-/* True if this region has not received the shared keys yet. Any one region can supply them,
- * including the catalogs of regions that are unreachable. */
+/* True if this region has not yet received its initial copy of the published catalogs. Any other
+ * region can supply that copy, which includes the catalogs of regions that are unreachable. */
 static bool awaits_first_copy(const struct node *n)
 {
     return region_key_awaits_initial_sync(n->machine.region, SPAN(CATALOG_PIECES));
@@ -301,15 +302,16 @@ static bool update_avoided(struct remote *r, enum region_health health, struct s
     return s->avoided;
 }
 
-/* If the age is unknown, returns the time since the mirror was opened, which is a lower limit. */
+/* Returns how stale our copy of a region's catalog may be. If that is unknown, returns the time
+ * since the mirror was opened, which is a lower bound. */
 static int64_t age_of_copy_ms(const struct remote *r, const struct mirror *m)
 {
     int64_t ms = registry_remote_staleness_ms(r->node, span_text(m->name));
     return ms == REGION_NEVER_MS ? loop_now_ms(r->node->loop) - m->opened_ms : ms;
 }
 
-/* Sorts the view: first the regions that should get traffic, then the others, each nearest first.
- * Regions that are silent or cannot publish come last. */
+/* Sorts the regions in r->view. Those that should get traffic come first, and each group is ordered
+ * by distance, nearest first. Regions that are silent or cannot publish their catalog come last. */
 static void rank(struct remote *r)
 {
     struct catalog_region items[REGIONS_MAX];
@@ -401,12 +403,12 @@ static bool has_mirror(const struct remote *r, struct span name)
     return false;
 }
 
-/* Closes the mirrors of removed regions, and starts to load those of added regions. The others stay
- * in use meanwhile. The caller must rank the view afterwards.
+/* Closes the mirrors of removed regions, and starts to load those of added regions. The remaining
+ * mirrors stay in use meanwhile. The caller must call rank() afterwards.
  *
  * A region that has just rejoined is not loaded until it has republished its services. A member
- * that has just started or was lagging does not know when the rejoin happened, so it does not wait.
- */
+ * that has just started or was lagging does not know when the rejoin happened, so it does not
+ * wait. */
 static void follow_table(struct remote *r, const struct region_table *t)
 {
     struct node *n = r->node;
@@ -427,7 +429,8 @@ static void follow_table(struct remote *r, const struct region_table *t)
         catalog_remote_region_mirror_open(&m->of, &n->state.registry->alloc);
     }
     r->was_current = replica_staleness_ms(n) <= CATALOG_AWAY_MS;
-    /* The end of the load also notifies subscribers and blocking queries of a removal. */
+    /* Start a load even if regions were only removed, because finishing the load is what notifies
+     * subscribers and blocking queries of the removal. */
     if (!r->loaded || kept < before || kept < r->n_mirrors)
         buf_text(&r->loading, CATALOG_PIECES);
 }

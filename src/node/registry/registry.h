@@ -19,14 +19,17 @@ void registry_expire_recent_uncommitted_values(struct node *n, unsigned periods)
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */
 const struct catalog_regions *registry_remote_catalogs(const struct node *n);
-/* True if a service that the other regions' catalogs lack may still exist, because this member is
- * loading them, or because this region is joining and has not received them completely. */
+/* True if our copies of the other regions' catalogs are incomplete, so that a service may exist
+ * although they do not list it. Either this member is still loading them, or this region is joining
+ * and has not received all of their data. */
 bool registry_is_loading_remote_catalogs(const struct node *n);
-/* On the leader of the only region, true until it has published its services for the first time.
- * This lasts at most 10 s, because services that keep changing are never all published. */
+/* On the leader of a federation's only region, true until the leader has published the region's
+ * services for the first time. This lasts at most 10 s, because the publishing never completes if
+ * services keep changing. */
 bool registry_is_publishing_first_copy(const struct node *n);
-/* Returns how stale the local copy of a region's catalog may be. The copy has everything that the
- * region published more than this many milliseconds ago, and the region could publish then. */
+/* Returns how stale the local copy of a region's catalog may be, in milliseconds. The copy has
+ * everything that the region published before that point in time. The result also includes any time
+ * for which the region has been unable to publish. */
 int64_t registry_remote_staleness_ms(struct node *n, struct span region);
 /* Returns the name that every protocol reports as the local datacenter: the region's name, or
  * --datacenter if this is not a region. */

@@ -24,7 +24,7 @@ bool registry_is_loopback(const struct catalog_address *a);
 /* Records a client's heartbeat for the check at index `check_index`. */
 void registry_record_client_heartbeat(struct node *n, const struct catalog_instance *i,
                                       size_t check_index);
-/* true if it queued frames for the other members */
+/* Sends the recorded heartbeats to the other members. Returns true if it queued any frames. */
 bool heartbeat_flush_to_members(struct node *n);
 
 /* ---- housekeeping.c ---- */

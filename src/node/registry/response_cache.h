@@ -6,7 +6,7 @@
 
 enum {
     CACHED_RESPONSES_MAX = 64, /* number of cached responses */
-    /* total size of the cached responses, apart from the largest */
+    /* Limit on the total size of the cached responses, not counting the largest one. */
     RESPONSE_CACHE_BYTES = 32 << 20,
     GZIP_BYTES_MIN = 1400,     /* smallest response that is compressed */
     GZIP_BYTES_MAX = 16 << 20, /* largest response that the core thread compresses */

@@ -133,10 +133,11 @@ static void refresh_feed(struct node *n, struct feed *f)
     struct service_sent_state now;
     struct arena scratch, memory;
     struct buf b;
-    /* Send no update before the service's first full state, or while it needs other regions'
-     * catalogs that are still loading. No change is lost, because all feeds are refreshed once
-     * those catalogs have loaded. A join does not delay updates: it can take long, and the
-     * subscribers must learn that their local instances are gone. */
+    /* Send no update before the service's first full state, or while the service needs other
+     * regions' catalogs that are still loading. No change is lost, because all feeds are refreshed
+     * once those catalogs have loaded. Updates are not delayed while this region is joining a
+     * federation: that can take long, and the subscribers must learn that their local instances are
+     * gone. */
     if (!f->has_told || (!registry_remote_catalogs(n) && awaits_remote_catalogs(n, f)))
         return;
     buf_open(&b, &n->alloc);

@@ -58,7 +58,8 @@ static bool awaits_other_regions(const struct node *n, const struct service_requ
            registry_lookup_must_await_remote_catalogs(n, s->ns, s->name, s->tags, s->n_tags);
 }
 
-/* Returns false if the lookup still lacks a catalog after one step of loading. */
+/* If the lookup needs other regions' catalogs that are still loading, runs one step of loading
+ * them. Returns false if the lookup still lacks a catalog afterwards. */
 static bool load_needed_regions(struct node *n, const struct service_request *s)
 {
     return !awaits_other_regions(n, s) || registry_load_remote_catalogs_step(n) ||

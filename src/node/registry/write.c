@@ -31,8 +31,8 @@ struct registry_work {
     /* True if a heartbeat is writing only the check's new output. The heartbeat succeeds even if
      * that write fails. */
     bool output_only;
-    /* True if a provisional heartbeat reports "passing" for a check that is passing already. It
-     * succeeds even if the journal cannot be stored, as it does if the journal is too full. */
+    /* True if a provisional heartbeat reports "passing" for a check that is passing already. Such a
+     * heartbeat succeeds even if the journal is too full or cannot be written to disk. */
     bool repeats_passing;
     /* True if the write may still take effect even if the client gets an error. Either it was
      * proposed to Raft and not rejected, or it is in this member's journal of writes to commit
@@ -227,7 +227,8 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
     if (e != ERR_OK || !limit_prefixes(n->machine.limit) ||
         emergency_space_compute_write_priority(&n->machine, &r, &n->turn).passes_quotas)
         return e;
-    /* The merge is exempt from quotas, so this check must count the writes that await it. */
+    /* Check quotas now, counting the provisional writes that are not committed yet. The merge that
+     * commits them later is exempt from quotas. */
     return catalog_check_quotas(registry_catalog(n), n->machine.kv, t, n->machine.limit);
 }
 
@@ -344,8 +345,9 @@ static bool must_be_provisional(const struct registry_work *w)
              provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask)));
 }
 
-/* Full members that still commit are a quorum. Their refusal stands, because a provisional write
- * would let every new registration use the space reserve. */
+/* True if the error `e` means that there is no quorum. ERR_NOSPACE does not count as long as the
+ * members with full disks still commit entries. That error goes to the client, because accepting
+ * the write provisionally would let every new registration use the space reserve. */
 static bool found_no_quorum(const struct node *n, enum err e)
 {
     return e == ERR_NO_LEADER || e == ERR_TIMEOUT || e == ERR_LEADER_FAILED ||
@@ -446,8 +448,9 @@ static bool heartbeat_is_current(struct registry_work *w)
     struct node *n = w->call->node;
     if (w->call->current || (w->ask.status == CATALOG_PASSING && read_barrier_is_unnecessary(n)))
         return true;
-    /* A stalled member refuses the heartbeat. "Passing" still extends the TTL, for clients that
-     * know no other member. A refused failure report must not keep a check passing. */
+    /* A stalled member will refuse the heartbeat. If the heartbeat reports "passing", extend the
+     * TTL anyway, for the sake of clients that know no other member. If it reports a failure, do
+     * not extend the TTL, because that would keep the check passing. */
     bool extends_ttl = w->ask.status == CATALOG_PASSING || !replica_is_stalled_behind_quorum(n);
     if (extends_ttl && authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)
         record_heartbeat(n, &w->ask);
@@ -481,7 +484,8 @@ static bool needs_journal(const struct registry_work *w, bool repeats_status)
     return (!repeats_status || (no_quorum && journals_repeat(w))) && must_be_provisional(w);
 }
 
-/* True if the write needs a quorum, and would be derived from provisional writes. */
+/* True if the write may not be accepted provisionally, and its instance has provisional writes that
+ * must be committed first. Otherwise the write would be derived from uncommitted state. */
 static bool must_await_merge(const struct registry_work *w)
 {
     struct node *n = w->call->node;
@@ -490,8 +494,9 @@ static bool must_await_merge(const struct registry_work *w)
            provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask);
 }
 
-/* Makes a write wait for the merge of its instance. That merge may itself be waiting for a
- * heartbeat. The write ends that wait, as a provisional write would. */
+/* Makes a write wait until its instance's provisional writes are merged. That merge may itself be
+ * waiting for a heartbeat from the instance. So this write is recorded as a sign that the instance
+ * is alive, just as a provisional write would be. */
 static void await_merge_of_instance(struct registry_work *w)
 {
     enum err e = authorize_instance(w);
@@ -549,7 +554,8 @@ static enum call_consistency consistency_of(const struct registry_work *w)
     if (w->ask.op == CATALOG_CHECK_UPDATE)
         return CALL_LOCAL;
     if (may_be_provisional(w) && replica_is_stalled_behind_quorum(w->call->node))
-        return CALL_AVAILABLE; /* The read barrier refuses the write. */
+        /* This member is stalled, so the read barrier will refuse the write. */
+        return CALL_AVAILABLE;
     if (registry_catalog(w->call->node) && must_be_provisional(w))
         return CALL_LOCAL;
     return may_be_provisional(w) ? registry_consistency_level_for_writes(w->call->node)

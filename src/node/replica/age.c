@@ -94,8 +94,9 @@ bool replica_is_stalled(const struct node *n)
     return n->state.replica->age.stalled && is_behind(n);
 }
 
-/* Detects a leader whose followers answer but store nothing. It is reported as stalled, but keeps
- * serving its state, because it may be the last member that serves any. */
+/* Detects that this leader cannot commit, because its followers respond but store no entries. The
+ * leader is then reported as stalled. It keeps serving its state, because it may be the last member
+ * that does. */
 static void check_commit_progress(struct node *n, int64_t now_ms)
 {
     struct replica *r = n->state.replica;
@@ -127,7 +128,8 @@ void replica_check_for_stall(struct node *n)
         a->behind_ms = 0;
         a->stalled = false;
     } else if (!replica_has_caught_up_once(n) && n->state.replica->space.log_blocked) {
-        /* A member that has restarted on a full disk cannot use the time to catch up. */
+        /* This member has restarted with a full disk, so a grace period would not help it to catch
+         * up. */
         a->stalled = true;
     } else if (!a->behind_ms) {
         a->behind_ms = now;

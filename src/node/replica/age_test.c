@@ -1,4 +1,4 @@
-/* Tests how a member's age follows the indexes that its leaders confirm. */
+/* Tests how a member's staleness is derived from the commit indexes that its leaders confirm. */
 #include "base/test.h"
 #include "node/replica/replica_int.h"
 

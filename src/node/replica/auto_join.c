@@ -67,7 +67,7 @@ bool auto_join_all_peers_report_no_cluster(const struct node *n)
     return true;
 }
 
-/* ---- the members that it asks ---- */
+/* ---- the members that the joining server asks ---- */
 
 static bool is_address(struct span url, const char *text)
 {

@@ -10,7 +10,8 @@ static void on_read_index(struct waiter *t, enum err e)
     CHECK(f->passed < f->asked);
     if (e == ERR_OK)
         f->passed = f->asked;
-    else if (e != ERR_TIMEOUT && f->wanted <= f->asked) /* streams still wait after a timeout */
+    /* After a timeout, streams are still waiting, so the request is sent again. */
+    else if (e != ERR_TIMEOUT && f->wanted <= f->asked)
         f->wanted = f->passed;
     node_request_loop_iteration(f->node);
 }

@@ -64,7 +64,8 @@ static void add_reader(struct node *n, struct read_batch *b, struct test_reader 
     VEC_PUSH(&b->readers, &n->alloc, r);
 }
 
-/* Such a reader waited for a leader first, so it is older than its request to that leader. */
+/* A reader that first had to wait for a leader can time out although its read index request is
+ * recent. */
 TEST(forward_fails_an_overdue_reader_whose_request_is_recent)
 {
     struct node *n = start_follower(1);

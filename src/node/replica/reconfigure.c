@@ -448,9 +448,9 @@ static void on_result(struct reconfigure *x, enum err e)
     node_request_loop_iteration(x->node);
 }
 
-/* True if the current membership shows that the change was cancelled. That the change was committed
- * does not prove success, because cancelling appends a second entry that undoes it, and both
- * entries commit. */
+/* True if the current membership shows that the change was cancelled. A committed change has not
+ * necessarily succeeded: cancelling appends a second entry that undoes it, and both entries
+ * commit. */
 static bool was_cancelled(const struct reconfigure *x)
 {
     const struct member *m = cluster_find_member(x->node, x->member);

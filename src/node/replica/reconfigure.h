@@ -44,7 +44,7 @@ typedef void reconfigure_done(void *context, const struct reconfigured *r);
  * in a later loop iteration. */
 struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
                                       reconfigure_done *done, void *context);
-/* The request's completion callback will not be called. */
+/* Ensures that the request's completion callback is not called. */
 void reconfigure_detach_done_callback(struct reconfigure *change);
 /* Validates a membership change or leadership transfer as far as this member can, without
  * performing it. */

@@ -46,12 +46,14 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
  * leader delays competing writes while this member retries (write_turn.h). */
 enum err replica_propose_planned(struct node *n, const struct request *r, struct waiter *t,
                                  uint8_t conflicts) MUST_CHECK;
-/* Call this when the compares of a write that another region has planned fail. If the write is
- * contended and this member has the turn, the turn lasts until replica_note_retry_arrived is called
+/* Call this when a write that another region has planned fails its compares. If the write is
+ * contended and this member has the turn (the leader is delaying competing writes for it, see
+ * write_turn.h), this extends the turn. It then lasts until replica_note_retry_arrived is called
  * with the same nonzero ID, or until it times out. A turn is extended for one write only. */
 void replica_extend_turn_for_retry(struct node *n, uint64_t write_id, uint8_t conflicts);
 void replica_note_retry_arrived(struct node *n, uint64_t write_id);
-/* True if an attempt of this duration can finish before a turn times out. */
+/* True if an attempt of this duration can finish within the time for which the leader delays
+ * competing writes (a turn, see write_turn.h). */
 bool replica_retry_fits_in_turn(int64_t attempt_ms);
 /* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of
  * replica_propose. A follower that cannot keep up with the log refuses with ERR_UNHEALTHY. It would
@@ -149,10 +151,10 @@ bool replica_get_follower_progress(const struct node *n, uint64_t id, struct raf
 const char *replica_client_url(const struct node *n);
 void replica_set_client_url(struct node *n, const char *url); /* up to PEER_URL_MAX bytes */
 
-/* ---- the wall clock ----
- *
- * While a majority of the voters agree on the time, loop_wall_ms returns that time, whatever this
- * machine's clock says. Without a majority it returns the machine's. */
+/* ---- the wall clock ---- */
+
+/* While a majority of the voters agree on the time, loop_wall_ms returns that time, whatever this
+ * machine's clock says. Without such a majority, it returns the time of this machine's clock. */
 
 /* True if the wall clock can be trusted. Time-based deletion, publishing and rotation must not run
  * while this is false. */
@@ -169,7 +171,7 @@ void replica_set_segment_size_and_removal_hook(struct node *n, uint32_t log_segm
 
 enum replica_start_result {
     REPLICA_STARTED, /* the state is loaded */
-    /* the node is asking the cluster for its id; see replica_poll_whether_join_is_done */
+    /* The node is asking the cluster for its id; see replica_poll_whether_join_is_done. */
     REPLICA_JOINING,
     REPLICA_REFUSED, /* the reason has been logged */
 };
@@ -230,8 +232,9 @@ bool replica_refuses_writes_for_lack_of_space(const struct node *n);
 bool replica_lacks_quorum_with_space(const struct node *n);
 /* True if nothing can be committed, because too many voters are down or do not store entries. */
 bool replica_quorum_is_stalled(const struct node *n);
-/* True if this member is stalled, and a majority of the voters has recently told it that they are
- * not. A member that gets no replies may be in a partition, and does not count. */
+/* True if this member is stalled, and a majority of the voters has recently reported that they are
+ * not stalled. The result is false for a member that gets no replies, because it may be in a
+ * partition. */
 bool replica_is_stalled_behind_quorum(const struct node *n);
 /* True if the write fits neither within --quota-backend-bytes nor in the reserve that a full store
  * keeps for emergency writes. */

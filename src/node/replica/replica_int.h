@@ -115,7 +115,8 @@ struct space {
     /* The store's smallest size since it became full. Growth beyond this size counts against the
      * reserve for emergency writes. */
     int64_t floor_bytes;
-    uint32_t unused_segment_bytes; /* of the newest log segment, after the last append */
+    /* Unused space in the newest log segment after the last append. */
+    uint32_t unused_segment_bytes;
     /* An estimate of the log space that each follower has used while quorum_low was set. */
     int64_t follower_log_bytes;
 };
@@ -125,7 +126,8 @@ struct space {
 struct member_vitals {
     uint64_t id;
     int64_t at_ms, clock_base_ms;
-    int64_t log_bytes_at; /* follower_log_bytes when it last reported a spare segment */
+    /* The value of follower_log_bytes when this member last reported a spare log segment. */
+    int64_t log_bytes_at;
     uint8_t fitness;
     bool disk_low;
 };
@@ -334,7 +336,8 @@ int64_t store_space_log_bytes_left(const struct node *n);
 /* Returns ERR_NOSPACE if disks are full, and the pending commands leave less log space than the
  * priority of `r` requires. Call it after appending the command of `r`. */
 enum err store_space_admit_to_log(struct node *n, const struct request *r) MUST_CHECK;
-/* Counts one batch of log records that the followers will write too. */
+/* Adds a batch of log records to the estimate of the log space that followers with full disks have
+ * used (follower_log_bytes). */
 void store_space_count_follower_batch(struct node *n, size_t bytes);
 /* Counts a write against the space reserve if it uses the reserve. Call it after the write is
  * proposed. */

@@ -70,7 +70,7 @@ bool replica_lacks_quorum_with_space(const struct node *n)
 
 /* ---- the reserve ---- */
 
-/* Returns the cost of a write that only the reserve has space for, and 0 for any other request. */
+/* Returns the request's cost if the write fits only into the space reserve, and otherwise 0. */
 static int64_t cost_in_reserve(const struct node *n, const struct request *r)
 {
     bool exhausted = store_space_is_exhausted(n);
@@ -138,12 +138,13 @@ void store_space_track_use_of_emergency_space(struct node *n, const struct reque
     space_of(n)->reserve_used_bytes += cost;
 }
 
-/* ---- the preallocated log ----
- *
- * A member has about one unused segment, or more, when its disk becomes full. It measures what is
- * left of its own log, so a restart or an election does not renew that allowance. Followers report
- * only whether they have a spare segment, so a leader that needs full followers counts what it has
- * sent since they last had one. */
+/* ---- the preallocated log ---- */
+
+/* When a member's disk becomes full, it has about one unused log segment left, or more. Each member
+ * measures how much of its own preallocated log remains, so a restart or an election does not reset
+ * that amount. Followers report only whether they have a spare segment. A leader whose quorum
+ * depends on followers with full disks therefore estimates their remaining space from the bytes
+ * that it has sent since they last had a spare segment. */
 
 void store_space_count_follower_batch(struct node *n, size_t bytes)
 {
@@ -169,7 +170,8 @@ enum err store_space_admit_to_log(struct node *n, const struct request *r)
 {
     if (!space_of(n)->disk_low && !space_of(n)->quorum_low)
         return ERR_OK;
-    /* The leader checks a follower's commands. A member without a leader might become it. */
+    /* A follower leaves this check to the leader. A member without a leader does check, because it
+     * might become the leader. */
     if ((replica_leader_id(n) && !replica_is_leader(n)) || transfer_is_loading_snapshot(n))
         return ERR_OK;
     enum reserve_class class = store_space_get_write_priority_when_full(n, r).class;

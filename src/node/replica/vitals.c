@@ -13,7 +13,8 @@ enum {
 };
 
 /* How suitable a member is as the leader, from best to worst. The numbers are part of the peer
- * protocol. A member with a full disk is UNFIT_DISK_LOW while it has a spare segment. */
+ * protocol. A member with a full disk counts as UNFIT_DISK_LOW, not UNFIT_DISK_FULL, while it still
+ * has a spare log segment. */
 enum fitness { FIT, UNFIT_CLOCK, UNFIT_STORE, UNFIT_DISK_LOW, UNFIT_DISK_FULL, UNFIT_STALLED };
 
 static struct vitals *vitals_of(const struct node *n)
@@ -222,7 +223,7 @@ int64_t member_health_quorum_log_bytes_left(const struct node *n)
 
 /* Returns how suitable a member is as the leader (enum fitness). A member of an older release
  * reports nothing and counts as UNFIT_DISK_LOW. It is thus chosen only if the current leader is
- * running out of log. */
+ * running out of log space. */
 static unsigned fitness_of(const struct node *n, uint64_t id)
 {
     const struct member_vitals *v = answer_of(n, id, FITNESS_VALID_MS);
@@ -292,7 +293,7 @@ static void hand_over_if_unfit(struct node *n)
     slog(SLOG_WARN, explain_hand_over(own), "member=%llx", (unsigned long long)to);
 }
 
-/* ---- asking and answering ---- */
+/* ---- requests and replies ---- */
 
 static void ask(struct node *n, uint64_t id)
 {

@@ -131,7 +131,9 @@ static void end_turn(struct node *n)
     for (size_t i = 1; i < RAFT_MEMBERS_MAX; i++)
         if (t->backoffs[i].until_ms < oldest->until_ms)
             oldest = &t->backoffs[i];
-    if (t->extended_for) /* The leader's own turn has waited for another region. */
+    /* The turn was extended to wait for another region's retry, so even the leader must back
+     * off. */
+    if (t->extended_for)
         *oldest = (struct turn_backoff){ t->member, now_ms + took_ms };
     else if (t->member != n->header.member_id && delays_other_members(n))
         *oldest = (struct turn_backoff){ t->member, now_ms + backoff_ms };
@@ -229,10 +231,9 @@ void cas_scheduler_announce_retry_window_start_or_end(struct node *n)
         t->index = raft_last_index(r->raft);
         struct peer_frame f = { .type = PEER_TURN, .turn = { t->index } };
         if (t->member == n->header.member_id)
-            /* The member that gets priority to retry its conflicting writes is the leader itself,
-             * so no peer has to be notified. Request another loop iteration, in which
-             * cas_scheduler_grant_next_retry_window_if_due may already be able to end that
-             * priority. */
+            /* The turn belongs to the leader itself, so no peer has to be notified. Request another
+             * loop iteration, in which cas_scheduler_grant_next_retry_window_if_due may already be
+             * able to end the turn. */
             node_request_loop_iteration(n);
         else if (peers_protocol_version(n, t->member) >= peer_since(PEER_TURN))
             peers_send(n, t->member, &f);

@@ -156,8 +156,10 @@ static void track_read_only(struct remote_region *x, int64_t now_ms)
         x->writable_ms = x->heard_ms;
 }
 
-/* If a region is reached only through another one, at most the leader learns its state. The other
- * members assume that it publishes, or they would ignore its services until the link is back. */
+/* Records when the region became able to publish its services under its current writer id. If the
+ * region is reachable only through a third region, only our leader can learn its state. The other
+ * members assume that it can publish, because they would otherwise ignore its services until the
+ * direct link is back. */
 static void track_publishing(struct remote_region *x, int64_t now_ms)
 {
     const struct region_group_progress *p =
@@ -199,14 +201,16 @@ const char *region_explain_why_reports_are_blocked(const struct node *n, struct 
         return NULL;
     if (region_fault_blocks_writes(x->fault))
         return reported_health(REGION_REPORTED_UP, x->fault).reason;
-    /* A joining region either has no report yet, or is only copying another prefix. */
+    /* A joining region does not count as blocked: either it has no rollout report yet, or it is
+     * only copying an additional prefix. */
     if (x->state == REGION_REPORTED_UP || x->state == REGION_REPORTED_JOINING)
         return NULL;
     return reported_health(x->state, x->fault).reason;
 }
 
 /* True if every region can write confman's own keys, and this member receives those writes without
- * delay. An expelled region counts too, because it brings its encryption keys when it rejoins. */
+ * delay. The result is false while an expelled region has not rejoined, because that region may
+ * bring its own encryption keys when it does. */
 static bool all_regions_are_in_sync(const struct replication *r, const struct region_table *t)
 {
     for (size_t i = 0; i < t->n_regions; i++) {

@@ -1,8 +1,6 @@
 /* Sends and receives the heartbeats between regions, which carry the clock, state, version vectors
- * and region table.
- *
- * A member that has lost contact with its leader says so in its heartbeat. Its heartbeats are then
- * not taken as the state of its region. */
+ * and region table. A member that has lost contact with its leader reports that in its heartbeats.
+ * The receiver then does not use them to update the state of the sender's region. */
 #include "node/replication/replication_int.h"
 
 enum {

@@ -95,11 +95,12 @@ void home_lease_persist_auto_failover_setting(struct replication *r)
     (void)!replica_propose_txn(r->n, &t);
 }
 
-/* ---- after a start ----
- *
- * A member may have started from an old disk image, and would then reuse version numbers. So it
- * does not write as a home before it has compared its records with each reachable region's. The
- * same wait lets it learn that another cluster has replaced this one while it was down. */
+/* ---- after a start ---- */
+
+/* A member may have started from an old disk image, and would then reuse version numbers. So it
+ * makes no writes as the home region until it has compared its replication records with those of
+ * each reachable region. The wait also gives it time to learn whether another cluster has replaced
+ * this one while it was down. */
 
 static bool awaits_rollback_check(struct replication *r)
 {

@@ -3,7 +3,7 @@
 #include "node/replication/replication_int.h"
 
 enum {
-    /* maximum number of vote requests from other regions that wait for our vote */
+    /* Maximum number of vote requests from other regions that wait for our vote. */
     VOTE_REQUESTS_MAX = 10000,
     LINGER_MS = 2,
 };

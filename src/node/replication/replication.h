@@ -32,8 +32,9 @@ enum { REGION_NEVER_MS = INT32_MAX };
  * Returns 0 for this region. */
 int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
 /* Returns for how long another region has refused writes to its service catalog, because it is
- * joining, has REGION_DRAIN_ALL or has a wrong clock. Returns 0 once it has accepted them for long
- * enough to publish its services, and REGION_NEVER_MS if this member has never seen that. */
+ * joining, has REGION_DRAIN_ALL or has a wrong clock. Returns 0 once the region has accepted writes
+ * for long enough to publish its services. Returns REGION_NEVER_MS if this member has never seen
+ * the region accept them. */
 int64_t region_read_only_ms(const struct node *n, struct span name);
 /* Returns why another region may be unable to write its rollout reports, or NULL. `survives_drain`
  * is true if the region is known to keep writing them while it is drained. */
@@ -181,7 +182,7 @@ struct region_admin_task {
     bool force;
     bool dry_run; /* only preview the change; used when adding a region */
     int64_t drill_ms;
-    /* after this time the task reports ERR_REGION_WAITING, but the work continues */
+    /* After this timeout the task reports ERR_REGION_WAITING, but the work continues. */
     int64_t timeout_ms;
 };
 

@@ -124,8 +124,8 @@ struct remote_region {
     int64_t reached_ms;
     int64_t listed_ms;  /* When the region table last listed the remote region. */
     int64_t relayed_ms; /* when a third region last relayed the remote region's gossip, or 0 */
-    /* When the region last counted as able to write shared keys, or 0; and the time before which it
-     * does not count as such (region_read_only_ms). */
+    /* `writable_ms` is when the region last counted as able to write shared keys, or 0. It counts
+     * as read-only until `read_only_until_ms`. See region_read_only_ms. */
     int64_t writable_ms, read_only_until_ms;
     /* The last writer id under which the region was able to publish its services, and when this
      * member first saw that. */
@@ -389,7 +389,7 @@ void region_ping_close_idle_conns(struct replication *r);
 void remote_regions_tick(struct replication *r);
 void remote_regions_close(struct replication *r);
 struct remote_region *remote_region_find(const struct replication *r, struct span name);
-/* `remote` may be NULL. */
+/* True if a heartbeat from the region has arrived within REGION_AWAY_MS. `remote` may be NULL. */
 bool remote_region_is_alive(const struct replication *r, const struct remote_region *remote);
 void remote_region_on_disconnect(struct replication *r, struct remote_region *remote,
                                  const char *why);
@@ -403,7 +403,8 @@ uint64_t remote_region_last_applied_record(const struct remote_region *remote, u
 uint64_t remote_region_count_unacked_records(const struct replication *r, struct span name);
 enum { RESERVED_KEYS_GROUP = 1 }; /* the replication group of "confman/" */
 /* Like remote_region_count_unacked_records, but ignores the records of RESERVED_KEYS_GROUP after
- * `drained_at`. They only publish services, which may never stop changing. */
+ * `drained_at`. Those records only publish this region's services. Services may never stop
+ * changing, so a drain that waited for the records might never finish. */
 uint64_t remote_region_count_unacked_before_drain(const struct replication *r, struct span name,
                                                   struct region_record_id drained_at);
 /* Like remote_region_count_unacked_records, but counts only records written at least 10 s ago. */
@@ -442,7 +443,7 @@ bool region_is_reachable_for_table_change(const struct replication *r,
                                           const struct remote_region *remote,
                                           const struct region_change *c);
 
-/* ---- home_lease.c: fencing a home that has lost the majority of regions ---- */
+/* ---- home_lease.c: stopping writes in a home region that is cut off from the majority ---- */
 
 void home_lease_poll_and_wake_waiting_writes(struct replication *r);
 /* Stores in the replicated state whether any region uses automatic failover. The leader calls this
@@ -609,7 +610,7 @@ bool region_peer_has_auth_disabled(const struct replication *r, struct span name
 enum err region_propose_home_move(struct replication *r, const struct region_home_move *m,
                                   struct waiter *waiter);
 
-/* ---- task_check.c: `detail` has DETAIL_BYTES ---- */
+/* ---- task_check.c: each `detail` buffer holds DETAIL_BYTES ---- */
 
 /* Explains why a prefix cannot be shared, if there is more to say than the error's text. */
 void region_explain_why_prefix_cannot_be_shared(struct replication *r, struct span prefix,

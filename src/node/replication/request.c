@@ -6,7 +6,7 @@
 enum {
     FORWARDINGS_MAX = 10000,
     CONNECT_MS = 2500, /* how long a request waits for a connection to a live region */
-    /* a relay must have had contact with the target within this many seconds */
+    /* A relaying region must have had contact with the target region within this many seconds. */
     RELAY_SILENCE_S = 2,
     RELAY_TIMEOUT_MS_MAX = 3600 * 1000,
     /* Status values of a REGION_FRAME_ANSWER frame that carries no HTTP response. */
@@ -326,8 +326,9 @@ void region_on_forwarded_response(struct replication *r, uint64_t channel,
     struct region_forwarded_request *f = at < r->forwardings.n ? r->forwardings.items[at] : NULL;
     if (!f || f->id != a->id || f->channel != channel)
         return;
-    /* Try another member only if this one declined and we chose it ourselves. `tried` is 0 if a
-     * relay chose the member, or if the request stayed in this region. */
+    /* Try another member only if the member that responded has declined the request, and we chose
+     * that member ourselves. `tried` is 0 if a relaying region chose the member, or if the request
+     * stayed in this region. */
     if (!f->tried || !is_declined(a) || region_now_ms(r) >= f->deadline_ms) {
         finish_with_answer(r, f, a);
         return;

@@ -28,7 +28,7 @@ static bool is_restored(const struct replication *r)
     return cluster && cluster != r->n->header.cluster_id;
 }
 
-/* ---- learning of a replacement ---- */
+/* ---- detecting that another cluster has replaced this one ---- */
 
 #define REPLACEMENT_KEY SPAN("confman/failover/replaced")
 

@@ -50,8 +50,9 @@ static struct span find_prefix_being_sent(const struct replication *r)
     return SPAN_NONE;
 }
 
-/* Fails a drain that can no longer succeed, and returns true if it did. An expelled region has a
- * new writer id, so its discarded records would not count as unconfirmed. */
+/* Fails a drain that can no longer succeed, and returns true if it did. An expelled region needs
+ * this check: it has a new writer id, so its discarded records do not count as unconfirmed, and the
+ * drain would wrongly appear complete. */
 static bool fail_interrupted_drain(struct replication *r, struct region_admin_task_run *t)
 {
     const struct regions *regions = r->n->machine.regions;
@@ -67,8 +68,10 @@ static bool fail_interrupted_drain(struct replication *r, struct region_admin_ta
     return !t->step;
 }
 
-/* A drained region still writes records for earlier data, while it sends a prefix or changes its
- * writer id. Only the records after those may be ignored as service or rollout status. */
+/* Waits until the other regions have confirmed this region's records. Records that a drained region
+ * writes after t->drained_at only report service or rollout status, and are ignored. But the region
+ * still writes records with real data while it sends a prefix's existing keys or changes its writer
+ * id. So t->drained_at is set only once that is over. */
 static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 {
     if (fail_interrupted_drain(r, t))
@@ -161,7 +164,8 @@ static bool may_be_removed(const struct replication *r)
     return !heard && table->n_regions > 1;
 }
 
-/* True if a task's command may yet be applied. That includes one whose proposal has timed out. */
+/* True if a command that a task has proposed may still be applied, even if its proposal has timed
+ * out. */
 static bool has_unapplied_task_command(const struct replication *r)
 {
     uint64_t applied = r->n->machine.applied_index;
@@ -171,9 +175,10 @@ static bool has_unapplied_task_command(const struct replication *r)
     return applied < r->failed_task_index && applied < replica_last_index(r->n);
 }
 
-/* Resumes writes, unless this region's removal is pending. That can complete at any moment, and
- * writes that the other regions have not received by then are lost. The removal may also be in the
- * log but not applied, which only a leader that has applied all earlier terms can rule out. */
+/* Resumes writes, unless this region's removal is pending. The removal can complete at any moment,
+ * and writes that the other regions have not received by then are lost. The removal may also be in
+ * the Raft log but not applied yet. Only a leader that has applied all entries of earlier terms can
+ * rule that out. */
 static void undo_drain(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);

@@ -21,7 +21,7 @@ struct region_admin_task_run {
     int64_t step_ms, not_before_ms, begun_ms;
     /* The table epoch, writer id and repair counters as they were when the task began. */
     uint64_t epoch, origin, repairs, repaired;
-    /* counts refused requests, conflicts and unreplicated writes in an outage drill */
+    /* Counts of refused requests, conflicts and unreplicated writes, for an outage drill. */
     uint64_t refused, conflicts, exposed;
     struct region_record_id drained_at; /* see remote_region_count_unacked_before_drain */
     struct span homes;

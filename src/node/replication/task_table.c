@@ -361,7 +361,8 @@ static bool refuse_change(struct replication *r, struct region_admin_task_run *t
     if (table && affects_other_regions(r, c) && region_auth_is_disabled_only_locally(r->sync, 1)) {
         region_admin_task_finish(t, ERR_REGION_AUTH_OFF);
     } else if (removes && span_equal(c->name, region_own_name(r)) && !replica_is_leader(r->n)) {
-        /* The new leader's undo_drain would not notice a forwarded removal. */
+        /* Only the leader may propose this region's own removal. If this member forwarded the
+         * proposal, undo_drain on the new leader would not know that it is in flight. */
         region_admin_task_finish(t, ERR_LEADER_CHANGED);
     } else if (c->kind == REGION_CHANGE_UNSHARE && !table->upgraded) {
         region_explain_why_prefix_cannot_be_shared(r, t->task.change.prefix, ERR_LEVEL, t->detail);

@@ -25,8 +25,8 @@ enum err region_propose_home_move(struct replication *r, const struct region_hom
     struct region_key_placement place = region_get_key_placement(r->n->machine.regions, m->prefix);
     /* Refuse a forced failover to this region if authentication is off here but on in another
      * region that shares the prefix. If the prefix's old home region has been removed, it may have
-     * been the one with authentication on. Then compare with all regions (replication group 1), not
-     * only with those that share the prefix. */
+     * been the only one of them with authentication on. In that case compare with all regions
+     * (replication group 1), not only with those that share the prefix. */
     bool removed =
         place.home.len && region_find_index_by_name(region_active_table(r), place.home) < 0;
     uint32_t group = removed ? 1 : place.group;

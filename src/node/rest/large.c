@@ -753,8 +753,9 @@ static bool step(struct node *n)
     return any;
 }
 
-/* Returns how long the awaited batch may write nothing. After its last step, the leader verifies
- * the result, and other members cannot see that progress. */
+/* Returns how long a queued request waits for a batch that writes nothing. The timeout is much
+ * longer after the batch's last step, because the leader then verifies the result, and other
+ * members cannot see the progress of that. */
 static int64_t queue_timeout_ms(const struct large *x)
 {
     enum { VERIFICATION_TIMEOUT_MS = 600000 };

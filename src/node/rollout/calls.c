@@ -8,7 +8,8 @@
 #include "core/config/share.h"
 #include "node/call/pipeline.h"
 
-/* How often a start request counts the clients and tries the gates, if its plan keeps changing. */
+/* Maximum number of times that a start request counts the clients and tests the gates, if its plan
+ * keeps changing. */
 enum { START_ATTEMPTS_MAX = 10 };
 
 struct request_state {
@@ -75,8 +76,10 @@ static const struct rollout *load(struct request_state *a)
         r = rollout_load(call->node->machine.kv, a->ask->id, 0, &call->arena);
     if (!r)
         reject(a, ERR_ROLLOUT_NOT_FOUND, NULL);
-    /* An abort records the end itself. Another region can be partway through a repair, in which a
-     * key only seems to be overwritten. */
+    /* If a direct write to one of its keys has ended the rollout, return the final state that the
+     * leader is about to record. There are two exceptions. An abort records the final state itself.
+     * And a region other than the home may be partway through a repair, during which a key only
+     * seems to be overwritten. */
     bool aborts = a->ask->what == ROLLOUTS_COMMAND && a->ask->verb == ROLLOUT_ABORT;
     if (aborts || !replica_is_in_config_home_region(call->node))
         return r;
@@ -206,7 +209,8 @@ static void write_start(struct request_state *a)
     if (!validate_start(a))
         return;
     if (!span_equal(a->asked, encode_without_versions(&r->plan, &n->turn))) {
-        count_clients(a); /* A guard has changed, or the set of keys that get a new value. */
+        /* The plan has changed: a guard, or the set of keys that get a new value, is different. */
+        count_clients(a);
         return;
     }
     a->settled.changes = r->plan.changes;

@@ -1,9 +1,11 @@
-/* Reconciles a rollout that two home regions have driven after a forced move.
+/* Reconciles a rollout that both the old and the new home region have advanced, after the home was
+ * moved by force.
  *
- * Replication merges key by key. If the new home has written the rollout's state, an end that the
- * old home recorded survives only as a conflict, although the rest of its transaction takes effect.
- * The home's leader therefore records that end again. "undone" wins against a running rollout.
- * "done" does too, and it wins against "undone" if any of the new values is in effect. */
+ * Replication merges data key by key. Suppose that the old home ended the rollout, and the new home
+ * also wrote the rollout's state. The old home's final state then survives only as a conflict
+ * record, although the rest of its transaction takes effect. The leader of the home region
+ * therefore writes that final state again. Both "undone" and "done" replace the state of a running
+ * rollout. "done" also replaces "undone" if any of the new values is in effect. */
 #include "core/region/region.h"
 #include "node/rollout/rollout_int.h"
 
@@ -29,8 +31,8 @@ static struct kv_range_result unchecked_conflicts(struct node *n)
     return found;
 }
 
-/* True if the newest version of one of the rollout's keys is from the transaction `final`. Times
- * are compared, because a tombstone has no replication stamp. */
+/* True if the newest version of one of the rollout's keys was written by the transaction `final`.
+ * The check compares write times, because a tombstone has no replication stamp. */
 static bool has_value_in_effect(const struct kv *kv, const struct rollout *r,
                                 const struct region_writer *final)
 {
@@ -41,7 +43,8 @@ static bool has_value_in_effect(const struct kv *kv, const struct rollout *r,
     return false;
 }
 
-/* True if the conflict `v` holds the end of a rollout that has yet to be recorded again. */
+/* True if the conflict record `v` holds a rollout's final state that still has to be written again.
+ * In that case fills in *out. */
 static bool read_lost_end(struct node *n, const struct kv_version *v, struct lost_end *out)
 {
     const struct kv *kv = n->machine.kv;
@@ -59,7 +62,8 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
     if (!r || r->state.log[0].at_ms != lost.log[0].at_ms || r->state.phase == ROLLOUT_DONE ||
         r->state.phase == lost.phase)
         return false;
-    /* The final write of a removed region is discarded as a whole, including the new values. */
+    /* Restore "done" only if the conflict was caused by a move of the home. If the region was
+     * removed instead, its last transaction was discarded as a whole, including the new values. */
     if (lost.phase == ROLLOUT_DONE && !span_is(c.why, "moved"))
         return false;
     if (r->state.phase == ROLLOUT_UNDONE && !has_value_in_effect(kv, r, &c.lost))
@@ -77,9 +81,9 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
     return true;
 }
 
-/* True if the rollout's draft has a state that does not name the rollout. The other home may have
- * aborted the rollout, rejected the draft or started a second rollout of it. Also true if it edited
- * the open draft, which writes no state. */
+/* True if the state of the rollout's draft no longer refers to this rollout. The other home region
+ * may have aborted the rollout, rejected the draft or started a second rollout of it. Also true if
+ * that region has edited the open draft, which does not change the draft's state. */
 static bool has_lost_its_draft(struct node *n, const struct rollout *r, int64_t *checked_revision)
 {
     const struct kv *kv = n->machine.kv;

@@ -192,7 +192,8 @@ static void on_census_done(void *context)
     if (r && !d->home) {
         rollout_write_region_report(n, r, &d->memory, &f);
     } else if (r && rollout_was_ended_by_other_home(n, r, &d->draft_checked_revision, &next)) {
-        if (next.phase == ROLLOUT_UNDONE) /* otherwise, see rollout_record_lost_completions */
+        /* rollout_record_lost_completions handles ROLLOUT_DONE. */
+        if (next.phase == ROLLOUT_UNDONE)
             propose(d, r, &next);
     } else if (r) {
         r = rollout_drop_unauthorized_approvals(

@@ -28,7 +28,8 @@ struct rollouts {
     /* The rollout requests in progress, not counting commands to a running rollout. */
     const struct call_request *calls[ROLLOUT_CALLS_MAX];
     size_t n_calls;
-    bool conflicts_checked; /* no stored conflict holds an end that has yet to be recorded */
+    /* True if no conflict record holds a final state that must be written again. */
+    bool conflicts_checked;
     bool ended;
 };
 
@@ -94,8 +95,9 @@ void rollout_audit_state_transition(struct node *n, const struct request *reques
 
 /* True if `v` is a stored conflict about a rollout's state. */
 bool rollout_is_state_conflict(const struct kv_version *v);
-/* True if another home region has ended the running rollout `r`. Sets *next to its final state.
- * The caller keeps *draft_checked_revision between calls; it starts at 0. */
+/* True if a former or concurrent home region has ended the rollout `r`, which is still running
+ * here. Sets *next to its final state. The caller keeps *draft_checked_revision between calls; it
+ * starts at 0. */
 bool rollout_was_ended_by_other_home(struct node *n, const struct rollout *r,
                                      int64_t *draft_checked_revision, struct rollout_state *next);
 /* Marks the rollouts that a former home region has finished as done, even those that were rolled

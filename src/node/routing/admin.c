@@ -282,8 +282,9 @@ void regions_handle_rest(struct call *call)
     request->ops = &ops;
     request->resources = verb >= REGIONS_WHAT_IF_LOST ? &admin : &user;
     request->n_resources = 1;
-    /* The region table decides what a change means and which region runs it, so a follower must
-     * first apply the caller's earlier changes. */
+    /* Requests other than reports wait for a read index. The region table decides what a change
+     * means and which region runs it, so a follower must first apply the caller's earlier changes
+     * to the table. */
     bool is_report =
         verb == REGIONS_STATUS || verb == REGIONS_EXPLAIN || verb == REGIONS_WHAT_IF_LOST;
     request->consistency = is_report ? CALL_LOCAL : CALL_AVAILABLE;

@@ -76,7 +76,9 @@ static void read_from_home(struct routing_call_state *x, int64_t timeout_ms,
         x, &read, auth_enabled(n->machine.auth) ? SPAN("root") : SPAN_NONE, timeout_ms);
 }
 
-/* The caller has not logged in yet, so its response must not get the home's session token. */
+/* Resumes a login after catching up with the home region. It first restores the call's session
+ * state, because the caller is not authenticated yet and must not be sent the home region's session
+ * token. */
 static void resume_login(struct routing_call_state *x)
 {
     x->groups = x->groups_before_login;
@@ -167,7 +169,8 @@ static void plan_again(struct call *call)
 
 bool routing_retry_write_after_home_move(struct call *call)
 {
-    /* One move can refuse a write in the old home region, in this one and in the new one. */
+    /* A single move of the home can fail a write three times: in the old home region, in this
+     * region, and in the new home region. */
     enum { MOVE_RETRIES_MAX = 3 };
     struct routing_call_state *x = routing_get_call_state(call);
     const struct call_request *request = call_running_request(call);

@@ -1,11 +1,13 @@
 /* Handles calls that run in this region but must write in the home region. There are three cases: a
- * logout in a drained region, which cannot record it; the first request of an OIDC user, which
- * creates that user; and a Vault request that writes both a region-local token and a shared key.
+ * logout in a drained region, which cannot record the logout itself; the first request of an OIDC
+ * user, which creates that user; and a Vault request that writes both a region-local token and a
+ * shared key.
  *
  * This member sends the shared writes to the home region, waits until they have been replicated
  * back, and then makes the local writes. The body of the home region's response is an error code,
- * which is "precondition" if the transaction's compares failed. The write is then planned again.
- * If it keeps failing, the home region gives it a turn (node/replica/write_turn.h). */
+ * which is "precondition" if the transaction's compares failed. The write is then planned again. If
+ * it keeps failing, the home region's leader briefly delays competing writes so that it can commit
+ * (node/replica/write_turn.h). */
 #include "base/format.h"
 #include "base/hash.h"
 #include "base/number.h"
@@ -16,7 +18,8 @@
 /* Request headers that name the user and the token owner whose rate limits apply to a write. */
 #define RATE_USER_HEADER "x-confman-rate-user"
 #define RATE_OWNER_HEADER "x-confman-rate-owner"
-/* Request header with the number of attempts that a write has lost. Older releases ignore it. */
+/* Request header with the number of times that a write's compares have failed. Older releases
+ * ignore it. */
 #define CONFLICTS_HEADER "x-confman-conflicts"
 /* Request header with the reason for the audit log. Older releases ignore it. */
 #define REASON_HEADER "x-confman-reason"
@@ -154,8 +157,10 @@ static void add_audit_headers(struct call *call, struct http_request *request)
         add_header(call, request, RATE_OWNER_HEADER, *call->token_owner);
 }
 
-/* Reports the write's conflicts, so that it can get a turn. They are left out if the link is too
- * slow, because the turn would then only delay the home region's writes. */
+/* Tells the home region how often the write's compares have failed, so that it can delay competing
+ * writes until the retry arrives (node/replica/write_turn.h). The header is omitted if the link is
+ * too slow for the retry to arrive in time, because the home region's writes would then be delayed
+ * for nothing. */
 static void add_conflicts_header(struct routing_call_state *x, struct http_request *request)
 {
     struct call *call = x->call;

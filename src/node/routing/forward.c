@@ -15,7 +15,8 @@ enum { HEADERS_MAX = 256 }; /* per request */
 /* Response headers with the error code of a refusal, and the delay before a retry. */
 #define ERROR_HEADER "x-confman-error"
 #define RETRY_HEADER "x-confman-retry-ms"
-/* A blocking query has an ID in this header. A request with METHOD_CANCEL has it as its body. */
+/* This header carries the ID of a forwarded blocking query. To cancel the query, a request with
+ * METHOD_CANCEL sends that ID as its body. */
 #define QUERY_HEADER "x-confman-query"
 #define METHOD_CANCEL "CANCEL"
 
@@ -377,7 +378,9 @@ static void send_grpc_response(struct routing_call_state *x)
     }
     if (e == ERR_OK || x->reads || call->waiter.dry_run)
         call_end(call, e);
-    else /* Clients retry after ERR_ANSWERS_FULL, which would repeat the write. */
+    /* The write has been executed, so do not return ERR_ANSWERS_FULL. The client would retry and
+     * repeat the write. */
+    else
         call_finish(call, err_grpc(ERR_ANSWER_TOO_LARGE), executed_text);
 }
 

@@ -206,8 +206,9 @@ static bool needs_copy(const struct call *call)
     return c->route == ROUTE_MESH || c->route == ROUTE_MESH_EXPLAIN || subscribes_by_query(call);
 }
 
-/* True if a mesh request would be told to create a CA, because this region has deleted its copy. A
- * region that was removed by force still has the CA. */
+/* True if a mesh request would fail with the advice to create a CA, only because this region has
+ * left the federation and deleted its copy of the CA. A region that was removed by force still has
+ * its copy. */
 static bool needs_deleted_mesh_ca(struct call *call)
 {
     const struct mesh_rest_request *m = call->rest->mesh;

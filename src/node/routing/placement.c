@@ -43,7 +43,8 @@ static bool is_inside(struct span position, struct span key, struct span end)
            (span_equal(end, SPAN("\0")) || span_compare(position, end) < 0);
 }
 
-/* Adds the start and the end of a prefix if they are in the range. Placement changes only there. */
+/* Adds the start and the end of a prefix to `f`, if they lie in the key range. A key's placement
+ * (where it is stored and written) can change only at such boundaries. */
 static void add_boundaries(struct footprint *f, struct span prefix, struct span key,
                            struct span end, bool writes)
 {

@@ -123,9 +123,10 @@ static void forward_again(struct routing_call_state *x)
         forward_call_to_region(x, x->target, FORWARD_MS, on_home_response);
 }
 
-/* Regions publish their instances only once a second, so the home region may refuse a mesh route to
- * an instance that the client has just registered here. Such a write is sent once more, unless it
- * consists of several transactions. Returns true if it will be. */
+/* Schedules one retry of a forwarded write that the home region refused with ERR_ROUTE_NOWHERE, and
+ * returns true if it did. Regions publish their instances only once a second, so the home region
+ * may refuse a mesh route to an instance that the client has just registered here. A write that
+ * consists of several transactions is not retried. */
 static bool retry_after_catalog_is_published(struct routing_call_state *x)
 {
     enum { PUBLISHED_MS = 1500 };
@@ -233,7 +234,10 @@ bool routing_caller_is_authenticated(struct call *call)
     return call_authorize_kv_request(call, &(struct request){ .type = REQUEST_TXN }) == ERR_OK;
 }
 
-/* ---- CRDT operations: after an unshare, the key would store one as its value ---- */
+/* ---- CRDT type checks ---- */
+
+/* Once a prefix is no longer shared, its keys have no CRDT type. A CRDT operation would then be
+ * stored as the key's value instead of being applied to it. */
 
 static struct span crdt_type_of(const struct call *call)
 {

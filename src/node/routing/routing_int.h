@@ -20,7 +20,8 @@ enum {
     CALLS_MAX = 10000,
     /* A lower limit for Consul requests, so that blocking queries cannot crowd out writes. */
     CONSUL_CALLS_MAX = CALLS_MAX / 2,
-    LOGIN_CALLS_MAX = CALLS_MAX / 10, /* the same for logins with an unknown credential */
+    /* A still lower limit for logins with an unknown credential. */
+    LOGIN_CALLS_MAX = CALLS_MAX / 10,
 };
 
 /* Any key of confman's own data, used to look up that data's home region. All such keys have the
@@ -58,7 +59,8 @@ struct routing_call_state {
     struct work work; /* active while the call waits or is forwarded */
     struct call *call;
     struct session_tokens session;
-    /* the replication groups that the call accesses, as a bit mask of table indexes */
+    /* The replication groups that the call accesses, as a bit mask of indexes in the region
+     * table. */
     uint32_t groups;
     /* Bit mask of the accessed replication groups that this region does not belong to. */
     uint32_t absent;
@@ -131,8 +133,11 @@ struct routing_call_state {
     struct request *held_write;
     struct span rest_of_command; /* the local writes of a transaction split between regions */
     int64_t delegated_ms;        /* when the last attempt of a delegated write was sent */
-    size_t delegated_deletions;  /* at most how many shared keys that attempt deletes */
-    bool fits_in_turn;           /* an attempt took less time than a turn in the home may last */
+    /* Upper bound on the number of shared keys that the last delegated attempt deletes. */
+    size_t delegated_deletions;
+    /* True if an attempt of a delegated write was fast enough to finish while the home region
+     * delays competing writes for it (node/replica/write_turn.h). */
+    bool fits_in_turn;
 };
 
 /* ---- federation.c ---- */
@@ -262,7 +267,7 @@ void forward_reject_incoming_if_partitioned(struct node *n);
 /* ---- quorum.c ---- */
 
 bool call_requires_global_quorum(const struct call *call);
-/* true for requests on keys, users or roles */
+/* True for requests on keys, users or roles. */
 bool global_quorum_supports_request_type(const struct request *r);
 void routing_set_global_quorum_requirement(struct routing_call_state *routing,
                                            const struct request *r); /* r is NULL for a REST call */

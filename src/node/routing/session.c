@@ -310,8 +310,9 @@ static bool reject_without_authority(struct routing_call_state *x, bool bounded)
     return true;
 }
 
-/* True for a linearizable read with max_staleness_ms=0 of keys that only this region writes. It
- * misses no write, although the last heartbeat of any other region is older than the limit. */
+/* True for a linearizable read with max_staleness_ms=0 of keys that only this region writes. Such a
+ * read cannot miss a write. It is therefore allowed, although the other regions' last heartbeats
+ * are always more than 0 ms old. */
 static bool meets_zero_staleness_at_home(const struct routing_call_state *x)
 {
     return !x->call->staleness_ms && !x->call->bounded &&

@@ -206,10 +206,11 @@ enum err key_archive_find_root_key(struct node *n, const uint8_t *id, uint8_t ro
     return found ? ERR_OK : ERR_CORRUPT;
 }
 
-/* ---- seals that lost a conflict ----
- *
- * A part of a split federation can change its seal and then make a root key. If the other part's
- * seal wins, it cannot decrypt that root key until the lost seal key is kept under it. */
+/* ---- seals that lost a conflict ---- */
+
+/* While a federation is split, one side can change its seal and then create a root key. If the
+ * other side's seal wins the conflict, that root key cannot be decrypted until the losing seal key
+ * has been archived, encrypted with the winning one. */
 
 static bool has_seal(const struct seal_keys *all, const uint8_t *id)
 {

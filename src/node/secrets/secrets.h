@@ -103,8 +103,9 @@ bool seal_has_bad_key_file(struct node *n);
  * ERR_NOT_FOUND if no root key exists yet, or ERR_CORRUPT if none has that id. The latter becomes
  * ERR_REGION_JOINING if the key may still arrive from another region. */
 enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY]) MUST_CHECK;
-/* Reports, on each tick, whether all regions can write and this member receives their writes. Once
- * that has lasted for a while, a missing key counts as damage. */
+/* Call on each tick. `in_sync` is true if all regions can write and this member receives their
+ * writes. Once that has been true for a while, a missing encryption key is reported as corruption,
+ * and no longer as a key that may still arrive. */
 void secrets_note_regions_in_sync(struct node *n, bool in_sync);
 /* Ensures that a root key exists and is encrypted with the current seal key. Returns true if it
  * started a write for that; otherwise *e holds the result. */
@@ -118,7 +119,7 @@ enum err secrets_decrypt_version(struct node *n, const struct secret_ask *a,
 enum err secrets_encrypt_version(struct node *n, const struct secret_ask *a, struct span data,
                                  struct secret_version *v) MUST_CHECK;
 
-/* ---- keyring.c: the keys that regions keep after they have left their ring ---- */
+/* ---- keyring.c: the key archive, which keeps keys that are no longer in their key ring ---- */
 
 struct archived_keyrings {
     struct secret_keys *items; /* in the per-iteration arena */
@@ -170,7 +171,7 @@ void secrets_verify_key_rings(struct node *n, struct secrets_verify_counts *coun
 void secrets_verify_secret_versions(struct node *n, struct secrets_verify_counts *counts);
 void secrets_verify_transit_keys(struct node *n, struct secrets_verify_counts *counts);
 
-/* ---- requests of another protocol than REST ---- */
+/* ---- secret requests from APIs other than REST ---- */
 
 /* Format of the store key that marks a secret as imported from a Vault server. The arguments are
  * the namespace and the path. Such a secret keeps Vault's retention rules. */

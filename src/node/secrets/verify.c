@@ -149,7 +149,8 @@ static bool verify_lockbox(struct node *n, struct span name, struct span value, 
     return verify_ring(n, SECRET_MESH, SECRET_OF_MESH, name, value, opened);
 }
 
-/* Decrypts a secret's versions, except those that `known` has too. `known` may be NULL. */
+/* Decrypts a secret's versions, skipping those that are also in the secret `known`, which may be
+ * NULL. */
 static bool verify_new_versions(struct node *n, struct span name, struct span value,
                                 struct secret *known, size_t *opened)
 {

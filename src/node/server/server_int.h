@@ -17,7 +17,7 @@ struct server {
     struct loop_timer tick_timer, stop_timer;
     struct slabs slabs; /* the store's memory */
     struct loop_timer release_timer;
-    int stop_ticks_alone; /* shutdown ticks without a leader */
+    int stop_ticks_alone; /* ticks during shutdown in which there was no leader */
     bool joining;         /* waiting for a member id; only the join request is running */
     bool failed;          /* the node is stopping because of an error */
 };
@@ -28,7 +28,8 @@ extern const struct http_api server_http_apis[];
 
 void server_register_subsystems(struct node *n);
 void server_shutdown_tick(struct node *n); /* called every second during shutdown */
-/* Creates a node that has neither data nor sockets. Logs an invalid setting, and returns NULL. */
+/* Creates a node that has neither data nor sockets. If a setting is invalid, logs the error and
+ * returns NULL. */
 struct node *server_open_subsystems(const struct params *p);
 /* Runs the startup checks without starting the server. Returns false if the member would fail to
  * start or unseal. The process must exit afterwards. */

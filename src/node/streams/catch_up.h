@@ -25,8 +25,9 @@ struct watcher_catch_up {
     void (*told)(struct node *n);
 };
 
-/* Returns the revision of MACHINE_REJOIN_KEY if the watcher needs history of shared keys from
- * before it, and otherwise 0. That history counts as compacted. */
+/* After this region has left and rejoined the federation, the earlier history of shared keys has
+ * changes that no client made, and counts as compacted. If the watcher needs that history, returns
+ * the revision of the rejoin (that of MACHINE_REJOIN_KEY). Otherwise returns 0. */
 int64_t catch_up_missed_rejoin_revision(const struct node *n, const struct watcher *w);
 
 /* Sends history to lagging watchers until the time budget is used up. Returns true if more work is

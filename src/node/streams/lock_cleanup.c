@@ -1,5 +1,6 @@
-/* Deletes the keys of abandoned Lock and Campaign calls. A proposal is lost if the leader fails,
- * and the key would then block the lock while its lease lives, so a deletion is repeated. */
+/* Deletes the keys of abandoned Lock and Campaign calls. A deletion is retried, because its
+ * proposal is lost if the leader fails. The key would then block the lock for as long as its lease
+ * lives. */
 #include "base/check.h"
 #include "node/streams/streams_int.h"
 
@@ -61,7 +62,9 @@ void lock_cleanup_delete_key(struct node *n, const struct kv_compare *compares, 
     bool proposed = propose_deletion(n, c);
     c->next = all->cleanups;
     all->cleanups = c;
-    /* An older member can grant the lock to a retry without rewriting its key. */
+    /* Do not retry the deletion if too many are pending, or below cluster version
+     * MACHINE_LEVEL_LOCK_RETRY. An older member can grant the lock to a retried call without
+     * rewriting its key, so a late deletion could remove the key of the lock's holder. */
     if (++all->n_cleanups > (size_t)n->params.lock_waiters_max ||
         n->machine.level < MACHINE_LEVEL_LOCK_RETRY) {
         n->metrics.locks_left += !proposed;

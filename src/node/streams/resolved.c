@@ -20,7 +20,8 @@ enum {
     /* If a client subscribes while this member has no leader, the subscription is ended after this
      * long unless a leader appears. */
     STAY_MS = 30000,
-    SMALL_VIEW = 64 << 10, /* A first message up to this size is admitted like an update. */
+    /* A first message up to this size is sent without checking for free memory, as updates are. */
+    SMALL_VIEW = 64 << 10,
 };
 
 /* A link in a circular list. An unlinked element points to itself. */
@@ -59,7 +60,7 @@ struct resolved_subscriber {
     struct ring queue;
     struct ring sharing;       /* link in the list snapshot->subscribers */
     struct snapshot *snapshot; /* the configs that the client has; NULL before the first message */
-    uint64_t waves;            /* hash of the rollouts whose new values the client last received */
+    uint64_t waves; /* hash of the set of rollouts whose new values the client was last sent */
     int64_t runs; /* The revision that the client is using, according to its subscribe message. */
     uint64_t barrier;       /* the read barrier to pass before the first message; 0 for none */
     int64_t since_ms;       /* when the client subscribed */

@@ -104,7 +104,8 @@ void subscription_resume(struct subscription *subscription, const struct push_me
     int64_t now = kv_revision(kv), revision = m->revision;
     if (subscription->stream->labels.len && !m->fresh && s->kind != DELIVERY_FLAGS)
         subscription->relabeled = revision;
-    /* This may exceed the store's revision, if this member lags or was restored from a backup. */
+    /* The client's revision may exceed the store's, if this member lags or was restored from a
+     * backup. */
     subscription->seen = revision;
     if (revision > now) {
         subscription->ahead_barrier = read_barrier_begin(n);
@@ -131,8 +132,8 @@ void subscription_resume(struct subscription *subscription, const struct push_me
         push_send_notice(subscription->stream, PUSH_ENVIRONMENT, &subscription->id, now);
 }
 
-/* If a client has seen a revision that this member lacks although it is up to date, the cluster was
- * restored from a backup. The client is then told to read everything again. */
+/* If this member is up to date but lacks a revision that a client has seen, the cluster was
+ * restored from a backup. This function tells such clients to read everything again. */
 void subscriptions_reset_clients_ahead_of_store(struct node *n)
 {
     struct subscriptions *p = n->state.streams->subscriptions;

@@ -271,7 +271,8 @@ static const char *find_by_accessor(struct vault_work *w, const struct role *r,
     return jsonr_get_string(id_list(w, r), accessor);
 }
 
-/* Counts the shared keys that the transaction writes, apart from its deletion of `prefix`. */
+/* Counts the shared keys that the transaction writes, not including those under `prefix`, which it
+ * deletes. */
 static struct region_verdict count_other_writes(struct vault_work *w, struct span prefix)
 {
     struct txn others = { .arena = w->txn->arena };
@@ -280,12 +281,14 @@ static struct region_verdict count_other_writes(struct vault_work *w, struct spa
         if (w->txn->ops[i].type != KV_OP_DELETE || !span_equal(w->txn->ops[i].del.key, prefix))
             others.ops[others.n_ops++] = w->txn->ops[i];
     struct request write = txn_to_request(&others, true);
-    /* An error is reported when the write is proposed. */
+    /* Ignore errors here, because they are reported when the write is proposed. */
     (void)!machine_check_region_access(&w->node->machine, &write, &verdict);
     return verdict;
 }
 
-/* Asks for the confirmation that the last write may need, before a step destroys anything. */
+/* Checks that the client has confirmed `count` deletions, if the mass-deletion limit requires that.
+ * The check is made before the first secret IDs are deleted, so that nothing is destroyed if the
+ * request's final write would be refused. */
 static bool check_deletions_confirmed(struct vault_work *w, size_t count)
 {
     int64_t confirmed = w->node->subsystems.hooks->regions->confirmed_deletions(w->call);
@@ -303,7 +306,9 @@ bool vault_reduce_secret_ids(struct vault_work *w, const char *prefix)
     if (!w->node->machine.regions)
         return true;
     struct region_verdict others = count_other_writes(w, span_text(prefix));
-    /* If the other keys alone are too many, the write is refused with the secret IDs intact. */
+    /* Delete no secret IDs in advance if the transaction fits in one replication record. Do not
+     * either if its other writes alone exceed the limit. It is then refused, and the secret IDs
+     * stay intact. */
     if (others.ops >= REGION_OPS_MAX ||
         others.ops + (size_t)vault_count_keys(w, prefix) <= REGION_OPS_MAX)
         return true;
@@ -587,8 +592,9 @@ static bool refuse_login(struct vault_work *w, const char *why)
     return VAULT_BAD(w, "%s", why);
 }
 
-/* Another region may have just issued the secret ID. An unknown role ID gets no such second chance,
- * because anyone could then cause requests to the home region. */
+/* Refuses a login with an unknown secret ID, but first catches up with the home region, because
+ * another region may have just issued that ID. This is not done for an unknown role ID, because
+ * anyone could then cause requests to the home region. */
 static bool refuse_unknown_secret_id(struct vault_work *w, const char *secret)
 {
     if (!secret[0])

@@ -406,7 +406,7 @@ static void ensure_namespace(struct vault_work *w, const char *name)
     vault_put(w, key, vault_move_buf_to_arena(w->arena, &b));
 }
 
-/* Removes the records of a mount, except the one at the path `kept`. */
+/* Removes all records of a mount, except the record at the path `kept`. */
 static void remove_records(struct vault_work *w, const struct vault_mount *m, const char *kept)
 {
     size_t duplicates = 0;
@@ -465,8 +465,8 @@ static bool apply_tuning(struct vault_work *w, json_t *record, json_t *tuning)
            VAULT_BAD(w, "the default lease TTL is greater than the max lease TTL");
 }
 
-/* Checks that a mount can be created at path. A built-in mount of the same engine at that path is
- * adopted with its data. */
+/* Checks that a mount can be created at `path`. If a built-in mount of the same engine is at that
+ * path, the new mount takes over its data. */
 static bool path_is_free(struct vault_work *w, const char *path, enum vault_engine engine)
 {
     struct vault_mount m;
@@ -629,7 +629,8 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (!mount_is_auth_path(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
     vault_txn_require_unchanged(w, MOUNT_TABLE_VERSION);
-    /* Keys in two overlapping ranges would count twice against the limits on shared keys. */
+    /* Do not delete the prefix separately if remove_store deletes it too. Keys in two overlapping
+     * ranges would count twice against the limits on shared keys. */
     bool removed_with_store =
         !shared && span_starts(span_text(prefix), SPAN(VAULT_RECORDS "data/"));
     if (!removed_with_store && !sharing_roles(w, m, false))
