@@ -99,7 +99,7 @@ void cli_print_batch_result(const struct options *o, const json_t *batch)
         return;
     }
     if (!json_object_get(batch, "state"))
-        print_changes(batch);
+        cli_print_changes(batch);
     print_summary(batch);
 }
 

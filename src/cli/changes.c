@@ -162,7 +162,7 @@ void cli_print_change_impact_if_nontrivial(FILE *to, const json_t *answer)
         cli_print_change_impact(to, answer);
 }
 
-void print_changes(const json_t *answer)
+void cli_print_changes(const json_t *answer)
 {
     size_t i, n = json_array_size(json_object_get(answer, "items"));
     long long all = jsonr_get_integer(answer, "changed");

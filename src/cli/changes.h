@@ -3,7 +3,7 @@
 #include <stdio.h>
 #include "cli/door.h"
 
-void print_changes(const json_t *answer); /* prints the response's items as text */
+void cli_print_changes(const json_t *answer); /* prints the response's items as text */
 /* Prints the environments that a dry run or a refused change would affect, and the guards that
  * apply. */
 void cli_print_change_impact(FILE *to, const json_t *answer);

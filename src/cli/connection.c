@@ -112,7 +112,7 @@ static int load_context(const char *name, struct arena *arena, struct context **
     struct contexts all;
     int status = contexts_open(&all, false, arena);
     *out = NULL;
-    default_to(&name, contexts_current(&all));
+    default_to(&name, contexts_current_name(&all));
     if (status == EXIT_DONE && name && !(*out = contexts_get(&all, name, arena)))
         status = EXIT_USAGE;
     contexts_close(&all);

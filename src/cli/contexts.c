@@ -107,7 +107,7 @@ void contexts_close(struct contexts *c)
     user_file_unlock(&c->file);
 }
 
-const char *contexts_current(const struct contexts *c)
+const char *contexts_current_name(const struct contexts *c)
 {
     const char *name = getenv("CONFMAN_CONTEXT");
     return name && name[0] ? name : json_string_value(json_object_get(c->root, "current"));

@@ -37,7 +37,7 @@ void contexts_close(struct contexts *c);
 
 /* Returns the name of the current context: the value of CONFMAN_CONTEXT, or else the choice of
  * `context use`, or NULL. */
-const char *contexts_current(const struct contexts *c);
+const char *contexts_current_name(const struct contexts *c);
 /* Returns a copy of the named context in the arena. Prints an error and returns NULL if it does not
  * exist. */
 struct context *contexts_get(const struct contexts *c, const char *name, struct arena *arena);

@@ -205,7 +205,7 @@ static int report(const char *unchecked, json_t *changes)
         if (state.detail[0])
             fprintf(to, "%s\n", terminal_escape_single_line(state.detail));
         if (changes && !state.confirming)
-            print_changes(changes);
+            cli_print_changes(changes);
         if (unchecked && !state.confirming)
             printf("not checked: %s\n", terminal_escape_single_line(unchecked));
     }

@@ -85,7 +85,7 @@ char option_short_letter_for_name(
  * NULL if there is none. */
 const struct cli_option *option_lookup(const struct cli_command *c, const char *name);
 /* Prints which arguments the verb needs, or which verbs there are. Returns EXIT_USAGE. */
-int cli_usage(const struct options *o);
+int cli_report_usage_error(const struct options *o);
 
 /* ---- options.c ---- */
 

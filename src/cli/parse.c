@@ -289,7 +289,7 @@ static int unknown_verb(const struct options *o)
                             o->args[0], list, name);
 }
 
-int cli_usage(const struct options *o)
+int cli_report_usage_error(const struct options *o)
 {
     int min, max;
     if (!o->verb)
@@ -572,7 +572,7 @@ int options_parse(const struct cli_command *c, int argc, char **argv, struct opt
     if (status != EXIT_DONE || out->help)
         return status;
     if (!out->verb)
-        return cli_usage(out);
+        return cli_report_usage_error(out);
     verb_get_arg_count_range(out->verb, &min, &max);
-    return out->n_args < min || out->n_args > max ? cli_usage(out) : bind_options(&p);
+    return out->n_args < min || out->n_args > max ? cli_report_usage_error(out) : bind_options(&p);
 }

@@ -115,7 +115,7 @@ void cli_describe_failed_command(const struct options *o, struct buf *out)
         /* A list of regions repeats its placeholder, so that the message shows every region. With
          * only some of them, it would describe a different command. */
         if (strcmp(word, "[REGION...]") != 0)
-            word = verb_usage_skip_words(o->verb, i);
+            word = verb_get_usage_suffix(o->verb, i);
         if (is_identifier(word))
             buf_format(out, " %.*s%s", public_length(o, o->args[i]), o->args[i],
                        is_cut_name(o, o->args[i]) ? ":..." : "");

@@ -43,7 +43,7 @@ int verb_name_length(const struct cli_verb *v)
     return (int)n;
 }
 
-const char *verb_usage_skip_words(const struct cli_verb *v, int words_to_skip)
+const char *verb_get_usage_suffix(const struct cli_verb *v, int words_to_skip)
 {
     const char *word = v->usage;
     for (int i = 0; i < words_to_skip; i++)

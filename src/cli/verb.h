@@ -109,7 +109,7 @@ bool space_separated_list_contains(const char *list, const char *word);
 int verb_name_length(const struct cli_verb *v);
 /* Returns the rest of the usage string, starting at word number `words_to_skip`, or "" if it has
  * fewer words. */
-const char *verb_usage_skip_words(const struct cli_verb *v, int words_to_skip);
+const char *verb_get_usage_suffix(const struct cli_verb *v, int words_to_skip);
 /* The least and the greatest number of arguments, including the words of the name. */
 void verb_get_arg_count_range(const struct cli_verb *v, int *min, int *max);
 /* True if the argument at this position is a value, which may start with a dash. */

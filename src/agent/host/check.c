@@ -257,7 +257,7 @@ static void evaluate(struct check_run *r)
 
 static void interrupt(struct check_run *r, const char *why)
 {
-    if (r->exchange && probe_exchange_try_use_partial_response(r->exchange))
+    if (r->exchange && probe_exchange_accept_partial_response(r->exchange))
         evaluate(r);
     else
         fail(r, why);

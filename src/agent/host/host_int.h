@@ -166,7 +166,7 @@ void agent_respond_text(struct agent_client *c, int status, struct span text);
 void agent_relay_response(struct agent_client *c, const struct http1_response *r);
 void agent_respond_unreachable(struct agent_client *c, const struct upstream_request *request);
 /* If `r` is the error "ACL not found", drops all responses that were cached for `credential`, and
- * calls agent_distrust_token. */
+ * calls agent_deny_offline_writes_for_token. */
 void agent_evict_cache_if_token_invalid(struct agent *a, struct span credential,
                                         const struct http1_response *r);
 void agent_dns_on_udp_readable(void *agent, int fd, int events);
@@ -288,13 +288,13 @@ bool agent_read_file(const char *path, struct arena *arena, struct span *out);
 struct jdoc;
 /* Returns the maintenance entry (the "mark") of a service, or of the node if the ID is empty.
  * Returns NULL if there is none. */
-struct agent_registration *maintenance_mode_find_for_service_or_node(const struct agent *a,
-                                                                     struct span service_id);
+struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
+                                                       struct span service_id);
 /* True if the agent knows that a member has this node, or one of its services, in
  * maintenance. */
 bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a);
 /* Compares the agent's copy of the maintenance mode of its node and services with the cluster's, as
- * reported by GET /v1/health/node. Call maintenance_mode_resolve_catalog_mismatches
+ * reported by GET /v1/health/node. Call maintenance_mode_end_or_reenable
  * afterwards. */
 void maintenance_mode_reconcile_with_catalog(struct agent *a,
                                              const struct http1_response *node_health_response,
@@ -310,8 +310,7 @@ bool agent_detect_cluster_restored_from_backup(const struct agent *a,
  * `catalog_services` is the catalog's list of this node's services; pass NULL if the catalog has
  * lost none. A service is skipped if the agent has yet to read it from the catalog with the
  * service's own ACL token. */
-void maintenance_mode_resolve_catalog_mismatches(struct agent *a,
-                                                 const struct jdoc *catalog_services);
+void maintenance_mode_end_or_reenable(struct agent *a, const struct jdoc *catalog_services);
 /* Reconciles the agent's copy of one service's maintenance mode with the cluster's. `checks` is a
  * member's response to /v1/agent/checks, requested with that service's own ACL token. */
 void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
@@ -328,7 +327,7 @@ void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span se
 /* Handles the response after the agent has resent a maintenance change that a member had accepted
  * without a quorum. Returns false if the request has to be retried. Otherwise `mark` may have been
  * freed. */
-bool maintenance_mode_on_change_repeated(struct agent_registration *mark,
+bool maintenance_mode_on_resend_response(struct agent_registration *mark,
                                          const struct http1_response *r);
 /* Records that the agent is about to register the service again, to correct its name in the
  * catalog. */
@@ -502,7 +501,7 @@ void agent_process_next_client_write(struct agent *a);
 bool agent_is_not_found_response(const struct http1_response *r);
 /* Marks the token as refused. The agent then no longer accepts writes with it locally, as it
  * otherwise may while no member is reachable. */
-void agent_distrust_token(struct agent *a, struct span token);
+void agent_deny_offline_writes_for_token(struct agent *a, struct span token);
 void agent_free_queued_client_writes(struct agent *a);
 
 /* ---- agent.c ---- */

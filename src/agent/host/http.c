@@ -129,7 +129,7 @@ void agent_evict_cache_if_token_invalid(struct agent *a, struct span credential,
     struct buf prefix;
     if (!r || r->status != 403 || !span_starts(r->body, SPAN("ACL not found")))
         return;
-    agent_distrust_token(a, credential);
+    agent_deny_offline_writes_for_token(a, credential);
     open_key(&prefix, credential);
     agent_cache_drop_prefix(a, buf_all(&prefix));
     buf_close(&prefix);

@@ -23,8 +23,8 @@
 
 enum { LATE_WRITE_MS = 60000 };
 
-struct agent_registration *maintenance_mode_find_for_service_or_node(const struct agent *a,
-                                                                     struct span service_id)
+struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
+                                                       struct span service_id)
 {
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *e = a->entries.items[i];
@@ -83,7 +83,7 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
 void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id,
                                                  struct span token)
 {
-    struct agent_registration *mark = maintenance_mode_find_for_service_or_node(a, service_id);
+    struct agent_registration *mark = maintenance_mode_find_entry(a, service_id);
     if (!mark)
         return;
     struct late_write *w = add_late_write(a, &mark->is, true);
@@ -108,7 +108,7 @@ static bool is_not_found_final(const struct agent_registration *mark)
            !(service && service->unsent);
 }
 
-bool maintenance_mode_on_change_repeated(struct agent_registration *mark,
+bool maintenance_mode_on_resend_response(struct agent_registration *mark,
                                          const struct http1_response *r)
 {
     struct agent *a = mark->agent;
@@ -249,7 +249,7 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
     struct span reason = jdoc_get_text(check, "Notes");
     const struct agent_registration *service =
         agent_registration_get(a, CONSUL_IS_SERVICE, service_id);
-    struct agent_registration *mark = maintenance_mode_find_for_service_or_node(a, service_id);
+    struct agent_registration *mark = maintenance_mode_find_entry(a, service_id);
     struct consul_definition d;
     if (!mark && ((service_id.len && !service) || a->entries.n >= CONSUL_DEFINITIONS_MAX))
         return;
@@ -411,8 +411,7 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
     save_history(a);
 }
 
-void maintenance_mode_resolve_catalog_mismatches(struct agent *a,
-                                                 const struct jdoc *catalog_services)
+void maintenance_mode_end_or_reenable(struct agent *a, const struct jdoc *catalog_services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];

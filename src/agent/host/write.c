@@ -203,7 +203,7 @@ static void set_token_trust(struct agent_registration *e, struct span token, boo
         e->has_reporter = false;
 }
 
-void agent_distrust_token(struct agent *a, struct span token)
+void agent_deny_offline_writes_for_token(struct agent *a, struct span token)
 {
     for (size_t i = 0; i < a->entries.n; i++)
         set_token_trust(a->entries.items[i], token, false);

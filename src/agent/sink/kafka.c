@@ -25,7 +25,7 @@ static void on_position_record(void *context, const struct kafka_record *record)
     const struct span prefix = SPAN("position:"), key = record->key, value = record->value;
     struct position_search *s = context;
     if (span_starts(key, prefix)) {
-        sink_set_feed_position(s->target->position, value);
+        sink_copy_feed_position(s->target->position, value);
         s->foreign = !span_is(span_from(key, prefix.len), s->target->name);
     }
     s->reached = s->reached || span_equal(value, s->barrier);
@@ -158,7 +158,7 @@ static void on_data_record(void *context, const struct kafka_record *record)
     if (e && e->partition != record->partition && e->written_ms > record->written_ms)
         return;
     c.deleted = !record->value.len;
-    e = sink_index_message_read_back_from_target(t, &c, record->value);
+    e = sink_add_entry_from_target_message(t, &c, record->value);
     e->partition = record->partition;
     e->written_ms = record->written_ms;
 }

@@ -135,7 +135,7 @@ static bool try_tables(struct sink_target *t)
 static void on_position_row(void *context, const struct span *columns, size_t n)
 {
     (void)n;
-    sink_set_feed_position(context, columns[0]);
+    sink_copy_feed_position(context, columns[0]);
 }
 
 static bool read_position(struct sink_target *t, const char *sql, char position[POSITION_MAX])

@@ -33,7 +33,7 @@ static bool watch_position(struct sink_target *t, char position[POSITION_MAX])
     if (!redis_discard_reply_items(t->connection, 1) ||
         !redis_read_reply_item(t->connection, &item))
         return false;
-    sink_set_feed_position(position, item.text);
+    sink_copy_feed_position(position, item.text);
     return true;
 }
 
@@ -133,7 +133,7 @@ static void on_key(void *context, struct span key, struct span value)
         return;
     key = span_from(key, prefix.len);
     if (sink_redis_parse_key(key, &t->scratch, &c))
-        (void)sink_index_message_read_back_from_target(t, &c, value);
+        (void)sink_add_entry_from_target_message(t, &c, value);
     else if (span_starts(key, SPAN("flag:")) || span_starts(key, SPAN("config:")))
         add_version_key(l, key, value);
 }

@@ -259,7 +259,7 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
         buf_format(&position, "+%" PRId64, r->written);
     t->batch = (struct sink_batch){ .phase = phase, .changes = changes, .n = n };
     r->unconfirmed |= n && r->ops->may_alter_writes;
-    sink_set_feed_position(t->batch.position, buf_all(&position));
+    sink_copy_feed_position(t->batch.position, buf_all(&position));
     buf_close(&position);
     int status = write_with_pauses(r);
     if (status != EXIT_DONE)
@@ -363,7 +363,7 @@ static bool is_from_earlier_cluster(struct runner *r)
 {
     char *recorded = r->session.report.position;
     if (!recorded[0] && r->cursor.revision > r->session.revision)
-        sink_set_feed_position(recorded, SPAN(POSITION_DISOWNED));
+        sink_copy_feed_position(recorded, SPAN(POSITION_DISOWNED));
     return r->target.position[0] && strcmp(recorded, POSITION_DISOWNED) == 0;
 }
 
@@ -451,7 +451,7 @@ static int compare(struct runner *r, bool any_version, bool *gaps)
         for (size_t i = 0; i < page.n; i++) {
             const struct feed_change *c = &page.changes[i];
             struct sink_entry *e = sink_entries_find(content, c);
-            if (e && (any_version || sink_target_entry_came_from_feed_change(&r->target, e, c)))
+            if (e && (any_version || sink_entry_was_written_from_change(&r->target, e, c)))
                 e->verified = true;
             *gaps = *gaps || !e || !e->present;
         }

@@ -222,7 +222,7 @@ static void load_report(struct sink_session *s, struct span text)
     if (json_unpack(report, "{s?s s?s ss ss s?s}", "position_prefix", &prefix, "error", &error,
                     "target", &target, "position", &position, "path_checksum", &path) == 0 &&
         strcmp(target, s->shown) == 0 && (!path || strcmp(path, path_checksum(s)) == 0)) {
-        sink_set_feed_position(s->report.position, span_text(position));
+        sink_copy_feed_position(s->report.position, span_text(position));
         s->was_failing = error[0] != 0;
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
@@ -234,7 +234,7 @@ static void load_report(struct sink_session *s, struct span text)
     const char *origin = position[0] ? position : prefix;
     if (s->settings->type == SINK_WEBHOOK && strchr(origin, ':') &&
         !span_starts(span_text(origin), span_text(position_prefix(s))))
-        sink_set_feed_position(s->report.position, span_text(origin));
+        sink_copy_feed_position(s->report.position, span_text(origin));
     json_decref(report);
 }
 

@@ -114,8 +114,8 @@ bool sink_entry_is_up_to_date(struct sink_target *t, const struct sink_entry *e,
 /* True if a sink wrote the target's entry `e` from the change `c`. The versions must be equal, and
  * so must the timestamp or the value. Requiring both would be too strict: a user may have edited
  * the value, or an SQL trigger may have changed the timestamp. */
-bool sink_target_entry_came_from_feed_change(struct sink_target *t, const struct sink_entry *e,
-                                             const struct feed_change *c);
+bool sink_entry_was_written_from_change(struct sink_target *t, const struct sink_entry *e,
+                                        const struct feed_change *c);
 /* True if the entry exists at the target and matches this sink's settings for what to copy. */
 bool sink_entry_exists_and_is_in_scope(const struct sink_target *t, const struct sink_entry *e);
 /* Returns the first entry, starting at e, that is present and selected by the sink's settings, or
@@ -126,11 +126,10 @@ struct sink_entry *sink_find_next_entry_in_scope(const struct sink_target *t, st
 const struct sink_entry *sink_first_unverified_entry(const struct sink_target *t);
 /* Adds an entry to t->content for a message that was read back from Redis or Kafka. `c` identifies
  * the config or flag that the message is about. */
-struct sink_entry *sink_index_message_read_back_from_target(struct sink_target *t,
-                                                            struct feed_change *c,
-                                                            struct span message);
+struct sink_entry *sink_add_entry_from_target_message(struct sink_target *t, struct feed_change *c,
+                                                      struct span message);
 uint64_t sink_hash_feed_change(struct sink_target *t, const struct feed_change *c);
-void sink_set_feed_position(char out[POSITION_MAX], struct span text);
+void sink_copy_feed_position(char out[POSITION_MAX], struct span text);
 /* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a
  * checksum of the settings that select the data (prefix, environments, flags), because changing
  * them requires a snapshot. */

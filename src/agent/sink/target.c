@@ -39,7 +39,7 @@ bool sink_target_read_password(struct sink_target *t)
            sink_set_error(&t->fault, true, "%s", why);
 }
 
-void sink_set_feed_position(char out[POSITION_MAX], struct span text)
+void sink_copy_feed_position(char out[POSITION_MAX], struct span text)
 {
     snprintf(out, POSITION_MAX, "%.*s", SPAN_ARG(text));
 }
@@ -80,8 +80,8 @@ bool sink_entry_is_up_to_date(struct sink_target *t, const struct sink_entry *e,
     return e->digest == digest;
 }
 
-bool sink_target_entry_came_from_feed_change(struct sink_target *t, const struct sink_entry *e,
-                                             const struct feed_change *c)
+bool sink_entry_was_written_from_change(struct sink_target *t, const struct sink_entry *e,
+                                        const struct feed_change *c)
 {
     return (e && e->present && e->version == c->version && e->updated_ms == c->updated_ms) ||
            sink_entry_is_up_to_date(t, e, c);
@@ -108,9 +108,8 @@ const struct sink_entry *sink_first_unverified_entry(const struct sink_target *t
     return e;
 }
 
-struct sink_entry *sink_index_message_read_back_from_target(struct sink_target *t,
-                                                            struct feed_change *c,
-                                                            struct span message)
+struct sink_entry *sink_add_entry_from_target_message(struct sink_target *t, struct feed_change *c,
+                                                      struct span message)
 {
     sink_parse_message_version(message, c);
     struct sink_entry *e = sink_entries_record_latest_version(&t->content, c);

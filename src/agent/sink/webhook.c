@@ -153,7 +153,7 @@ static bool ask_position(struct sink_target *t, char out[POSITION_MAX], bool *fo
         position = jdoc_member(doc, SPAN("position"));
     *forgets = !position;
     if (position && position->type == JDOC_STRING)
-        sink_set_feed_position(out, position->text);
+        sink_copy_feed_position(out, position->text);
     return true;
 }
 

@@ -22,7 +22,7 @@ static bool may_read_record(const struct consul_response_writer *t,
 
 /* True if the caller may read this node. A permission on this single node is enough; agent tokens
  * imported from Consul have such permissions. */
-bool consul_may_read_node_itself(const struct consul_response_writer *t,
+bool consul_may_read_node_record(const struct consul_response_writer *t,
                                  const struct catalog_agent *a)
 {
     return consul_may_read_service(t, SPAN_NONE) || may_read_record(t, a->itself);
@@ -75,7 +75,7 @@ static void answer_agent_checks(struct consul_response_writer *t)
     const struct catalog_agent *a = consul_find_requested_node(t);
     t->named = t->filters = true;
     jsonw_object(&t->w);
-    if (a && consul_may_read_node_itself(t, a))
+    if (a && consul_may_read_node_record(t, a))
         consul_write_node_checks(t, a, false);
     for (uint32_t i = 0; a && i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
@@ -133,7 +133,7 @@ static void write_instance_health(struct consul_response_writer *t,
     jsonw_name(&t->w, "Service");
     consul_write_service(t, &s, true);
     jsonw_put_array(&t->w, "Checks");
-    if (consul_may_read_service(t, i->service->key) || consul_may_read_node_itself(t, s.agent))
+    if (consul_may_read_service(t, i->service->key) || consul_may_read_node_record(t, s.agent))
         consul_write_node_checks(t, s.agent, false);
     consul_write_instance_checks(t, &s);
     jsonw_array_end(&t->w);
@@ -373,7 +373,7 @@ static void write_catalog_service(struct consul_response_writer *t,
     if (fields & FIELDS_NODE)
         consul_write_node_fields(t, s->agent, "NodeMeta");
     else
-        consul_filter_account_for_node_cpu_cost(t, s->agent);
+        consul_charge_node_to_filter_budget(t, s->agent);
     if (fields & FIELDS_IDENTITY) {
         jsonw_put_text(&t->w, "ServiceKind", r->kind);
         jsonw_put_text(&t->w, "ServiceID", s->id);
@@ -523,7 +523,7 @@ static void answer_services(struct consul_response_writer *t)
 static bool can_read_node(const struct consul_response_writer *t, const struct catalog_agent *a)
 {
     const struct catalog_service *last = NULL;
-    if (consul_may_read_node_itself(t, a))
+    if (consul_may_read_node_record(t, a))
         return true;
     for (uint32_t i = 0; i < a->instances.n; i++) {
         const struct catalog_service *s = a->instances.items[i]->service;
@@ -571,8 +571,8 @@ static void answer_nodes(struct consul_response_writer *t)
     jsonw_array_end(&t->w);
 }
 
-bool consul_node_list_includes(const struct consul_response_writer *t,
-                               const struct catalog_instance *i)
+bool consul_node_response_includes_instance(const struct consul_response_writer *t,
+                                            const struct catalog_instance *i)
 {
     if (t->call->kind == CONSUL_LOCAL)
         return is_visible(t, i);
@@ -605,7 +605,7 @@ static void answer_catalog_node(struct consul_response_writer *t)
     jsonw_name(&t->w, "Services");
     (named ? jsonw_object : jsonw_array)(&t->w);
     for (uint32_t i = 0; i < a->instances.n && consul_response_is_within_limits(t); i++) {
-        if (!consul_node_list_includes(t, a->instances.items[i]))
+        if (!consul_node_response_includes_instance(t, a->instances.items[i]))
             continue;
         consul_parse_stored_instance_json(t, a->instances.items[i], &s);
         struct list_item_start mark = consul_begin_list_item(t);
@@ -624,7 +624,7 @@ void consul_write_checks_of_node_and_its_services(struct consul_response_writer 
     struct consul_parsed_instance s;
     consul_write_node_checks(t, a, true);
     for (uint32_t i = 0; i < a->instances.n && consul_response_is_within_limits(t); i++) {
-        if (!consul_node_list_includes(t, a->instances.items[i]))
+        if (!consul_node_response_includes_instance(t, a->instances.items[i]))
             continue;
         consul_parse_stored_instance_json(t, a->instances.items[i], &s);
         consul_write_instance_checks(t, &s);
@@ -849,9 +849,8 @@ bool consul_client_has_seen_newer_index(uint64_t response_index, uint64_t client
     return response_index < client_index || response_index % INDEX_STEP < client_index % INDEX_STEP;
 }
 
-void consul_write_response_with_callback(struct consul_response_writer *t,
-                                         void (*write)(struct consul_response_writer *t),
-                                         struct buf *body)
+void consul_run_response_writer(struct consul_response_writer *t,
+                                void (*write)(struct consul_response_writer *t), struct buf *body)
 {
     struct arena *arena = t->arena;
     struct http_answer *out = t->out;
@@ -893,5 +892,5 @@ void consul_build_read_response(const struct consul_call *c, const struct consul
 {
     struct consul_response_writer t = { .call = c, .view = view, .arena = arena, .out = out };
     CHECK(c->kind == CONSUL_LOCAL || c->kind == CONSUL_STATE || c->query);
-    consul_write_response_with_callback(&t, answers[c->op], body);
+    consul_run_response_writer(&t, answers[c->op], body);
 }

@@ -142,8 +142,8 @@ void consul_write_node_fields(struct consul_response_writer *t, const struct cat
     consul_write_meta(t, meta_field, &r);
 }
 
-void consul_filter_account_for_node_cpu_cost(struct consul_response_writer *t,
-                                             const struct catalog_agent *a)
+void consul_charge_node_to_filter_budget(struct consul_response_writer *t,
+                                         const struct catalog_agent *a)
 {
     (void)node_record(t, a);
 }

@@ -66,8 +66,8 @@ void consul_write_node_fields(struct consul_response_writer *t, const struct cat
                               const char *meta_field);
 /* Updates the CPU budget for ?filter= as if consul_write_node_fields had written this node. Writes
  * nothing. */
-void consul_filter_account_for_node_cpu_cost(struct consul_response_writer *t,
-                                             const struct catalog_agent *a);
+void consul_charge_node_to_filter_budget(struct consul_response_writer *t,
+                                         const struct catalog_agent *a);
 void consul_write_node(struct consul_response_writer *t, const struct catalog_agent *a);
 /* Marks the start of one array element or object field in the output, so that
  * consul_end_list_item_and_apply_filter can remove it again. */
@@ -126,9 +126,8 @@ const struct catalog_check *consul_find_agent_liveness_check(const struct catalo
 
 /* Sets up the scratch arenas of `t` and calls `write`. The caller must set t->call, t->view,
  * t->arena and t->out. */
-void consul_write_response_with_callback(struct consul_response_writer *t,
-                                         void (*write)(struct consul_response_writer *t),
-                                         struct buf *body);
+void consul_run_response_writer(struct consul_response_writer *t,
+                                void (*write)(struct consul_response_writer *t), struct buf *body);
 /* Writes the response to GET agent/service/ID. `s` is NULL if the service is unknown. */
 void consul_respond_agent_service_by_id(struct consul_response_writer *t,
                                         const struct consul_parsed_instance *s);
@@ -143,9 +142,9 @@ void consul_write_route_response(struct consul_response_writer *t);
  * agent/, that is the caller's host. */
 const struct catalog_agent *consul_find_requested_node(const struct consul_response_writer *t);
 /* True if the requested list of a node's services or checks includes this instance of the node. */
-bool consul_node_list_includes(const struct consul_response_writer *t,
-                               const struct catalog_instance *i);
-bool consul_may_read_node_itself(const struct consul_response_writer *t,
+bool consul_node_response_includes_instance(const struct consul_response_writer *t,
+                                            const struct catalog_instance *i);
+bool consul_may_read_node_record(const struct consul_response_writer *t,
                                  const struct catalog_agent *a);
 /* True if the node has a visible instance or a record, and the caller may read the node. */
 bool consul_node_is_visible(const struct consul_response_writer *t, const struct catalog_agent *a);

@@ -175,5 +175,5 @@ void consul_build_agent_local_read_response(const struct consul_call *c,
                            .node = { .text = host->node, .named = true } };
     struct consul_response_writer t = { .call = c, .view = &v.view, .arena = arena, .out = out };
     CHECK(consul_is_agent_local_read(c));
-    consul_write_response_with_callback(&t, answers[c->op], body);
+    consul_run_response_writer(&t, answers[c->op], body);
 }

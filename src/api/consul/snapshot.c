@@ -188,10 +188,10 @@ static void copy_requested_node(struct snapshot_builder *b, struct consul_snapsh
     struct catalog_list *to = &copy->instances;
     to->items = ARENA_ARRAY(b->copier.arena, struct catalog_instance *, a->instances.n);
     for (uint32_t k = 0; k < a->instances.n; k++)
-        if (consul_node_list_includes(&b->reader, a->instances.items[k]))
+        if (consul_node_response_includes_instance(&b->reader, a->instances.items[k]))
             to->items[to->n++] = catalog_copy_instance(&b->copier, a->instances.items[k]);
     s->node = copy;
-    s->may_read_node = consul_may_read_node_itself(&b->reader, a);
+    s->may_read_node = consul_may_read_node_record(&b->reader, a);
 }
 
 static struct consul_call copy_request(const struct consul_call *c, struct arena *arena)
@@ -214,9 +214,9 @@ static struct consul_call copy_request(const struct consul_call *c, struct arena
                                  .filter_text = arena_copy(arena, c->filter_text) };
 }
 
-const struct consul_snapshot *
-consul_snapshot_copy_catalog_for_response(const struct consul_call *c,
-                                          const struct consul_view *view, struct arena *arena)
+const struct consul_snapshot *consul_snapshot_create_from_catalog(const struct consul_call *c,
+                                                                  const struct consul_view *view,
+                                                                  struct arena *arena)
 {
     struct consul_snapshot *s = ARENA_NEW(arena, struct consul_snapshot);
     struct snapshot_builder b = { .reader = { .call = c, .view = view }, .end = &s->first };
@@ -334,10 +334,10 @@ void consul_snapshot_write_list_response(const struct consul_snapshot *s, size_t
                                            .arena = arena,
                                            .out = out };
     bool single = is_lookup(call.op) || is_list_of_one_node(call.op);
-    consul_write_response_with_callback(&w.t,
-                                        single     ? consul_write_route_response
-                                        : services ? write_services
-                                        : nodes    ? write_nodes
-                                                   : write_checks,
-                                        body);
+    consul_run_response_writer(&w.t,
+                               single     ? consul_write_route_response
+                               : services ? write_services
+                               : nodes    ? write_nodes
+                                          : write_checks,
+                               body);
 }

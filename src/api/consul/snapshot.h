@@ -19,9 +19,9 @@ struct consul_snapshot;
 /* True if the requested list exceeds CONSUL_LARGE_LIST_ITEMS or CONSUL_LARGE_LIST_BYTES. */
 bool consul_request_is_for_large_list(const struct consul_call *c, const struct catalog *catalog);
 /* Copies the request, and the part of the catalog that the caller may read, into the arena. */
-const struct consul_snapshot *
-consul_snapshot_copy_catalog_for_response(const struct consul_call *c,
-                                          const struct consul_view *view, struct arena *arena);
+const struct consul_snapshot *consul_snapshot_create_from_catalog(const struct consul_call *c,
+                                                                  const struct consul_view *view,
+                                                                  struct arena *arena);
 /* Writes the response that consul_build_read_response would have written when the snapshot was
  * taken. A body above bytes_max is refused. This function may run on any thread. */
 void consul_snapshot_write_list_response(const struct consul_snapshot *s, size_t bytes_max,

@@ -755,9 +755,9 @@ bool eureka_build_read_response(const struct eureka_call *c, const struct eureka
     return found;
 }
 
-bool eureka_encode_rest_of_application_list(const struct eureka_call *c,
-                                            const struct eureka_remainder *remainder,
-                                            size_t bytes_max, struct buf *body)
+bool eureka_finish_application_list(const struct eureka_call *c,
+                                    const struct eureka_remainder *remainder, size_t bytes_max,
+                                    struct buf *body)
 {
     struct response_writer t = {
         .call = c, .b = body, .w = { body, remainder->comma }, .open = remainder->open

@@ -121,7 +121,7 @@ struct span eureka_instance_id(const struct eureka_info *info);
 enum eureka_status eureka_status_reported_by_instance(const struct catalog_instance *i,
                                                       struct arena *arena);
 /* True if the registration stores the override UP, even if a later override hides it. */
-bool eureka_instance_has_override_up(const struct catalog_instance *i, struct arena *arena);
+bool eureka_stored_status_override_is_up(const struct catalog_instance *i, struct arena *arena);
 /* Computes the instance's effective status. Returns false if Eureka clients should no longer see
  * it, as after an eviction. */
 bool eureka_get_effective_status(const struct catalog_instance *i, struct arena *arena,
@@ -181,7 +181,7 @@ struct eureka_view {
     void *context;
     /* If not NULL, only the start of a large list of applications is encoded at once. The remaining
      * instances are copied into the arena and linked here, for
-     * eureka_encode_rest_of_application_list to encode. */
+     * eureka_finish_application_list to encode. */
     struct eureka_remainder *remainder;
 };
 
@@ -204,8 +204,8 @@ bool eureka_build_read_response(const struct eureka_call *c, const struct eureka
 /* Completes a large list of applications by appending the instances in `remainder` to `body`. Reads
  * neither the store nor the catalog. Returns false, and leaves the list incomplete, if the body
  * exceeds bytes_max. */
-bool eureka_encode_rest_of_application_list(const struct eureka_call *c,
-                                            const struct eureka_remainder *remainder,
-                                            size_t bytes_max, struct buf *body) MUST_CHECK;
+bool eureka_finish_application_list(const struct eureka_call *c,
+                                    const struct eureka_remainder *remainder, size_t bytes_max,
+                                    struct buf *body) MUST_CHECK;
 /* Appends a cache key. Requests with equal keys get the same response from the same state. */
 void eureka_append_cache_key(const struct eureka_call *c, struct buf *out);

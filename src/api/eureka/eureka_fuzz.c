@@ -49,7 +49,7 @@ static void check_remainder(struct fixture *w, const struct eureka_call *c, stru
     struct buf body;
     buf_open(&body, &w->heap);
     CHECK(eureka_build_read_response(c, &view, &w->arena, &body));
-    CHECK(!rest.first || eureka_encode_rest_of_application_list(c, &rest, SIZE_MAX, &body));
+    CHECK(!rest.first || eureka_finish_application_list(c, &rest, SIZE_MAX, &body));
     CHECK(span_equal(buf_all(&body), whole));
     buf_close(&body);
 }

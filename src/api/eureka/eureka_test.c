@@ -172,7 +172,7 @@ static struct span write_in_two_parts(struct fixture *w, const struct eureka_cal
     catalog_close(c);
     kv_close(kv);
     *written = body.len;
-    CHECK(!rest.first || eureka_encode_rest_of_application_list(call, &rest, SIZE_MAX, &body));
+    CHECK(!rest.first || eureka_finish_application_list(call, &rest, SIZE_MAX, &body));
     return arena_take(&w->arena, &body);
 }
 

@@ -422,7 +422,7 @@ enum eureka_status eureka_status_reported_by_instance(const struct catalog_insta
     return s;
 }
 
-bool eureka_instance_has_override_up(const struct catalog_instance *i, struct arena *arena)
+bool eureka_stored_status_override_is_up(const struct catalog_instance *i, struct arena *arena)
 {
     struct catalog_record r;
     catalog_read_instance_record(i, arena, &r);

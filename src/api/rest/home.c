@@ -170,8 +170,8 @@ static int64_t published_revision(const struct kv *kv, int64_t id, struct arena 
 /* Searches the body as text instead of parsing it, because it may exceed the parser's limits. That
  * is safe because the fields that are needed precede all nested objects; see head_write in
  * change/draft_write.c. */
-void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv,
-                                  struct arena *arena, struct http_answer *a)
+void rest_translate_draft_revision_to_local(const struct rest_call *c, const struct kv *kv,
+                                            struct arena *arena, struct http_answer *a)
 {
     const struct span body = a->body, start = SPAN("{\"id\":");
     int64_t id = 0, edit = 0, revision = 0;

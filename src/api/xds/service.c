@@ -13,8 +13,7 @@ static int compare_name(const void *key, const struct tree_node *node)
 
 const struct tree_type xds_by_name = { .compare = compare_name };
 
-void *xds_tree_alloc_and_insert_node(struct tree *t, struct span name, size_t size,
-                                     struct alloc *alloc)
+void *xds_tree_insert_new_node(struct tree *t, struct span name, size_t size, struct alloc *alloc)
 {
     struct xds_tree_node *n = mem_zero(alloc, size + name.len);
     if (name.len)
@@ -47,7 +46,7 @@ void xds_close(struct xds *x)
     mem_free(x->alloc, x, sizeof(*x));
 }
 
-uint64_t xds_count_session_status_changes(const struct xds *x)
+uint64_t xds_session_status_version(const struct xds *x)
 {
     return x->facts;
 }
@@ -93,7 +92,7 @@ struct xds_service *xds_acquire_cached_service(struct xds *x, struct span name)
 {
     struct xds_service *v = (void *)tree_find(&x->services, &name);
     if (!v) {
-        v = xds_tree_alloc_and_insert_node(&x->services, name, sizeof(*v), x->alloc);
+        v = xds_tree_insert_new_node(&x->services, name, sizeof(*v), x->alloc);
         v->name.service = v->named.name;
         v->name.ns = span_cut(&v->name.service, '/');
         v->stale = v->config_stale = true;

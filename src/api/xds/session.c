@@ -52,7 +52,7 @@ struct xds_session_resource *xds_find_or_add_resource(struct xds_session *s, enu
     struct xds_watch *w = &s->watches[type];
     struct xds_session_resource *e = (void *)tree_find(&w->entries, &name);
     w->n += !e;
-    return e ? e : xds_tree_alloc_and_insert_node(&w->entries, name, sizeof(*e), s->xds->alloc);
+    return e ? e : xds_tree_insert_new_node(&w->entries, name, sizeof(*e), s->xds->alloc);
 }
 
 /* Forgets the resources that the client neither subscribes to nor has a copy of. */

@@ -24,8 +24,7 @@ struct xds_tree_node {
 };
 extern const struct tree_type xds_by_name;
 /* Allocates a zeroed struct of the given size and inserts it under name. */
-void *xds_tree_alloc_and_insert_node(struct tree *t, struct span name, size_t size,
-                                     struct alloc *alloc);
+void *xds_tree_insert_new_node(struct tree *t, struct span name, size_t size, struct alloc *alloc);
 void xds_tree_remove_and_free(struct tree *t, struct xds_tree_node *n, size_t size,
                               struct alloc *alloc);
 
@@ -69,7 +68,7 @@ struct xds {
     struct tree services;
     struct arena scratch;
     /* Change counters. `touches` rises with every invalidation, and `epoch` only when permissions
-     * change. `facts` is the counter that xds_count_session_status_changes returns. */
+     * change. `facts` is the counter that xds_session_status_version returns. */
     uint64_t touches, epoch, facts;
 };
 

@@ -41,7 +41,7 @@ static void print_answer(const json_t *a)
     bool dry = jsonr_get_bool(a, "dry_run");
     size_t i, services = 0;
     json_t *s;
-    print_changes(a);
+    cli_print_changes(a);
     json_array_foreach(json_object_get(a, "services"), i, s)
     {
         if (!jsonr_get_bool(s, "changed"))

@@ -76,12 +76,12 @@ static int run_batch(const struct options *o, struct arena *arena)
     if (strcmp(verb, "list") == 0 && o->n_args == 1)
         return list_batches(o);
     if (o->n_args != 2 || !options_number(o->args[1], &id) || id < 1)
-        return cli_usage(o);
+        return cli_report_usage_error(o);
     if (strcmp(verb, "undo") == 0)
         return undo_batch(o, id);
     bool resume = strcmp(verb, "resume") == 0;
     if (!resume && strcmp(verb, "show") != 0)
-        return cli_usage(o);
+        return cli_report_usage_error(o);
     json_t *a =
         cli_send_batch_request(o, resume ? "POST" : "GET", id, resume ? ":resume" : "", &status);
     if (status == EXIT_DONE && a && resume)

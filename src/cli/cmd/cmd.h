@@ -60,20 +60,19 @@ extern const struct cli_option opt_diff_from, opt_diff_to, opt_to_environment, o
 int cli_run_pkcs11_command(int argc, char **argv);
 int cli_complete(int argc, char **argv);
 int cli_run_diff_command(const struct options *o, struct arena *arena); /* `diff` and `flag diff` */
-int flag_rollback(const struct options *o, struct arena *arena);
-int flag_export(const struct options *o, struct arena *arena);
+int cli_run_flag_rollback_command(const struct options *o, struct arena *arena);
+int cli_run_flag_export_command(const struct options *o, struct arena *arena);
 int cli_run_can_i_command(const struct options *o, struct arena *arena);
 int cli_grant(const struct options *o, struct arena *arena); /* `role grant` and `role revoke` */
 /* Prints a warning with the regions that did not respond to a request about write conflicts. */
 void region_warn_unreachable(const json_t *answer);
 /* Prints the stored write conflicts that would disappear if a region failed permanently.
  * `data_loss_report` is the server's response to `region what-if-lost`. */
-int cli_print_conflicts_lost_if_region_fails(const struct options *o,
-                                             const json_t *data_loss_report);
+int cli_print_conflicts_at_risk(const struct options *o, const json_t *data_loss_report);
 int region_restore_all_conflicts(const struct options *o, struct arena *arena);
 int region_discard_all_conflicts(const struct options *o, struct arena *arena);
 void cli_print_service_instance(const json_t *instance); /* prints one instance as a line */
-int service_watch(const struct options *o, struct arena *arena);
+int cli_run_service_watch_command(const struct options *o, struct arena *arena);
 /* Writes the JSON field "value" from the arguments KEY VALUE, and the field "type" if `typed` is
  * set. If `type` is NULL, the stored config's type is kept. Prints an error and returns EXIT_USAGE
  * if the value is invalid. */

@@ -16,7 +16,7 @@ static const char *sample(const struct cli_verb *v, const struct cli_option *opt
     int min, max, n = snprintf(line, sizeof(line), "%.*s", verb_name_length(v), v->usage);
     verb_get_arg_count_range(v, &min, &max);
     for (int i = 0; i < min; i++)
-        if (verb_usage_skip_words(v, i) - v->usage >= verb_name_length(v))
+        if (verb_get_usage_suffix(v, i) - v->usage >= verb_name_length(v))
             n += snprintf(line + n, sizeof(line) - (size_t)n, " 1");
     if (option)
         snprintf(line + n, sizeof(line) - (size_t)n, " --%s%s", option->name,

@@ -61,7 +61,7 @@ static int run_completion(const struct options *o, struct arena *arena)
             fputs(shells[i].text, stdout);
             return EXIT_DONE;
         }
-    return cli_usage(o);
+    return cli_report_usage_error(o);
 }
 
 /* ---- words ---- */
@@ -235,7 +235,7 @@ static void offer_verbs(const struct typed *t)
 {
     const char *previous = "";
     for (const struct cli_verb *v = t->c->verbs; v->usage; v++) {
-        const char *word = verb_usage_skip_words(v, t->n_args);
+        const char *word = verb_get_usage_suffix(v, t->n_args);
         size_t n = strcspn(word, " ");
         if (!verb_name_matches_leading_words(v, t->args, t->n_args) ||
             word - v->usage >= verb_name_length(v))
@@ -260,7 +260,7 @@ static void complete(const struct typed *t)
     } else if (!v || (!t->n_args && command_has_verbs(t->c))) {
         offer_verbs(t);
     } else {
-        const char *next = verb_usage_skip_words(v, t->n_args);
+        const char *next = verb_get_usage_suffix(v, t->n_args);
         bool first = next == v->usage + verb_name_length(v) + 1;
         if (!offer_choices(next, last(t)) && first &&
             strncmp(next + (*next == '['), "FILE", 4) != 0)

@@ -157,7 +157,7 @@ static int delete_context(const struct options *o, struct contexts *all, struct 
 /* Prints the current context, and warns if an environment variable overrides it. */
 static void print_outcome(const struct options *o, const struct contexts *all)
 {
-    const char *current = contexts_current(all), *endpoint = getenv("CONFMAN_ENDPOINT");
+    const char *current = contexts_current_name(all), *endpoint = getenv("CONFMAN_ENDPOINT");
     const char *chosen = jsonr_get_string(all->root, "current");
     json_t *result = json_pack("{s:s?}", "current", current);
     if (o->json)
@@ -242,7 +242,7 @@ static int run_delete(const struct options *o, struct arena *arena)
 /* Returns a context's settings as JSON for display, without its login token. */
 static json_t *describe(const struct contexts *all, const char *name)
 {
-    const char *current = contexts_current(all);
+    const char *current = contexts_current_name(all);
     json_t *stored = json_object_get(all->all, name);
     json_t *shown =
         json_pack("{s:s,s:b,s:b}", "name", name, "current", current && strcmp(current, name) == 0,
@@ -315,7 +315,7 @@ static int run_show(const struct options *o, struct arena *arena)
         return EXIT_USAGE;
     int status = contexts_open(&all, false, arena);
     if (!name)
-        name = contexts_current(&all);
+        name = contexts_current_name(&all);
     if (status == EXIT_DONE && !name)
         status = cli_error(EXIT_REFUSED, "no context is current; see `confman context list`");
     if (status == EXIT_DONE && !contexts_get(&all, name, arena))

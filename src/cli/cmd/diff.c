@@ -46,7 +46,7 @@ int cli_run_diff_command(const struct options *o, struct arena *arena)
     path_number(&path, "to", option_number(o, "to"));
     int status = door_ask(o, "GET", &path, SPAN_NONE, &a);
     if (status == EXIT_DONE && a)
-        print_changes(a);
+        cli_print_changes(a);
     if (status == EXIT_DONE && a && !json_array_size(json_object_get(a, "items")))
         explain_empty_diff(o, all ? NULL : o->args[first]);
     json_decref(a);

@@ -91,7 +91,7 @@ static void print_draft(const json_t *d)
     {
         printf("conflict: %s/%s was changed since\n", text_in(r, "environment"), text_in(r, "key"));
     }
-    print_changes(d);
+    cli_print_changes(d);
 }
 
 static void print_answer(const json_t *a)

@@ -45,7 +45,7 @@ static int add_page(const json_t *page, json_t *flags, json_t *rules)
     return EXIT_DONE;
 }
 
-int flag_export(const struct options *o, struct arena *arena)
+int cli_run_flag_export_command(const struct options *o, struct arena *arena)
 {
     json_t *flags = json_object(), *rules = json_object(), *page;
     json_t *file = json_pack("{s:o}", "flags", flags);

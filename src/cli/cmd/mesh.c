@@ -289,7 +289,7 @@ static int run_mesh(const struct options *o, struct arena *arena)
     else if (span_is(verb, "explain") && o->n_args >= 3)
         result = explain(o, &path, &answer);
     else
-        result = cli_usage(o);
+        result = cli_report_usage_error(o);
     json_decref(answer);
     buf_close(&path);
     return result;

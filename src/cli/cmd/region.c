@@ -254,7 +254,7 @@ static int print_response(const struct options *o, const struct verb *v, json_t 
         return 0;
     }
     v->print(a);
-    return v->print == print_exposure ? cli_print_conflicts_lost_if_region_fails(o, a) : 0;
+    return v->print == print_exposure ? cli_print_conflicts_at_risk(o, a) : 0;
 }
 
 /* Sends the verb's request and prints the response. On entry *page is the page token, or NULL for
@@ -313,7 +313,7 @@ static int run_region(const struct options *o, struct arena *arena)
         while (page);
         return status;
     }
-    return cli_usage(o);
+    return cli_report_usage_error(o);
 }
 
 /* Appends to `out` the regions that replicate the key prefix now, but will no longer do so after

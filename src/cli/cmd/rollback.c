@@ -173,7 +173,7 @@ static int run_rollback(const struct options *o, struct arena *arena)
     return status;
 }
 
-int flag_rollback(const struct options *o, struct arena *arena)
+int cli_run_flag_rollback_command(const struct options *o, struct arena *arena)
 {
     struct options without_verb = *o;
     without_verb.n_args--;

@@ -364,7 +364,7 @@ static int run_rollout(const struct options *o, struct arena *arena)
     } else {
         if (shows && option_given(o, "limit"))
             cli_error(EXIT_DONE, "warning: --limit has no effect on the status of one rollout");
-        status = o->n_args > 1 ? run_verb_on_id(o, &path, &body) : cli_usage(o);
+        status = o->n_args > 1 ? run_verb_on_id(o, &path, &body) : cli_report_usage_error(o);
     }
     buf_close(&path);
     buf_close(&body);

@@ -153,7 +153,7 @@ static int run_seal_copy(const struct options *o, struct arena *arena)
     struct jsonw w;
     json_t *a = NULL;
     if (o->n_args != (imports ? 2 : 1))
-        return cli_usage(o);
+        return cli_report_usage_error(o);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     buf_format(&path, "/v1/seal/%s", o->args[0]);
@@ -245,7 +245,7 @@ static int run_approle(const struct options *o, struct arena *arena)
         if (strcmp(verbs[i].name, o->args[0]) == 0)
             v = &verbs[i];
     if (!v || v->wants_name != (o->n_args == 2))
-        return cli_usage(o);
+        return cli_report_usage_error(o);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     int status = approle_verb(o, v, &path, &body);

@@ -620,7 +620,7 @@ static const struct cli_verb secret_verbs[] = {
     { "rotate", VERB_WRITES, run_rotate, .text = "create a new encryption key for the namespace",
       .options = { &opt_namespace, &opt_rotate_force },
       .would = "make a new key for the namespace" },
-    { "import", VERB_WRITES, secret_import,
+    { "import", VERB_WRITES, cli_run_secret_import_command,
       .text = "copy mounts, secrets with their versions, and policies from the Vault at "
               "--from-vault",
       .options = { &opt_from_vault, &opt_import_dry_run, &opt_import_overwrite },

@@ -236,7 +236,7 @@ static int run_service(const struct options *o, struct arena *arena)
     while (v < end && (strcmp(v->name, o->args[0]) != 0 || o->n_args != v->words))
         v++;
     if (v == end)
-        return cli_usage(o);
+        return cli_report_usage_error(o);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     build_path(o, v, &path);
@@ -347,7 +347,7 @@ static const struct cli_verb service_verbs[] = {
     { "list [NAME]", VERB_READS, run_service,
       .text = "list services, or the available instances of one service",
       .options = { &opt_ns, &opt_list_tags, &opt_any, &opt_region } },
-    { "watch NAME", VERB_READS, service_watch,
+    { "watch NAME", VERB_READS, cli_run_service_watch_command,
       .text = "print instances as they are added and removed", .options = { &opt_ns } },
     { "explain NAME", VERB_READS, run_service, .text = "show why each instance is available or not",
       .options = { &opt_ns, &opt_list_tags, &opt_region } },

@@ -74,7 +74,7 @@ static int on_data(void *context, struct span bytes)
     return status;
 }
 
-int service_watch(const struct options *o, struct arena *arena)
+int cli_run_service_watch_command(const struct options *o, struct arena *arena)
 {
     struct watch_state w = { .o = o };
     struct buf path;

@@ -780,7 +780,7 @@ void setup_store_cli_context(struct setup *s, const char *members, const char *c
         if (!current ||
             span_is(jsonr_get_text(json_object_get(all.all, current), "cacert"), one.cacert))
             json_object_set_new(all.root, "current", json_string(one.name));
-        s->context_is_current = strcmp(contexts_current(&all), one.name) == 0;
+        s->context_is_current = strcmp(contexts_current_name(&all), one.name) == 0;
         good = contexts_put(&all, &one) && contexts_save(&all, s->arena) == EXIT_DONE;
     }
     contexts_close(&all);

@@ -123,7 +123,7 @@ static int run_value(const struct options *o, struct arena *arena)
     for (const struct verb *v = verbs; v < verbs + sizeof(verbs) / sizeof(*verbs); v++)
         if (!strcmp(v->name, o->args[0]))
             return run(o, v, arena);
-    return cli_usage(o);
+    return cli_report_usage_error(o);
 }
 
 /* ---- confman value ---- */

@@ -156,7 +156,7 @@ static enum outcome_of_write write_transaction(struct directory_command *r, stru
     /* An undo sends confirm=true without asking the user, because it deletes only what this apply
      * has created. */
     const char *path = undo ? "/v1/txn?confirm=true" : "/v1/txn";
-    if (undo && step.n == 1 && directory_change_creates_env_used_as_parent(r, step.changes[0]))
+    if (undo && step.n == 1 && directory_change_creates_parent_env(r, step.changes[0]))
         path = "/v1/txn?confirm=true&force=true";
     path = directory_add_cli_options_to_url_query(r, path);
     int status =

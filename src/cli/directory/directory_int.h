@@ -342,7 +342,7 @@ struct directory_error directory_find_schema_violation(struct managed_object *sc
                                                        struct arena *arena);
 /* True if a schema named by the first `prefix_len` bytes of `key` would apply to that config. For
  * the key "a/b", such names are "", "a/" and "a/b". */
-bool directory_prefix_is_possible_schema_name(struct span key, size_t prefix_len);
+bool directory_key_prefix_can_name_schema(struct span key, size_t prefix_len);
 void directory_fetch_schemas(struct directory_command *r); /* fills r->schemas */
 /* Returns a bit mask with one bit for each schema that the config violates. `after_apply` selects
  * the schemas as they will be after the apply, instead of the current ones. */
@@ -403,8 +403,8 @@ void directory_split_large_txn_in_two(struct directory_command *r, size_t step_i
 int directory_refuse_deleting_parent_env(struct directory_command *r);
 /* True if the change declares an environment that others already use as their parent. Undoing it
  * then requires a forced deletion. */
-bool directory_change_creates_env_used_as_parent(struct directory_command *r,
-                                                 const struct planned_change *c);
+bool directory_change_creates_parent_env(struct directory_command *r,
+                                         const struct planned_change *c);
 /* The configs whose references are affected by changing an environment's parent, as reported by the
  * server. */
 struct dependent_configs {

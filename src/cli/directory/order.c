@@ -131,7 +131,7 @@ static void join_group(struct orderer *o, struct planned_change *c, struct load 
 {
     o->group[o->n_group++] = c;
     add_load(o->run, load, c);
-    plan_simulate_or_undo_change(&o->state, c, true);
+    plan_simulation_set_change_applied(&o->state, c, true);
 }
 
 /* The transaction being assembled (o->group) may leave the config or flag `t` invalid. This adds
@@ -224,7 +224,7 @@ static bool run_pass(struct orderer *o, enum pass pass)
         }
         c->failed_in_pass = o->pass;
         while (o->n_group)
-            plan_simulate_or_undo_change(&o->state, o->group[--o->n_group], false);
+            plan_simulation_set_change_applied(&o->state, o->group[--o->n_group], false);
     }
     o->waiting.n = 0;
     for (size_t i = 0; i < n; i++)

@@ -39,8 +39,8 @@ int directory_refuse_deleting_parent_env(struct directory_command *r)
     return refused ? EXIT_REFUSED : EXIT_DONE;
 }
 
-bool directory_change_creates_env_used_as_parent(struct directory_command *r,
-                                                 const struct planned_change *c)
+bool directory_change_creates_parent_env(struct directory_command *r,
+                                         const struct planned_change *c)
 {
     if (c->kind != KIND(ENVIRONMENT) || c->before)
         return false;
@@ -88,7 +88,7 @@ void directory_collect_dependent_configs(struct directory_command *r, struct pla
 static void simulate_all(struct plan_simulation *s, bool applied)
 {
     for (size_t i = 0; i < s->run->changes.n; i++)
-        plan_simulate_or_undo_change(s, s->run->changes.items[i], applied);
+        plan_simulation_set_change_applied(s, s->run->changes.items[i], applied);
 }
 
 static bool is_unresolved(struct plan_simulation *s, const struct simulated_value *v)

@@ -106,8 +106,7 @@ static const struct planned_change *find_oversized(struct directory_command *r,
         struct span environment, key = directory_split_env_and_name(c->kind, c->name, &environment);
         arena_reset(&r->scratch);
         if (c->kind == KIND(CONFIG) && span_equal(environment, x->environment) &&
-            span_starts(key, x->guard) &&
-            directory_prefix_is_possible_schema_name(key, x->guard.len) &&
+            span_starts(key, x->guard) && directory_key_prefix_can_name_schema(key, x->guard.len) &&
             stored_bytes(c->before, SPAN_NONE, &r->scratch) > max)
             return c;
     }

@@ -305,7 +305,8 @@ struct simulation_result plan_simulation_validate_value(struct plan_simulation *
     return s->result;
 }
 
-void plan_simulate_or_undo_change(struct plan_simulation *s, struct planned_change *c, bool applied)
+void plan_simulation_set_change_applied(struct plan_simulation *s, struct planned_change *c,
+                                        bool applied)
 {
     c->simulated = applied;
     if (c->kind == KIND(ENVIRONMENT))

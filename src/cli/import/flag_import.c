@@ -180,7 +180,7 @@ static int import(const struct options *o, struct arena *arena, const json_t *fi
 
 /* Runs `confman flag import`. Numbers in flagd files keep their exact text. Numbers in other
  * systems' formats are parsed, because converting those formats needs arithmetic. */
-int flag_import(const struct options *o, struct arena *arena)
+int cli_run_flag_import_command(const struct options *o, struct arena *arena)
 {
     const char *name = o->n_args > 1 ? o->args[1] : "-",
                *format = option_text_or(o, "format", "flagd");

@@ -5,8 +5,8 @@
 
 /* Runs `confman import KIND SOURCE`. */
 int import_from_external_system(const struct options *o, struct arena *arena);
-void import_warn_partial_option_has_no_effect(const struct options *o);
-int secret_import(const struct options *o, struct arena *arena);
+void import_warn_partial_option_ignored(const struct options *o);
+int cli_run_secret_import_command(const struct options *o, struct arena *arena);
 /* Converts another system's export. Adds the flags to `flags` by name, in confman's format, and
  * sets *shared to their shared rules, or to NULL. Returns the number of flags that could not be
  * converted, or -1 if the format or the whole file is invalid. Prints the reason for each
@@ -16,4 +16,4 @@ int flag_convert(const char *format, const json_t *file, const json_t *known_rul
 /* Removes from `flags` every flag that depends on a flag in `gone`, the flags that are left out of
  * the import. Reports each removed flag, and returns their number. */
 int flag_heirs(json_t *flags, json_t *gone);
-int flag_import(const struct options *o, struct arena *arena);
+int cli_run_flag_import_command(const struct options *o, struct arena *arena);

@@ -638,7 +638,7 @@ static int confirm_overwrite(const struct options *o)
     return cli_prompt_confirmation(o);
 }
 
-int secret_import(const struct options *o, struct arena *arena)
+int cli_run_secret_import_command(const struct options *o, struct arena *arena)
 {
     struct import im = { .options = *o, .arena = arena, .why = "" };
     if (!option_text(o, "from-vault"))

@@ -396,10 +396,10 @@ static inline enum catalog_status catalog_get_check_status(const struct catalog_
 
 /* ---- heartbeats: tracked locally by each member, not replicated ---- */
 
-/* Times are milliseconds on the caller's monotonic clock, set by catalog_set_clock. Writing a
- * record counts as a heartbeat for all its checks. The field `via` says how the last heartbeat
- * arrived. The caller defines its values, except for 0, which means that no heartbeat has arrived
- * apart from the write of the record. */
+/* Times are milliseconds on the caller's monotonic clock, set by catalog_set_monotonic_clock.
+ * Writing a record counts as a heartbeat for all its checks. The field `via` says how the last
+ * heartbeat arrived. The caller defines its values, except for 0, which means that no heartbeat has
+ * arrived apart from the write of the record. */
 
 struct catalog_check_timer {
     struct catalog_check_timer *next;
@@ -424,9 +424,9 @@ struct catalog_check_timer {
     bool busy; /* set by the caller while a probe is in flight */
 };
 
-void catalog_set_clock(struct catalog *c, int64_t now_ms);
+void catalog_set_monotonic_clock(struct catalog *c, int64_t now_ms);
 /* Sets the current Unix time. The catalog keeps it as an offset from the monotonic time that was
- * last passed to catalog_set_clock. */
+ * last passed to catalog_set_monotonic_clock. */
 void catalog_set_wall_clock(struct catalog *c, int64_t wall_ms);
 /* Sets whether changes come from replaying the log. A replayed registration does not count as a
  * heartbeat. */
@@ -437,7 +437,7 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
                           int64_t ms_ago, uint8_t via);
 /* Sets the time that is assumed as the last heartbeat of a check that has never received one. A new
  * leader calls this when it begins to expire checks. */
-void catalog_set_default_last_heartbeat_time(struct catalog *c, int64_t at_ms);
+void catalog_set_assumed_heartbeat_time(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
 int64_t catalog_next_ttl_expiry(const struct catalog *c);
 /* Returns the timer of a check whose TTL has expired. The caller must pass it to
@@ -552,9 +552,9 @@ void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64
 /* True if the instance is allowed to become critical after one member's probe timed out, without
  * confirmation by a second member. Only a limited number of a service's instances are allowed to
  * fail that way (guard.c). If the result is true, this instance counts against that limit. */
-bool catalog_rate_limit_allow_unconfirmed_failure(struct catalog_mass_failure_guard *g,
-                                                  const struct catalog_instance *i, int64_t now_ms,
-                                                  int64_t wall_ms);
+bool catalog_admit_unconfirmed_failure(struct catalog_mass_failure_guard *g,
+                                       const struct catalog_instance *i, int64_t now_ms,
+                                       int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
  * instances are delayed at a time. */
 bool catalog_may_delay_flapping_recovery(const struct catalog_instance *i);

@@ -106,9 +106,9 @@ static struct burst *burst_of(struct catalog_mass_failure_guard *g, const struct
     return b;
 }
 
-bool catalog_rate_limit_allow_unconfirmed_failure(struct catalog_mass_failure_guard *g,
-                                                  const struct catalog_instance *i, int64_t now_ms,
-                                                  int64_t wall_ms)
+bool catalog_admit_unconfirmed_failure(struct catalog_mass_failure_guard *g,
+                                       const struct catalog_instance *i, int64_t now_ms,
+                                       int64_t wall_ms)
 {
     if (!i->service)
         return true;

@@ -297,7 +297,7 @@ void catalog_free_check_timers(struct catalog *c, struct catalog_instance *i)
 
 /* ---- heartbeats ---- */
 
-void catalog_set_clock(struct catalog *c, int64_t now_ms)
+void catalog_set_monotonic_clock(struct catalog *c, int64_t now_ms)
 {
     CHECK(now_ms >= c->now_ms);
     c->now_ms = now_ms;
@@ -326,7 +326,7 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
         schedule(c, t, at_ms + t->ttl_ms);
 }
 
-void catalog_set_default_last_heartbeat_time(struct catalog *c, int64_t at_ms)
+void catalog_set_assumed_heartbeat_time(struct catalog *c, int64_t at_ms)
 {
     c->floor_ms = at_ms;
     c->expiring_ms = c->now_ms;

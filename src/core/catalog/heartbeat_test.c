@@ -49,7 +49,7 @@ static const struct catalog_instance *add(struct fixture *w, const char *id, int
 /* Returns an instance whose TTL has expired at now_ms, and cancels its timer. */
 static const struct catalog_instance *expired_at(struct fixture *w, int64_t now_ms)
 {
-    catalog_set_clock(w->c, now_ms);
+    catalog_set_monotonic_clock(w->c, now_ms);
     struct catalog_check_timer *t = catalog_next_expired_ttl(w->c);
     if (t)
         catalog_timer_cancel(w->c, t);
@@ -60,7 +60,7 @@ TEST(catalog_ttl_runs_out)
 {
     struct fixture w;
     setup(&w);
-    catalog_set_clock(w.c, 1000);
+    catalog_set_monotonic_clock(w.c, 1000);
     const struct catalog_instance *one = add(&w, "1", 100), *two = add(&w, "2", 300);
     EXPECT(one && one->ttl && one->ttl->at == 1 && !one->ttl->next && one->ttls == 2);
     EXPECT(catalog_next_ttl_expiry(w.c) == 1100 && !expired_at(&w, 1099));
@@ -79,7 +79,7 @@ TEST(catalog_ttl_runs_out)
     catalog_begin_rebuild(w.c);
     while (catalog_rebuild_step(w.c, w.kv, 10))
         ;
-    catalog_set_default_last_heartbeat_time(w.c, 9140);
+    catalog_set_assumed_heartbeat_time(w.c, 9140);
     EXPECT(!expired_at(&w, 9189) && expired_at(&w, 9190)->ttl->ttl_ms == 50);
     EXPECT(teardown(&w));
 }
@@ -88,7 +88,7 @@ TEST(catalog_ttls_of_many_in_order)
 {
     struct fixture w;
     setup(&w);
-    catalog_set_clock(w.c, 1);
+    catalog_set_monotonic_clock(w.c, 1);
     char id[16];
     for (int i = 0; i < 1500; i++) {
         snprintf(id, sizeof(id), "%d", i);
@@ -97,7 +97,7 @@ TEST(catalog_ttls_of_many_in_order)
     int64_t last = 0;
     int found = 0, looks = 0;
     for (int64_t now = 1; now < 1600; looks++) {
-        catalog_set_clock(w.c, now);
+        catalog_set_monotonic_clock(w.c, now);
         struct catalog_check_timer *t = catalog_next_expired_ttl(w.c);
         if (t) {
             EXPECT(t->due_ms >= last);

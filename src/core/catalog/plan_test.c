@@ -423,7 +423,7 @@ TEST(catalog_deregisters_an_instance_whose_check_asks_for_it)
         .name = SPAN("web"), .passing = 1, .warning = 1, .checks = &c, .n_checks = 1
     };
     setup(&w);
-    catalog_set_clock(w.c, CATALOG_HIDE_MS_MIN);
+    catalog_set_monotonic_clock(w.c, CATALOG_HIDE_MS_MIN);
     /* Registering again restarts the time until deregistration. */
     for (int again = 0; again < 2; again++) {
         EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan)));
@@ -439,10 +439,10 @@ TEST(catalog_deregisters_an_instance_whose_check_asks_for_it)
     EXPECT(!commit(&w, ERR_OK) && update_check(&w, "a", CATALOG_CRITICAL));
     w.x.now_ms += 90000;
     /* a new leader waits before it expires instances */
-    catalog_set_default_last_heartbeat_time(w.c, 0);
+    catalog_set_assumed_heartbeat_time(w.c, 0);
     EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &late) == ERR_OK &&
            !late.n_ops);
-    catalog_set_clock(w.c, INT64_C(2) * CATALOG_HIDE_MS_MIN);
+    catalog_set_monotonic_clock(w.c, INT64_C(2) * CATALOG_HIDE_MS_MIN);
     EXPECT(commit(&w, catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &w.plan)) &&
            !get(&w, "1"));
     EXPECT(teardown(&w));
@@ -470,7 +470,7 @@ TEST(catalog_postpones_deregistration_while_writes_may_be_missed)
             .name = SPAN("web"), .passing = 1, .warning = 1, .checks = &c, .n_checks = 1
         };
         setup(&w);
-        catalog_set_clock(w.c, CATALOG_HIDE_MS_MIN);
+        catalog_set_monotonic_clock(w.c, CATALOG_HIDE_MS_MIN);
         EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan)));
         w.x.now_ms += CATALOG_HIDE_MS;
         if (hides) {
@@ -505,7 +505,7 @@ TEST(catalog_keeps_a_passing_instance_whose_recovery_is_delayed)
         .name = SPAN("web"), .passing = 1, .warning = 1, .checks = &c, .n_checks = 1
     };
     setup(&w);
-    catalog_set_clock(w.c, CATALOG_HIDE_MS_MIN);
+    catalog_set_monotonic_clock(w.c, CATALOG_HIDE_MS_MIN);
     EXPECT(commit(&w, catalog_build_register_txn(&w.x, SPAN("1"), &r, false, &w.plan)));
     for (int falls = 0; falls < 3; falls++)
         EXPECT(store_result(&w, CATALOG_PASSING) && store_result(&w, CATALOG_CRITICAL));
@@ -533,11 +533,11 @@ TEST(catalog_limits_writes_of_output)
         EXPECT(!catalog_should_store_check_output(w.c, get(&w, "1"), 0, outputs[i]));
     }
     EXPECT(!catalog_should_store_check_output(w.c, get(&w, "1"), 0, outputs[3]));
-    catalog_set_clock(w.c, INT64_C(5) * 60 * 1000);
+    catalog_set_monotonic_clock(w.c, INT64_C(5) * 60 * 1000);
     EXPECT(catalog_should_store_check_output(w.c, get(&w, "1"), 0, outputs[3]));
     /* Invalid UTF-8 is replaced when the output is stored. Reporting the same bytes again must
      * still count as unchanged. */
-    catalog_set_clock(w.c, INT64_C(60) * 60 * 1000);
+    catalog_set_monotonic_clock(w.c, INT64_C(60) * 60 * 1000);
     EXPECT(
         commit(&w, catalog_build_set_check_output_txn(&w.x, SPAN("a"), SPAN("caf\xe9"), &w.plan)));
     EXPECT(!catalog_should_store_check_output(w.c, get(&w, "1"), 0, SPAN("caf\xe9")));

@@ -30,7 +30,7 @@ static void setup(struct fixture *w, int instances, const char *status)
     w->kv = kv_open(&w->heap);
     w->c = catalog_open(&w->heap);
     arena_open(&w->arena, &w->heap);
-    catalog_set_clock(w->c, 100000);
+    catalog_set_monotonic_clock(w->c, 100000);
     catalog_set_wall_clock(w->c, 5000000);
     snprintf(
         value, sizeof(value),
@@ -116,7 +116,7 @@ TEST(catalog_asks_at_fixed_times)
     setup(&w, N, "passing");
     struct catalog_check_timer *one = NULL;
     for (; now < 110000; now += 10) {
-        catalog_set_clock(w.c, now);
+        catalog_set_monotonic_clock(w.c, now);
         catalog_set_wall_clock(w.c, now + 4900000);
         for (struct catalog_check_timer *t; (t = catalog_next_due_probe(w.c)) != NULL; asked++) {
             in_second[(now - 100000) / 1000]++;
@@ -134,7 +134,7 @@ TEST(catalog_asks_at_fixed_times)
     put(&w, "confman/health/default/web/10.0.0.1/web", "{}");
     EXPECT(teardown(&w));
     setup(&w, N, "critical");
-    catalog_set_clock(w.c, 102000);
+    catalog_set_monotonic_clock(w.c, 102000);
     for (asked = 0; catalog_next_due_probe(w.c); asked++)
         catalog_schedule_probe(w.c, catalog_next_due_probe(w.c));
     EXPECT(asked == N);
@@ -195,17 +195,14 @@ TEST(catalog_guard_lets_a_fifth_go)
     struct catalog_mass_failure_guard *g = catalog_mass_failure_guard_open(&w.heap);
     int out = 0;
     for (uint32_t i = 0; i < 20; i++)
-        out +=
-            catalog_rate_limit_allow_unconfirmed_failure(g, s->instances.items[i], 1000, 9000000);
+        out += catalog_admit_unconfirmed_failure(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
     /* This instance was already counted against the limit above, so it is still allowed to fail. */
-    EXPECT(catalog_rate_limit_allow_unconfirmed_failure(g, s->instances.items[0], 50000, 9000000));
+    EXPECT(catalog_admit_unconfirmed_failure(g, s->instances.items[0], 50000, 9000000));
     catalog_mass_failure_guard_tick(g, 110000);
-    EXPECT(
-        !catalog_rate_limit_allow_unconfirmed_failure(g, s->instances.items[10], 110000, 9000000));
+    EXPECT(!catalog_admit_unconfirmed_failure(g, s->instances.items[10], 110000, 9000000));
     catalog_mass_failure_guard_tick(g, 170001); /* a minute without timeouts */
-    EXPECT(
-        catalog_rate_limit_allow_unconfirmed_failure(g, s->instances.items[10], 170001, 9000000));
+    EXPECT(catalog_admit_unconfirmed_failure(g, s->instances.items[10], 170001, 9000000));
     catalog_mass_failure_guard_close(g);
     EXPECT(teardown(&w));
     for (int n = 1; n < 4; n++) { /* one instance may fail, but never the last */
@@ -214,8 +211,7 @@ TEST(catalog_guard_lets_a_fifth_go)
         g = catalog_mass_failure_guard_open(&w.heap);
         out = 0;
         for (int i = 0; i < n; i++)
-            out += catalog_rate_limit_allow_unconfirmed_failure(g, s->instances.items[i], 1000,
-                                                                9000000);
+            out += catalog_admit_unconfirmed_failure(g, s->instances.items[i], 1000, 9000000);
         EXPECT(out == (n > 1));
         catalog_mass_failure_guard_close(g);
         EXPECT(teardown(&w));

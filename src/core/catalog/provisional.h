@@ -71,8 +71,8 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
 bool provisional_writes_exist_for_instance(struct provisional *p, const struct catalog_write *w);
 /* Records that a new client write is waiting until the instance's pending writes are committed.
  * This counts as a sign that the instance is alive, so the commit does not wait for a heartbeat. */
-void provisional_writes_record_waiting_write(struct provisional *p,
-                                             const struct catalog_key_parts *key_parts);
+void provisional_writes_mark_client_waiting(struct provisional *p,
+                                            const struct catalog_key_parts *key_parts);
 /* Records that the instance sent a heartbeat or passed a check. Does not update the catalog's
  * index. */
 void provisional_writes_record_instance_heartbeat(struct provisional *p,

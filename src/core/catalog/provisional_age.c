@@ -60,7 +60,7 @@ static void record_update_time(struct provisional *p, const struct provisional_e
         provisional_writes_record_ttl_update_time(p, &b.write, &b.place, e->accepted_ms, NULL);
 }
 
-void provisional_write_record_merged(struct provisional *p, const struct provisional_entry *e)
+void provisional_write_mark_merged(struct provisional *p, const struct provisional_entry *e)
 {
     enum { KEPT = PROVISIONAL_ENTRIES_MAX };
     if (p->merged.n == 2 * KEPT) {

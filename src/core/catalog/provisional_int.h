@@ -152,7 +152,7 @@ struct provisional_write_time provisional_writes_get_write_accept_time(const str
                                                                        int64_t revision);
 /* Remembers that the pending write `e` is committed. Other members that have a copy of `e` learn
  * this when they ask us how long ago conflicting writes were accepted. */
-void provisional_write_record_merged(struct provisional *p, const struct provisional_entry *e);
+void provisional_write_mark_merged(struct provisional *p, const struct provisional_entry *e);
 bool provisional_write_is_merged(const struct provisional *p, const struct provisional_entry *e);
 /* True if a client has updated the check since the pending update `e` was accepted, and the newest
  * such update reported a different status than `e`. */
@@ -194,8 +194,8 @@ provisional_writes_read_instance_history(struct provisional *p, const struct pro
  * committed store. The names differ if the same instance ID was registered again under another
  * service. */
 struct catalog_key_parts
-provisional_write_key_parts_with_committed_service(struct provisional *p,
-                                                   struct catalog_key_parts key_parts);
+provisional_writes_get_committed_key_parts(struct provisional *p,
+                                           struct catalog_key_parts key_parts);
 bool provisional_writes_history_has_health_check_edit(const struct provisional_history *h,
                                                       struct span check_id);
 bool provisional_writes_history_has_check_removal(const struct provisional_history *h,

@@ -570,7 +570,7 @@ void provisional_writes_replay_onto_catalog(struct provisional *p,
         /* Look up the instance's committed service name before replaying the first pending write,
          * because a replayed registration can change the name. */
         if (k == 0)
-            committed = provisional_write_key_parts_with_committed_service(p, b.place);
+            committed = provisional_writes_get_committed_key_parts(p, b.place);
         authorize(
             p, e, &b,
             provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b.place, &p->scratch));
@@ -738,7 +738,7 @@ static enum merge_step drop_merged_copies(struct provisional *p,
         return MERGE_POSTPONED;
     }
     while (g->entries.n && g->entries.items[0]->merged) {
-        provisional_write_record_merged(p, g->entries.items[0]);
+        provisional_write_mark_merged(p, g->entries.items[0]);
         provisional_writes_remove_write(p, g, 0);
     }
     p->stats.merges++;
@@ -819,7 +819,7 @@ void provisional_writes_remove_merged(struct provisional *p, struct span instanc
         if (e->number > up_to_sequence)
             continue;
         if (g->conclusive || provisional_write_is_merged(p, e))
-            provisional_write_record_merged(p, e);
+            provisional_write_mark_merged(p, e);
         provisional_writes_remove_write(p, g, i);
     }
     g->waiting_ms = PROVISIONAL_NEVER;

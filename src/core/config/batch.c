@@ -537,7 +537,7 @@ bool batch_wrote_current_value(struct pending_writes *index, struct span key)
     return step && (now ? now->mod_revision == step->revision : x.deletes);
 }
 
-bool batch_key_has_value_of_revision(const struct kv *kv, struct span key, int64_t revision)
+bool batch_key_value_is_same_as_at_revision(const struct kv *kv, struct span key, int64_t revision)
 {
     const struct kv_version *then, *now = kv_get(kv, key, 0);
     if (now && now->mod_revision <= revision)
@@ -568,8 +568,8 @@ bool batch_key_was_changed_by_others(struct pending_writes *index, struct span k
     if (find_step(index, &index->pending, key, &x))
         return false;
     int64_t written = batch_revision_of_write(index, key);
-    return !batch_key_has_value_of_revision(index->kv, key,
-                                            written ? written : batch_base_revision(index->batch));
+    return !batch_key_value_is_same_as_at_revision(
+        index->kv, key, written ? written : batch_base_revision(index->batch));
 }
 
 /* ---- quotas ---- */

@@ -104,12 +104,14 @@ static void count_key(void *context, struct span key, bool deleted)
 {
     struct completed_step *step = context;
     const struct kv_version *now = kv_get(step->kv, key, 0);
-    bool kept =
-        deleted ? !now : now && batch_key_has_value_of_revision(step->kv, key, step->revision);
+    bool kept = deleted
+                    ? !now
+                    : now && batch_key_value_is_same_as_at_revision(step->kv, key, step->revision);
     step->lost += !kept;
     /* Do not count a key as kept if the step did not change its value. An undo skips such a key, so
      * it does not show whether the step was undone. */
-    step->kept += kept && !batch_key_has_value_of_revision(step->kv, key, step->revision - 1);
+    step->kept +=
+        kept && !batch_key_value_is_same_as_at_revision(step->kv, key, step->revision - 1);
 }
 
 /* An undo that fits in one transaction leaves no batch record, so this function also looks for the

@@ -92,8 +92,7 @@ static bool violates_schema(const struct reading *r)
             config_find_schema_or_guard(v->kv, KEYS_SCHEMA, walk.name, v->arena);
         /* Skip the schema if the batch's author wrote it and may not read all of the config's
          * inputs. The result of validation could reveal those values (schema_access.c). */
-        if (!rule ||
-            (r->hidden && schema_author_is_caller_with_limited_read_access(&v->impact, rule)))
+        if (!rule || (r->hidden && schema_could_leak_values_to_caller(&v->impact, rule)))
             continue;
         const struct schema *schema = schema_cache_get(v->impact.world->schemas, rule);
         tree = tree ? tree : impact_analysis_parse_config_value(&v->impact, r->value, v->arena);

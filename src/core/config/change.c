@@ -146,7 +146,7 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
                                      struct arena *arena)
 {
     if (!c->world || !c->world->rollouts || !c->consent || c->consent->as_draft ||
-        !rollout_that_changes_key(rollouts_in_effect(c->world->rollouts), key))
+        !rollout_that_changes_key(rollout_active_set_excluding_ended(c->world->rollouts), key))
         return false;
     return c->consent->now || c->consent->accepted ||
            (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_is_flag_switched_off(value, arena));
@@ -157,7 +157,8 @@ void change_set_count_unchanged_key(struct change_set *c, struct span key)
     c->unchanged++;
     if (!c->world || !c->world->rollouts)
         return;
-    const struct rollout *r = rollout_that_changes_key(rollouts_in_effect(c->world->rollouts), key);
+    const struct rollout *r =
+        rollout_that_changes_key(rollout_active_set_excluding_ended(c->world->rollouts), key);
     if (r)
         c->unchanged_key_rollout = r->id;
 }
@@ -178,13 +179,13 @@ static bool covers_key(const struct change_set *c, struct span key, struct arena
            !import_key_is_protected_from_deletion(c->import, span_from(key, prefix.len));
 }
 
-int64_t change_set_find_rollout_left_running(const struct change_set *c, struct arena *arena)
+int64_t change_set_find_rollout_of_unchanged_key(const struct change_set *c, struct arena *arena)
 {
     /* A dry run with now=true would end the rollouts of the keys that it changes. They are still
      * running only because nothing was written, so do not report them. */
     if (!c->world || !c->world->rollouts || (c->dry_run && c->n && c->consent->now))
         return 0;
-    const struct rollout_set *active = rollouts_in_effect(c->world->rollouts);
+    const struct rollout_set *active = rollout_active_set_excluding_ended(c->world->rollouts);
     for (size_t i = 0; i < active->n; i++) {
         const struct rollout *r = active->items[i];
         bool found = r->id == c->unchanged_key_rollout;

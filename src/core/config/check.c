@@ -396,7 +396,7 @@ static void enforce_schemas(struct validator *c, const struct impact_value *v)
         impact_analysis_consume_cpu_budget(&c->impact, IMPACT_LOOKUP_COST);
         if (!rule || batch_has_checked(c, rule, v))
             continue;
-        if (schema_author_is_caller_with_limited_read_access(&c->impact, rule) &&
+        if (schema_could_leak_values_to_caller(&c->impact, rule) &&
             schema_validation_would_leak_value(&c->impact, v, c->scratch))
             refuse_schema_author(c, v);
         else if (v->change)
@@ -429,7 +429,7 @@ static void check_new_leases(struct validator *c, size_t from, size_t to)
 /* Returns the running rollouts, except those that the transaction ends by writing their keys. */
 static const struct rollout_set *other_rollouts(struct validator *c)
 {
-    const struct rollout_set *all = rollouts_in_effect(c->world->rollouts);
+    const struct rollout_set *all = rollout_active_set_excluding_ended(c->world->rollouts);
     struct rollout_set *others = ARENA_NEW(&c->kept, struct rollout_set);
     for (size_t i = 0; i < all->n; i++) {
         const struct rollout_plan *p = &all->items[i]->plan;
@@ -508,7 +508,7 @@ static void on_staged_config(void *context, const struct staged_config *x)
         const struct schema *schema = rule ? get_schema(c, rule) : NULL;
         if (!schema)
             continue;
-        if (x->hidden && schema_author_is_caller_with_limited_read_access(&c->impact, rule))
+        if (x->hidden && schema_could_leak_values_to_caller(&c->impact, rule))
             refuse_schema_author(c, x->value);
         else if (is_invalid(c, schema, x->read[IMPACT_AFTER]) &&
                  (before != ERR_OK || !is_invalid(c, schema, x->read[IMPACT_BEFORE])))
@@ -537,7 +537,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         struct guard_iterator w = { .impact = &all, .value = v, .arena = c->scratch };
         bool guarded = find_review_guard(&w);
         const struct rollout *r =
-            guarded ? impact_find_rollout_of_newly_referenced_key(&all, v, c->scratch) : NULL;
+            guarded ? impact_find_rollout_of_new_dependency(&all, v, c->scratch) : NULL;
         const struct rollout *hidden = NULL;
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
             hidden = impact_find_conflicting_rollout(&c->impact, &all, v, c->scratch);
@@ -556,7 +556,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
     const struct rollout *user = impact_find_rollout_broken_by_write(&all, c->scratch);
     if (user && !c->consent->forced)
         add_staged_error(c, ERR_ROLLOUT_OVERLAPS, user, "a flag's shared rule would fail");
-    impact_visit_dependents_of_write_and_rollout(&c->impact, &all, on_staged_config, c);
+    impact_visit_rollout_overlaps(&c->impact, &all, on_staged_config, c);
 }
 
 static bool must_check_rollouts(const struct validator *c)
@@ -685,7 +685,8 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     struct config_error f = { .by = NULL };
     if (!c->world->rollouts || meant->rollout || meant->as_draft || meant->batch_step)
         return;
-    const struct rollout *r = rollout_that_changes_key(rollouts_in_effect(c->world->rollouts), key);
+    const struct rollout *r =
+        rollout_that_changes_key(rollout_active_set_excluding_ended(c->world->rollouts), key);
     if (!r || (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
                flagset_is_flag_switched_off(op->put.value, c->scratch)))
         return;

@@ -94,8 +94,8 @@ struct span environment_record_key(struct arena *arena, struct span name);
 struct span environment_parse_parent(struct span record, struct arena *arena);
 struct kv_range environment_records_range(struct arena *arena);
 /* Iterates over the environments that have configs. *from is the cursor and starts empty. */
-bool environment_iterate_names(const struct kv *kv, struct span *from, struct arena *arena,
-                               struct span *name);
+bool environment_next_name(const struct kv *kv, struct span *from, struct arena *arena,
+                           struct span *name);
 /* Builds the transaction that sets an environment's parent (empty for none). Errors:
  * ERR_ENVIRONMENTS, ERR_CYCLE. */
 enum err environment_build_put_txn(const struct links *references, const struct kv *kv,
@@ -490,7 +490,7 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
 void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena);
 /* Returns the ID of an active rollout that changes a key which the request covers but has left as
  * it is stored, or 0. Call it after the write, which may have ended the rollout. */
-int64_t change_set_find_rollout_left_running(const struct change_set *c, struct arena *arena);
+int64_t change_set_find_rollout_of_unchanged_key(const struct change_set *c, struct arena *arena);
 /* True if the changes are too many or too large for one transaction. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
 /* Runs all stages: plans the changes (or performs the draft action), drops those that have no
@@ -514,12 +514,12 @@ struct change_walk {
 /* Calls `each` for every key that `a` or `b` selects. Keys that are equal after their prefixes are
  * passed together. Returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX keys, or an error of
  * kv_page. */
-enum err config_walk_two_key_ranges_in_order(const struct kv *kv, const struct change_walk *a,
-                                             const struct change_walk *b, struct arena *arena,
-                                             void (*each)(void *context, struct span rest,
-                                                          const struct kv_version *x,
-                                                          const struct kv_version *y),
-                                             void *context) MUST_CHECK;
+enum err config_merge_join_key_ranges(const struct kv *kv, const struct change_walk *a,
+                                      const struct change_walk *b, struct arena *arena,
+                                      void (*each)(void *context, struct span rest,
+                                                   const struct kv_version *x,
+                                                   const struct kv_version *y),
+                                      void *context) MUST_CHECK;
 
 /* An import of a file into one environment. The file normally holds names and values, which become
  * configs. A file of the form {"flags": {name: definition}, "$evaluators": {name: rule}} is

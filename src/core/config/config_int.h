@@ -393,7 +393,7 @@ int64_t batch_revision_of_write(struct pending_writes *index, struct span key);
 bool batch_wrote_current_value(struct pending_writes *index, struct span key);
 /* True if the key has the same value now as at `revision`, or is absent at both times. False if the
  * history no longer shows that. */
-bool batch_key_has_value_of_revision(const struct kv *kv, struct span key, int64_t revision);
+bool batch_key_value_is_same_as_at_revision(const struct kv *kv, struct span key, int64_t revision);
 /* True if someone else may have changed the key since the batch was planned, and no pending step
  * will overwrite that change. */
 bool batch_key_was_changed_by_others(struct pending_writes *index, struct span key);

@@ -614,7 +614,7 @@ void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, const s
 {
     struct draft d;
     if (!r->plan.draft || !draft_find(kv, r->plan.draft, arena, &d) ||
-        !draft_follows_end_of_rollout(kv, &d, r, done, arena))
+        !draft_state_depends_on_rollout_result(kv, &d, r, done, arena))
         return;
     add_compare(c, draft_key(arena, d.id, "/state"), d.state_key);
     put_state(c, &d, done ? DRAFT_PUBLISHED : DRAFT_FAILED, 0, why, arena);
@@ -682,7 +682,7 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
         require_reviewer(c, kv, arena);
     struct span dependencies = SPAN_NONE;
     if (good && !c->n_faults && c->world->approval_digests) {
-        dependencies = draft_hash_new_dependencies_for_approval(c, kv, arena);
+        dependencies = draft_hash_new_dependencies(c, kv, arena);
         if (!dependencies.len)
             add_error(c, ERR_REFERENCE_LIMIT, IMPACT_OVER_MESSAGE);
     }

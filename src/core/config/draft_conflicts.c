@@ -75,12 +75,12 @@ void draft_load_rollout(const struct kv *kv, struct draft *d, struct arena *aren
     const struct rollout *r = rollout_load(kv, d->rollout, 0, arena);
     if (r && r->overtaken.len) {
         d->state = DRAFT_FAILED;
-        d->why = rollout_with_pending_end(r, 0, arena)->state.why;
+        d->why = rollout_get_with_effective_state(r, 0, arena)->state.why;
     }
 }
 
-bool draft_follows_end_of_rollout(const struct kv *kv, const struct draft *d,
-                                  const struct rollout *r, bool done, struct arena *arena)
+bool draft_state_depends_on_rollout_result(const struct kv *kv, const struct draft *d,
+                                           const struct rollout *r, bool done, struct arena *arena)
 {
     if (d->rollout == r->id)
         return true;

@@ -23,5 +23,5 @@ void draft_load_rollout(const struct kv *kv, struct draft *d, struct arena *aren
 /* True if the state of the draft `d` must be updated now that its rollout `r` has ended. That is
  * not always so: once a direct write has ended the rollout, users can change the draft before the
  * end is recorded. */
-bool draft_follows_end_of_rollout(const struct kv *kv, const struct draft *d,
-                                  const struct rollout *r, bool done, struct arena *arena);
+bool draft_state_depends_on_rollout_result(const struct kv *kv, const struct draft *d,
+                                           const struct rollout *r, bool done, struct arena *arena);

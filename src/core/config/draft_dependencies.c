@@ -271,8 +271,8 @@ static struct change_set effective_changes(const struct change_set *c, const str
     return changed;
 }
 
-struct span draft_hash_new_dependencies_for_approval(const struct change_set *c,
-                                                     const struct kv *kv, struct arena *arena)
+struct span draft_hash_new_dependencies(const struct change_set *c, const struct kv *kv,
+                                        struct arena *arena)
 {
     struct arena kept;
     struct closure sides[2];
@@ -488,7 +488,7 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
         if (!v->dependencies.len || v->edit != kv_version(d->record) || d->state == DRAFT_PUBLISHED)
             continue;
         if (!computed)
-            digest = draft_hash_new_dependencies_for_approval(c, kv, arena);
+            digest = draft_hash_new_dependencies(c, kv, arena);
         if (!computed && config_count_schemas_or_guards(kv, KEYS_GUARD, arena))
             guarded = find_reached(c, kv, true, arena);
         if (!computed && guarded.n_values)

@@ -38,8 +38,7 @@ static bool has_permission(const struct change_set *c, struct span as, struct sp
                            enum keys_prefix_id right)
 {
     struct keys_buffer from, to;
-    return keys_map_permission_to_reserved_acl_range(right, key, SPAN_NONE, UINT32_MAX, &from,
-                                                     &to) &&
+    return keys_get_acl_range_for_permission(right, key, SPAN_NONE, UINT32_MAX, &from, &to) &&
            may_put(c, as, from.key);
 }
 

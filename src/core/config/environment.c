@@ -163,8 +163,8 @@ bool environment_inherits_key(const struct kv *kv, struct span name, struct span
     return false;
 }
 
-bool environment_iterate_names(const struct kv *kv, struct span *from, struct arena *arena,
-                               struct span *name)
+bool environment_next_name(const struct kv *kv, struct span *from, struct arena *arena,
+                           struct span *name)
 {
     struct span root = keys_prefix(KEYS_CONFIG), key;
     struct kv_range r = { .key = from->len ? *from : root, .limit = 1, .keys_only = true };

@@ -561,7 +561,7 @@ static struct span find_foreign_environment(const struct config_callbacks *world
         if (!is_administrator(world, name, arena))
             return name;
     }
-    while (environment_iterate_names(kv, &from, arena, &name))
+    while (environment_next_name(kv, &from, arena, &name))
         if (name.len && !is_administrator(world, name, arena))
             return name;
     return SPAN_NONE;

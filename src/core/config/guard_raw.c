@@ -166,7 +166,7 @@ static enum guard_raw_verdict check_value(struct impact *m, const struct impact_
     while (guard_walk_next(&w)) {
         if (!w.guard.refuse_raw)
             continue;
-        bool may = keys_map_permission_to_reserved_acl_range(
+        bool may = keys_get_acl_range_for_permission(
                        KEYS_OVERRIDE, impact_get_store_key_of_affected_value(v, m->arena),
                        SPAN_NONE, UINT32_MAX, &from, &to) &&
                    may_override(m->world, from.key, SPAN_NONE);
@@ -198,7 +198,8 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
         .world = callbacks, .kv = kv, .txn = &txn, .arena = arena, .ignore_values = true
     };
     m.seen = fence ? &seen : NULL;
-    m.rollouts = callbacks->rollouts ? rollouts_in_effect(callbacks->rollouts) : NULL;
+    m.rollouts =
+        callbacks->rollouts ? rollout_active_set_excluding_ended(callbacks->rollouts) : NULL;
     if (!w.over)
         impact_find_values_affected_by_txn(&m, 0, txn.n_success);
     for (const struct impact_value *v = m.values; v && !m.over && verdict != GUARD_RAW_REFUSED;

@@ -238,9 +238,8 @@ typedef void staged_config_callback(void *context, const struct staged_config *x
  * written key as changed, even if its value stays the same; compute it with `ignore_values` and
  * `rollouts` set. `write_impact` is the normal result. This function charges its work to
  * `write_impact`, and records there the keys that it reads. */
-void impact_visit_dependents_of_write_and_rollout(struct impact *write_impact,
-                                                  struct impact *worst_case_impact,
-                                                  staged_config_callback *visit, void *context);
+void impact_visit_rollout_overlaps(struct impact *write_impact, struct impact *worst_case_impact,
+                                   staged_config_callback *visit, void *context);
 /* Returns a running rollout that the write would break, because one of the rollout's flags would
  * lose a shared rule or no longer compile. Returns NULL if there is none. */
 const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_case,
@@ -250,8 +249,7 @@ const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_c
 
 /* True if the caller wrote the stored schema and cannot read all configs. Such a caller could use
  * the schema to guess values that it may not read (schema_access.c). */
-bool schema_author_is_caller_with_limited_read_access(const struct impact *m,
-                                                      const struct kv_version *schema);
+bool schema_could_leak_values_to_caller(const struct impact *m, const struct kv_version *schema);
 /* True if validating `v` against a schema could reveal something about a config that the caller may
  * not read, such as one that `v` refers to. */
 bool schema_validation_would_leak_value(struct impact *m, const struct impact_value *v,
@@ -341,8 +339,8 @@ const char *draft_explain_missing_admin_permission(const struct change_set *c,
 /* Returns a hash of the values that guarded configs and flags would start to depend on after the
  * changes, for example the target of a new reference. An approval stores this hash, and is valid
  * only while the hash stays the same. Returns an empty span if a limit was exceeded. */
-struct span draft_hash_new_dependencies_for_approval(const struct change_set *c,
-                                                     const struct kv *kv, struct arena *arena);
+struct span draft_hash_new_dependencies(const struct change_set *c, const struct kv *kv,
+                                        struct arena *arena);
 /* Writes a JSON array of the environments that the changes affect, to be stored with an approval.
  * The last item is an object that identifies the affected values. If a limit is exceeded, the array
  * is incomplete. That is safe: at worst the approval is later treated as outdated. */
@@ -400,9 +398,9 @@ bool impact_txn_makes_value_depend_on_leased_key(struct impact *m, const struct 
 /* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
  * adding a reference to it. Returns that rollout from m->rollouts, or NULL. `m` must have been
  * computed with `ignore_values` set. */
-const struct rollout *impact_find_rollout_of_newly_referenced_key(struct impact *m,
-                                                                  const struct impact_value *v,
-                                                                  struct arena *arena);
+const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
+                                                            const struct impact_value *v,
+                                                            struct arena *arena);
 /* Returns a running rollout that conflicts with a write over the value `v`, or NULL. They conflict
  * if one would mask the other's change. For example, a rollout changes an inherited config, and the
  * write overrides that config with its old value. In the reverse case, the rollout adds such an

@@ -134,9 +134,9 @@ static bool has_key(struct read_set keys, struct span key)
     return false;
 }
 
-const struct rollout *impact_find_rollout_of_newly_referenced_key(struct impact *m,
-                                                                  const struct impact_value *v,
-                                                                  struct arena *arena)
+const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
+                                                            const struct impact_value *v,
+                                                            struct arena *arena)
 {
     struct read_set after = keys_of(m, v, IMPACT_AFTER, arena), before = { .arena = NULL };
     for (size_t i = 0; i < after.n; i++) {

@@ -283,5 +283,5 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
                                                              kv_prefix_end(all.prefixes[0], arena));
     c->n_guards = 1;
     struct removal_scan r = { .c = c, .arena = arena, .n = c->n };
-    return config_walk_two_key_ranges_in_order(kv, &all, &all, arena, remove_missing, &r);
+    return config_merge_join_key_ranges(kv, &all, &all, arena, remove_missing, &r);
 }

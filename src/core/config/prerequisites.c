@@ -314,8 +314,9 @@ static bool flag_is_denied(struct prerequisite_checker *c, struct span text, str
 static struct span staged_definition(struct prerequisite_checker *c, struct span key)
 {
     const struct rollout *r =
-        c->world->rollouts ? rollout_that_changes_key(rollouts_in_effect(c->world->rollouts), key)
-                           : NULL;
+        c->world->rollouts
+            ? rollout_that_changes_key(rollout_active_set_excluding_ended(c->world->rollouts), key)
+            : NULL;
     struct kv_txn txn;
     struct typed_value found;
     bool written;

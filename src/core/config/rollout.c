@@ -259,8 +259,8 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
     struct rollout_plan *p = &s->rollout.plan;
     p->changes = ARENA_ARRAY(arena, struct rollout_change, c->n);
     for (const struct change *x = c->items; x < c->items + c->n; x++) {
-        const struct rollout *other =
-            rollout_that_changes_key(rollouts_in_effect(c->world->rollouts), x->key);
+        const struct rollout *other = rollout_that_changes_key(
+            rollout_active_set_excluding_ended(c->world->rollouts), x->key);
         bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
         if (!flag && !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
             return refuse(out, ERR_ROLLOUT_INVALID,
@@ -325,7 +325,7 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
      *
      * An upgraded cluster prevents that by limiting the number of clients per wave (`wave_limits`).
      * On an older cluster, the first wave must select clients by label instead. */
-    if (!wave_limits && p->reporters && rollout_plan_has_change_of_kind(p, false) &&
+    if (!wave_limits && p->reporters && rollout_plan_changes_flags_or_configs(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
                "with reporters must begin with a wave that selects by label";
@@ -369,7 +369,7 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
 
 static void check_free_slot(const struct config_callbacks *world, struct change_outcome *out)
 {
-    const struct rollout_set *active = rollouts_in_effect(world->rollouts);
+    const struct rollout_set *active = rollout_active_set_excluding_ended(world->rollouts);
     struct span user = user_name_for_fair_share_limit(world);
     size_t own = 0;
     for (size_t i = 0; i < active->n && user.len; i++)

@@ -3,8 +3,7 @@
  * before validation, unless the user may read the value. */
 #include "core/config/impact.h"
 
-bool schema_author_is_caller_with_limited_read_access(const struct impact *m,
-                                                      const struct kv_version *schema)
+bool schema_could_leak_values_to_caller(const struct impact *m, const struct kv_version *schema)
 {
     /* Ask whether the caller may read all configs. As a side effect, `permits` stores the caller's
      * name in r.author. */

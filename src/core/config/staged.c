@@ -110,9 +110,8 @@ static void visit_values(struct search *s, const struct impact *m)
             visit_subsets(s, v, 0, 0);
 }
 
-void impact_visit_dependents_of_write_and_rollout(struct impact *write_impact,
-                                                  struct impact *worst_case_impact,
-                                                  staged_config_callback *visit, void *context)
+void impact_visit_rollout_overlaps(struct impact *write_impact, struct impact *worst_case_impact,
+                                   staged_config_callback *visit, void *context)
 {
     struct search s = { .write = write_impact,
                         .rollouts = worst_case_impact->rollouts,

@@ -186,8 +186,8 @@ void schema_validate_existing_configs(const struct config_callbacks *callbacks, 
     arena_open(&s.scratch, arena->alloc);
     load_declared(&s);
     if (callbacks->rollouts)
-        survey_rollouts(&s, rollouts_in_effect(callbacks->rollouts));
-    for (int i = 0; !s.over && environment_iterate_names(kv, &from, arena, &environment); i++) {
+        survey_rollouts(&s, rollout_active_set_excluding_ended(callbacks->rollouts));
+    for (int i = 0; !s.over && environment_next_name(kv, &from, arena, &environment); i++) {
         s.over = i == ENVIRONMENTS_MAX;
         if (!s.over)
             survey_environment(&s, environment);

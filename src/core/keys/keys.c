@@ -103,9 +103,9 @@ static bool replace_prefix(struct span key, struct span from, struct span to,
     return true;
 }
 
-bool keys_map_permission_to_reserved_acl_range(enum keys_prefix_id right, struct span key,
-                                               struct span end, unsigned level,
-                                               struct keys_buffer *from, struct keys_buffer *to)
+bool keys_get_acl_range_for_permission(enum keys_prefix_id right, struct span key, struct span end,
+                                       unsigned level, struct keys_buffer *from,
+                                       struct keys_buffer *to)
 {
     const struct keys_row *row = row_of(key);
     CHECK(keys_rows[right].who == KEYS_WHO_RIGHT);

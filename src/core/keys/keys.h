@@ -91,9 +91,9 @@ struct keys_buffer {
  * reserved prefix, such as "confman/put/". Sets `from` and `to` to the reserved range that grants
  * `permission` on [key, end), or on `key` alone if `end` is empty. `permission` must be a row of
  * keys.def with KEYS_WHO_RIGHT. Returns false if the permission does not apply to these keys. */
-bool keys_map_permission_to_reserved_acl_range(enum keys_prefix_id permission, struct span key,
-                                               struct span end, unsigned cluster_version,
-                                               struct keys_buffer *from, struct keys_buffer *to);
+bool keys_get_acl_range_for_permission(enum keys_prefix_id permission, struct span key,
+                                       struct span end, unsigned cluster_version,
+                                       struct keys_buffer *from, struct keys_buffer *to);
 
 /* If the key stores the reason (change log) for a change to another key, computes that other key.
  * Otherwise returns false. */

@@ -75,20 +75,20 @@ TEST(keys_rows_are_in_order_and_apart)
 TEST(keys_that_stand_for_rights)
 {
     struct keys_buffer from, to;
-    EXPECT(keys_map_permission_to_reserved_acl_range(KEYS_PUT, SPAN("confman/config/prod/a"),
-                                                     SPAN_NONE, 4, &from, &to));
+    EXPECT(keys_get_acl_range_for_permission(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 4,
+                                             &from, &to));
     EXPECT(span_is(from.key, "confman/put/prod/a") && !to.key.len);
-    EXPECT(keys_map_permission_to_reserved_acl_range(KEYS_DELETE, SPAN("confman/flag/p/"),
-                                                     SPAN("confman/flag/p0"), 4, &from, &to));
+    EXPECT(keys_get_acl_range_for_permission(KEYS_DELETE, SPAN("confman/flag/p/"),
+                                             SPAN("confman/flag/p0"), 4, &from, &to));
     EXPECT(span_is(from.key, "confman/delete/p/") && span_is(to.key, "confman/delete/p0"));
-    EXPECT(!keys_map_permission_to_reserved_acl_range(KEYS_PUT, SPAN("confman/config/prod/a"),
-                                                      SPAN_NONE, 3, &from, &to));
-    EXPECT(!keys_map_permission_to_reserved_acl_range(KEYS_PUT, SPAN("confman/config/a"),
-                                                      SPAN("confman/config0"), 4, &from, &to));
-    EXPECT(!keys_map_permission_to_reserved_acl_range(KEYS_PUT, SPAN("confman/env/prod"), SPAN_NONE,
-                                                      4, &from, &to));
-    EXPECT(!keys_map_permission_to_reserved_acl_range(KEYS_PUT, SPAN("confman/config/"), SPAN_NONE,
-                                                      4, &from, &to));
+    EXPECT(!keys_get_acl_range_for_permission(KEYS_PUT, SPAN("confman/config/prod/a"), SPAN_NONE, 3,
+                                              &from, &to));
+    EXPECT(!keys_get_acl_range_for_permission(KEYS_PUT, SPAN("confman/config/a"),
+                                              SPAN("confman/config0"), 4, &from, &to));
+    EXPECT(!keys_get_acl_range_for_permission(KEYS_PUT, SPAN("confman/env/prod"), SPAN_NONE, 4,
+                                              &from, &to));
+    EXPECT(!keys_get_acl_range_for_permission(KEYS_PUT, SPAN("confman/config/"), SPAN_NONE, 4,
+                                              &from, &to));
 }
 
 TEST(keys_that_tell_of_others)

@@ -102,16 +102,16 @@ enum {
     MACHINE_LEVEL_TOKEN_TTL = 27, /* a login may carry the TTL of its token */
     /* A retried Lock or Campaign call rewrites its key. */
     MACHINE_LEVEL_LOCK_RETRY = 27,
-    MACHINE_LEVEL_HOME_TIES = 28, /* see region_enable_breaking_home_ties */
-    /* See region_enable_skipping_past_deletions. */
+    MACHINE_LEVEL_HOME_TIES = 28, /* see region_enable_home_region_tiebreak */
+    /* See region_enable_ignoring_historical_deletes. */
     MACHINE_LEVEL_PAST_DELETIONS = 28,
     MACHINE_LEVEL_CANCELS = 28, /* see region_enable_revoking_after_canceled_restamp */
     MACHINE_LEVEL_PURGES = 29,  /* see MACHINE_REJOIN_KEY */
     MACHINE_LEVEL_DRAINS = 29,  /* a drained region can publish its services */
     MACHINE_LEVEL_HIDDEN = 29,  /* see region_enable_hiding_copied_entries */
-    /* See region_enable_crdt_puts_awaiting_copy. */
+    /* See region_enable_crdt_put_refusal_in_resync. */
     MACHINE_LEVEL_CRDT_COPIES = 29,
-    MACHINE_LEVEL_HOME_UNDO = 29, /* see region_enable_keeping_superseded_home_moves */
+    MACHINE_LEVEL_HOME_UNDO = 29, /* see region_enable_losing_home_move_backup */
     MACHINE_LEVEL_REPORTS = 30,   /* a drained region can write its rollout reports */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");

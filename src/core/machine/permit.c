@@ -14,7 +14,7 @@ static bool lent(const struct machine *m, const struct request *r, enum keys_pre
                  struct span key, struct span range_end)
 {
     struct keys_buffer from, to;
-    return keys_map_permission_to_reserved_acl_range(right, key, range_end, m->level, &from, &to) &&
+    return keys_get_acl_range_for_permission(right, key, range_end, m->level, &from, &to) &&
            auth_may(m->auth, r->author, r->auth_revision, AUTH_WRITE, from.key, to.key) == ERR_OK;
 }
 

@@ -229,7 +229,7 @@ static enum err load_region(struct machine *m, struct span *s)
 
 static enum err load_entries(struct machine *m, struct span *s)
 {
-    return region_load_entries(m->region, s);
+    return region_load_non_kv_items(m->region, s);
 }
 
 static enum err load_store(struct machine *m, struct span *s)

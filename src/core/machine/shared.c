@@ -86,12 +86,12 @@ void machine_enable_supported_replication_features(struct machine *m)
     region_make_clock_correction_cancelable(m->region, m->level >= MACHINE_LEVEL_RESTAMPS);
     region_enable_saving_deleted_transit_keys(m->region, m->level >= MACHINE_LEVEL_ARCHIVES);
     region_enable_rejoin_after_forced_failover(m->region, m->level >= MACHINE_LEVEL_REJOINS);
-    region_enable_breaking_home_ties(m->region, m->level >= MACHINE_LEVEL_HOME_TIES);
-    region_enable_skipping_past_deletions(m->region, m->level >= MACHINE_LEVEL_PAST_DELETIONS);
+    region_enable_home_region_tiebreak(m->region, m->level >= MACHINE_LEVEL_HOME_TIES);
+    region_enable_ignoring_historical_deletes(m->region, m->level >= MACHINE_LEVEL_PAST_DELETIONS);
     region_enable_revoking_after_canceled_restamp(m->region, m->level >= MACHINE_LEVEL_CANCELS);
     region_enable_hiding_copied_entries(m->region, m->level >= MACHINE_LEVEL_HIDDEN);
-    region_enable_crdt_puts_awaiting_copy(m->region, m->level >= MACHINE_LEVEL_CRDT_COPIES);
-    region_enable_keeping_superseded_home_moves(m->region, m->level >= MACHINE_LEVEL_HOME_UNDO);
+    region_enable_crdt_put_refusal_in_resync(m->region, m->level >= MACHINE_LEVEL_CRDT_COPIES);
+    region_enable_losing_home_move_backup(m->region, m->level >= MACHINE_LEVEL_HOME_UNDO);
 }
 
 enum err machine_validate_request_for_replicated_keys(struct machine *m, struct request *r,

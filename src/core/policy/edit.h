@@ -17,9 +17,9 @@ json_t *policy_normalize(struct span text);
 /* Returns a new object that maps each changed pattern to its new rules, or to null if it was
  * removed. Both policies are normalized; `before` may be NULL. */
 json_t *policy_diff(json_t *before, json_t *after);
-/* Returns a new object with the patterns that policy_remove_access_revoked_by_edit would change,
+/* Returns a new object with the patterns that policy_apply_revocations would change,
  * and their new rules. */
 json_t *policy_find_paths_losing_access(json_t *policy, json_t *edit);
 /* Removes from a normalized policy the access that the edit removed. Returns true if the policy
  * changed. */
-bool policy_remove_access_revoked_by_edit(json_t *policy, json_t *edit);
+bool policy_apply_revocations(json_t *policy, json_t *edit);

@@ -309,8 +309,8 @@ enum err region_sync_on_relayed_heartbeat(struct region_sync *sync, struct span 
     return err;
 }
 
-void region_sync_set_peer_heartbeat_freshness(struct region_sync *sync, struct span region,
-                                              int64_t peer_state_as_of_ms)
+void region_sync_set_peer_state_time(struct region_sync *sync, struct span region,
+                                     int64_t peer_state_as_of_ms)
 {
     struct sync_peer *p = sync_peer_find(sync, region);
     if (!p)

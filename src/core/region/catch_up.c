@@ -89,8 +89,8 @@ static bool is_outdated_source(const struct region_sync *y, const struct peer_gr
     return false;
 }
 
-bool sync_covers_writes_before_table(const struct region_sync *sync, uint32_t group,
-                                     const struct version_vector *v)
+bool sync_vector_covers_earlier_table_writes(const struct region_sync *sync, uint32_t group,
+                                             const struct version_vector *v)
 {
     const struct region_table *t = state_table(*sync->state);
     for (size_t i = 0; i < sync->peers.n; i++) {
@@ -115,7 +115,7 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
         /* If we have discarded writes, wait a while for a source that is not lagging. Copying from
          * a lagging source would turn all our discarded deletions into conflicts. */
         if (!waited && s->groups[group].voids &&
-            !sync_covers_writes_before_table(y, group, &g->heads.applied))
+            !sync_vector_covers_earlier_table_writes(y, group, &g->heads.applied))
             return 0;
         /* Prefer to copy from a region that has every replicated write that we have. This matters
          * if we have discarded some writes (`voids`). We must then get back the values that they

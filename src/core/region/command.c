@@ -92,8 +92,7 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
  * instead. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
-    if (region_has_copy_recovery(s) &&
-        region_change_only_grows_former_group_of_prefix(state_table(s), c))
+    if (region_has_copy_recovery(s) && region_change_only_expands_old_group(state_table(s), c))
         c->force = true;
 }
 
@@ -134,7 +133,7 @@ static enum err do_table(struct execution *x)
 {
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
-    uint64_t cut = state_table(s)->cut, confirmed = region_get_time_of_last_acked_sharing_change(s);
+    uint64_t cut = state_table(s)->cut, confirmed = region_last_acked_prefix_change_time(s);
     struct saved_failover_epoch eras = key_version_range_save_before_sharing_change(s, x->arena);
     bool new_cluster = epoch && s->cluster && x->c->cluster && s->cluster != x->c->cluster;
     record_cluster_identity(x);
@@ -413,7 +412,7 @@ struct region_command_result region_execute_command(struct region_state *s,
     s->command_ms = now_ms;
     enum err err = kinds[c->kind].run(&x);
     if (!err)
-        region_break_home_ties(s, now_ms);
+        region_resolve_concurrent_home_takeovers(s, now_ms);
     s->command_ms = 0;
     crdt_flush_pending_value_if_key_differs(s, SPAN_NONE);
     return (struct region_command_result){ err, x.outcome, s->began };

@@ -142,7 +142,7 @@ void anti_entropy_close(struct region_sync *sync)
     struct comparison *c = sync->comparison;
     if (!c)
         return;
-    anti_entropy_direct_requests_back_to_source(sync, &c->verification);
+    anti_entropy_switch_back_to_source(sync, &c->verification);
     if (sync->exchange.peer) {
         struct buf *q = sync_begin_request_to_peer(sync, MESSAGE_CLOSE);
         if (c->asks_for_repair)
@@ -224,7 +224,7 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
         return true;
     struct region_entry here = region_entry_from_kv_version(s, v),
                         none = { .key = key, .time_ms = y->wall_ms };
-    if (!region_is_stray_local_key_in_replicated_prefix(s, &here))
+    if (!region_key_lacks_replication_metadata(s, &here))
         return true;
     if (s->failover_rules) {
         propose_for(y, &here, REGION_DO_LEFTOVER, REGION_KEY, key);
@@ -347,7 +347,7 @@ static void restore_hidden_winner(struct region_sync *y, const struct region_ent
     const struct region_state *s = *y->state;
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key),
                         buried;
-    if (!anti_entropy_find_value_before_discarded_write(s, &here, &buried) ||
+    if (!anti_entropy_find_value_to_restore(s, &here, &buried) ||
         region_entry_compare_write_order(s, &buried, theirs) <= 0)
         return;
     region_entry_encode(&buried, sync_get_scratch_buffer(y));
@@ -387,7 +387,7 @@ static void keep_discarded_deletion(struct region_sync *y, const struct region_e
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
     if (here.there != THERE_DELETED || here.fate != FATE_REVIEW ||
         !writer_ids_are_of_same_region(here.origin, s->table->origin) ||
-        sync_covers_writes_before_table(y, c->group, &c->theirs) ||
+        sync_vector_covers_earlier_table_writes(y, c->group, &c->theirs) ||
         !conflict_encode_entry(s, c->group, &here, theirs, sync_get_scratch_buffer(y)))
         return;
     c->entries++;
@@ -469,7 +469,7 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
     const struct comparison *c = y->comparison;
     struct region_entry here = region_find_replicated_entry_by_key(*y->state, e->space, e->key),
                         buried;
-    if (anti_entropy_find_value_before_discarded_write(*y->state, &here, &buried) &&
+    if (anti_entropy_find_value_to_restore(*y->state, &here, &buried) &&
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };

@@ -91,7 +91,7 @@ static bool takes_effect(const struct region_state *s, const struct region_entry
         return true;
     if (s->denylist_rules && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
         return !denylist_value_is_stricter_than_current(lost->value, won->value, 0);
-    if (revocations_cover_all_of_losing_secret_write(s, lost, won))
+    if (secret_losing_write_only_revokes(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !may_be_undone) || entry_is_marker(lost) ||
@@ -195,7 +195,7 @@ static void erase_from_earlier_conflicts(struct region_state *s, const struct re
 {
     enum { PAGE = 1000, HASH_DIGITS = 16 };
     struct arena arena;
-    if (!s->table->restore_rules || !secret_has_revocation_from_region_that_wrote_it(s, lost))
+    if (!s->table->restore_rules || !secret_has_revocation_by_same_region(s, lost))
         return;
     arena_open_small(&arena, s->alloc);
     struct span end = conflict_key(lost, lost, &arena),
@@ -229,8 +229,7 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
     if (nothing_lost(lost, won) ||
         (!revoked_key && keyring_preserve_keys_of_losing_write(s, lost, won)) ||
         takes_effect(s, lost, won, deletion_may_be_undone(s, group, lost)) ||
-        (lost->space == REGION_PART &&
-         !crdt_format_losing_update_for_conflict_list(s, &write, won, may_exist)))
+        (lost->space == REGION_PART && !crdt_convert_loser_to_client_op(s, &write, won, may_exist)))
         return;
     /* The losing value was written while its key was still local to this region. Other regions may
      * lose their own local values of the same key. Label the value with this region's id and the

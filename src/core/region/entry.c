@@ -58,7 +58,7 @@ static void read_stamp(const struct region_state *s, struct kv_stamp stamp, stru
     e->fate = e->number > row->cut ? row->fate : FATE_VALID;
     if (e->fate == FATE_REISSUE && entry_is_in_vector(e, &row->seen))
         e->fate = FATE_REVIEW;
-    if (!e->fate && region_entry_predates_prefix_sharing_change(s, row->group, e))
+    if (!e->fate && region_entry_written_under_old_prefix_rule(s, row->group, e))
         e->fate = FATE_UNSTAMPED;
 }
 

@@ -298,7 +298,7 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
 /* `rival` is another region's takeover of a prefix for which this region is the home. Returns true
  * if `rival` is the prefix's latest forced move, and has lost only because this region raised the
  * prefix's generation (its count of home moves) while it was already the home. This region does
- * that to break a tie (region_break_home_ties). */
+ * that to break a tie (region_resolve_concurrent_home_takeovers). */
 static bool has_overtaken_forced_move(const struct regions *r, struct home_generation rival)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -336,7 +336,7 @@ static struct region_op build_tie_break(struct region_state *s, struct home_gene
  * write of the losing home could thus replace a write of ours and lower the key's version, and we
  * would then assign a version number twice. Writes of the new generation win against such late
  * writes, and their range of version numbers (era) is above the numbers that we have used. */
-void region_break_home_ties(struct region_state *s, int64_t now_ms)
+void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;
     for (size_t i = 0; s->breaks_home_ties && i < r->turns.n; i++) {

@@ -230,7 +230,7 @@ void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena
     e->value = arena_take(arena, &b);
 }
 
-uint64_t grant_id_from_hash_of_secret_settings(const struct region_entry *e, struct arena *arena)
+uint64_t grant_id_for_secret_settings(const struct region_entry *e, struct arena *arena)
 {
     struct secret *s = ARENA_NEW(arena, struct secret);
     struct buf b;
@@ -253,9 +253,8 @@ static bool has_version(struct secret *s, const struct secret_version *v, int64_
             (secret_deleted(same, time_ms) && secret_deleted(v, time_ms)));
 }
 
-bool secret_includes_everything_in_losing_write(const struct region_entry *kept,
-                                                const struct region_entry *loser,
-                                                struct arena *arena)
+bool secret_is_superset_of_losing_write(const struct region_entry *kept,
+                                        const struct region_entry *loser, struct arena *arena)
 {
     struct secret *a = ARENA_NEW(arena, struct secret), *b = ARENA_NEW(arena, struct secret);
     if (secret_read(kept->value, a) != ERR_OK || secret_read(loser->value, b) != ERR_OK)

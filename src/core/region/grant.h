@@ -33,7 +33,7 @@ uint64_t grant_id_for_role(struct span role); /* Returns the grant id for member
  * Removing a secret revokes its versions and its settings in all regions, by their ids. This id is
  * a hash of the settings, so they survive if another region changed them concurrently during a
  * split brain. */
-uint64_t grant_id_from_hash_of_secret_settings(const struct region_entry *e, struct arena *arena);
+uint64_t grant_id_for_secret_settings(const struct region_entry *e, struct arena *arena);
 
 bool region_entry_contains_access_grant(const struct region_entry *e, uint64_t grant_id,
                                         bool track_soft_deletes, struct alloc *alloc);
@@ -60,6 +60,5 @@ void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena
 
 /* True if the secret `kept` has the same settings as `loser`, and has every version of `loser` in
  * the same state. */
-bool secret_includes_everything_in_losing_write(const struct region_entry *kept,
-                                                const struct region_entry *loser,
-                                                struct arena *arena);
+bool secret_is_superset_of_losing_write(const struct region_entry *kept,
+                                        const struct region_entry *loser, struct arena *arena);

@@ -83,7 +83,7 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
 /* True if, in one of this region's replication groups, anti-entropy is still copying data from
  * another region, or keys still hold writes that replication has discarded. Writes may then have to
  * be undone, which needs the keys' old versions in the store
- * (anti_entropy_find_value_before_discarded_write). */
+ * (anti_entropy_find_value_to_restore). */
 static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
@@ -210,9 +210,9 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
  *
  * An older deletion in the history is assumed to be still valid, because the history does not say
  * which replicated transaction it came from. */
-bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
-                                                    const struct region_entry *discarded_write,
-                                                    struct region_entry *overwritten_out)
+bool anti_entropy_find_value_to_restore(const struct region_state *s,
+                                        const struct region_entry *discarded_write,
+                                        struct region_entry *overwritten_out)
 {
     const struct kv_version *v;
     if (discarded_write->fate != FATE_REVIEW ||
@@ -267,7 +267,7 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     bool redundant = is_redundant_past_deletion(s, &here, theirs);
     if (redundant ||
         (entry_is_valid(&here) && region_entry_compare_write_order(s, theirs, &here) < 0))
-        anti_entropy_back_up_copied_entry(s, group, &here, theirs);
+        anti_entropy_back_up_losing_copied_entry(s, group, &here, theirs);
     if (redundant || denylist_local_entry_is_stricter(s, &here, theirs))
         return;
     if (!theirs->there) {
@@ -384,6 +384,6 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
     region_store_replicated_entry(s, c->group, &theirs);
     if (here.there)
         conflict_add(s, c->group, &here, &theirs, "repair");
-    s->counts.repaired += !revocation_entry_records_regranted_access(&theirs);
+    s->counts.repaired += !revocation_entry_is_regrant_marker(&theirs);
     return ERR_OK;
 }

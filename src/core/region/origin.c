@@ -192,9 +192,9 @@ void region_pause_or_rewind_on_diverged_history(struct region_state *s,
 
 /* ---- switching to a new writer id (origin) ---- */
 
-void region_encode_log_ends_of_retired_writer_id(
-    const struct region_state *s, const struct writer_final_position *last_record_by_group,
-    struct buf *out)
+void region_encode_writer_final_positions(const struct region_state *s,
+                                          const struct writer_final_position *last_record_by_group,
+                                          struct buf *out)
 {
     for (const struct writer_final_position *e = last_record_by_group + 1;
          e <= last_record_by_group + REGION_GROUPS_MAX; e++) {

@@ -33,7 +33,7 @@ struct global_quorum_requirement {
     struct span key; /* REGION_NEEDS_KEY: the only key that the request reads */
 };
 struct global_quorum_requirement
-region_global_quorum_catch_up_needed_for_op(const struct region_state *s, const struct kv_op *op);
+region_global_quorum_requirement_for_op(const struct region_state *s, const struct kv_op *op);
 
 /* Asks another region for its vote on a GLOBAL_QUORUM request. `heads` lists positions in the
  * replication streams, and that region votes once it has applied all records up to them. If `heads`

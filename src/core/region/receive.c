@@ -113,8 +113,8 @@ static bool had_seen(const struct region_state *s, uint32_t group, const struct 
 static void receive_entry(struct region_state *s, uint32_t group, const struct region_entry *op,
                           const struct region_record *r)
 {
-    if (region_entry_predates_prefix_sharing_change(s, group, op)) {
-        region_save_write_under_old_sharing_as_conflict(s, op);
+    if (region_entry_written_under_old_prefix_rule(s, group, op)) {
+        region_save_late_write_as_conflict(s, op);
         return;
     }
     if (region_entry_replication_group_id(s, op) != group)

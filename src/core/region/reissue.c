@@ -124,7 +124,7 @@ bool region_continue_rereplicating_entries(struct region_sync *sync)
     sync->reissue_version = s->table->version;
     if (s->table->reissuing)
         return reissue_abandoned_branch(sync, s);
-    if (!regions_find_next_step_of_home_region_move(s->table, &move))
+    if (!regions_next_home_move_to_propose(s->table, &move))
         return false;
     const struct region_prefix_rule *rule = region_find_prefix_rule_for_key(s->table, move.prefix);
     uint32_t group = rule->group;

@@ -136,7 +136,7 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
             return;
         c.origin = y->restamp.hlc;
     }
-    region_encode_log_ends_of_retired_writer_id(s, b->endings, sync_get_scratch_buffer(y));
+    region_encode_writer_final_positions(s, b->endings, sync_get_scratch_buffer(y));
     c.bytes = buf_all(&y->bytes);
     sync_propose_command(y, c);
 }

@@ -26,8 +26,8 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
     return e->space == REGION_KEY ? region_find_prefix_rule_for_key(s->table, e->key) : NULL;
 }
 
-bool region_entry_predates_prefix_sharing_change(const struct region_state *s, uint32_t group,
-                                                 const struct region_entry *e)
+bool region_entry_written_under_old_prefix_rule(const struct region_state *s, uint32_t group,
+                                                const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
         state_table(s)->cut ? region_entry_find_prefix_rule(s, e) : NULL;
@@ -113,8 +113,7 @@ static uint64_t find_copier(const struct regions *r, const struct region_prefix_
     return 0;
 }
 
-bool region_key_awaits_comparison_after_sharing_change(const struct region_state *s,
-                                                       struct span key)
+bool region_key_awaits_resync(const struct region_state *s, struct span key)
 {
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule = s->crdt_puts_await_copy && state_table(s)->cut
@@ -147,7 +146,7 @@ bool region_prefix_data_may_be_from_backup(const struct region_state *s,
     return false;
 }
 
-uint64_t region_get_time_of_last_acked_sharing_change(const struct region_state *s)
+uint64_t region_last_acked_prefix_change_time(const struct region_state *s)
 {
     const struct region_table *next = regions_proposed_table(s->table);
     if (!region_self_is_in_replication_group(s, AUTH_GROUP))
@@ -277,8 +276,7 @@ bool region_value_is_from_stale_backup(const struct region_sync *sync, const str
 
 /* ---- commands ---- */
 
-void region_save_write_under_old_sharing_as_conflict(struct region_state *s,
-                                                     const struct region_entry *late)
+void region_save_late_write_as_conflict(struct region_state *s, const struct region_entry *late)
 {
     uint32_t group = region_entry_replication_group_id(s, late);
     struct region_entry here = region_find_replicated_entry_by_key(s, late->space, late->key);
@@ -323,8 +321,8 @@ static bool is_leftover(const struct region_state *s, const struct region_entry 
     return rule && rule->since && is_settled(s, rule);
 }
 
-bool region_is_stray_local_key_in_replicated_prefix(const struct region_state *s,
-                                                    const struct region_entry *e)
+bool region_key_lacks_replication_metadata(const struct region_state *s,
+                                           const struct region_entry *e)
 {
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     if (!rule || e->space != REGION_KEY || e->there != THERE_VALUE || keys_is_reserved(e->key))
@@ -338,7 +336,7 @@ void region_delete_leftover_key_after_sharing_change(struct region_state *s, uin
 {
     struct region_entry here = region_find_replicated_entry_by_key(s, space, key);
     struct region_entry none = { .key = key, .space = space, .time_ms = now_ms };
-    bool stray = s->failover_rules && region_is_stray_local_key_in_replicated_prefix(s, &here);
+    bool stray = s->failover_rules && region_key_lacks_replication_metadata(s, &here);
     if (!stray && !is_leftover(s, &here))
         return;
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &here);
@@ -408,8 +406,7 @@ static bool visit_leftover(void *context, const struct region_entry *e)
 {
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
-    if (is_leftover(s, e) ||
-        (s->failover_rules && region_is_stray_local_key_in_replicated_prefix(s, e))) {
+    if (is_leftover(s, e) || (s->failover_rules && region_key_lacks_replication_metadata(s, e))) {
         y->sweep.found = true;
         sync_propose_command(
             y, (struct region_command){ .kind = REGION_DO_LEFTOVER,

@@ -12,8 +12,8 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
 /* True if the key `e` is under a prefix that regions share, but was written as a local key and has
  * no replication metadata. Replication would neither send it to other regions nor remove it
  * here. */
-bool region_is_stray_local_key_in_replicated_prefix(const struct region_state *s,
-                                                    const struct region_entry *e);
+bool region_key_lacks_replication_metadata(const struct region_state *s,
+                                           const struct region_entry *e);
 
 /* After a prefix's sharing rule changes, one region sends the prefix's keys to the others. Returns
  * true if the cluster can recover from a region's failure during that transfer, which needs cluster
@@ -25,8 +25,7 @@ static inline bool region_has_copy_recovery(const struct region_state *s)
 /* True if the keys of this key's prefix were sent again after its sharing rule changed, and this
  * region has learned that only from an anti-entropy run that is still unfinished. This region may
  * then still lack the key. Always false below cluster version 29. */
-bool region_key_awaits_comparison_after_sharing_change(const struct region_state *s,
-                                                       struct span key);
+bool region_key_awaits_resync(const struct region_state *s, struct span key);
 /* True if the write `loser`, which lost to `winner`, need not be stored as a conflict. That is the
  * case if `loser` only sent an existing value again after its prefix's sharing rule changed, and
  * the other regions already have that value or a newer one. */
@@ -49,10 +48,10 @@ bool region_prefix_data_may_be_from_backup(const struct region_state *s,
 /* Every region must acknowledge a change to a prefix's replication settings. Returns the timestamp
  * of the last such change that this region has acknowledged, or UINT64_MAX if this region is not in
  * the region table. */
-uint64_t region_get_time_of_last_acked_sharing_change(const struct region_state *s);
+uint64_t region_last_acked_prefix_change_time(const struct region_state *s);
 /* Pauses writes to shared keys if the region table has a change of a sharing rule that this region
  * does not remember confirming, which means that its disk was rolled back. Call this when a new
- * table takes effect. `last_acked_time` is what region_get_time_of_last_acked_sharing_change
+ * table takes effect. `last_acked_time` is what region_last_acked_prefix_change_time
  * returned under the previous table. */
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms);

@@ -411,7 +411,7 @@ static enum record_kind kind_of(const struct region_state *s, const struct regio
     return store_key_holds_vault_transit_key(e->key) ? TRANSIT : OTHER;
 }
 
-bool acl_key_is_tracked_for_access_restrictions(const struct region_state *s, struct span key)
+bool acl_key_tracks_restrictions(const struct region_state *s, struct span key)
 {
     return kind_of(s, &(struct region_entry){ .key = key }) != OTHER;
 }
@@ -578,7 +578,7 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
 {
     bool changed = false;
     if (kind == POLICY)
-        return policy_remove_access_revoked_by_edit(record, changes);
+        return policy_apply_revocations(record, changes);
     for (const struct field *f = fields; f < fields_end(s); f++) {
         json_t *one = json_object_get(changes, f->name);
         struct change c = { f, record, json_object_get(one, "old"), json_object_get(one, "new") };

@@ -19,7 +19,7 @@
 #define RESTRICTION_DEFAULT_POLICY "confman/policy/default"
 
 /* True if writes to this key are tracked for changes that reduce access (restrictions). */
-bool acl_key_is_tracked_for_access_restrictions(const struct region_state *s, struct span key);
+bool acl_key_tracks_restrictions(const struct region_state *s, struct span key);
 /* Returns a description of how the write reduces access (a restriction), allocated in the arena.
  * Returns an empty span if it does not reduce access. */
 struct span acl_describe_how_write_restricts_access(const struct region_state *s,

@@ -49,7 +49,7 @@ bool region_is_revocation_marker(struct span key)
     return span_starts(key, keys_prefix(KEYS_REVOCATION));
 }
 
-bool revocation_entry_records_regranted_access(const struct region_entry *e)
+bool revocation_entry_is_regrant_marker(const struct region_entry *e)
 {
     size_t space_at = keys_prefix(KEYS_REVOCATION).len;
     return entry_is_marker(e) && e->key.len > space_at && (e->key.data[space_at] & REGRANTED);
@@ -63,7 +63,7 @@ static bool is_secret(const struct region_entry *e)
 static bool is_tracked(const struct region_state *s, uint8_t space, struct span key)
 {
     return region_key_can_hold_access_grants(space, key) ||
-           (space == REGION_KEY && acl_key_is_tracked_for_access_restrictions(s, key));
+           (space == REGION_KEY && acl_key_tracks_restrictions(s, key));
 }
 
 static bool marker_read(const struct non_kv_item *x, struct marker *out)
@@ -267,8 +267,7 @@ void revocation_track_access_removed_by_local_write(struct region_state *s,
     if (s->cascade_rules && is_secret(after) && before->there == THERE_VALUE &&
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
-                                        grant_id_from_hash_of_secret_settings(before, &arena),
-                                        SPAN_NONE });
+                                        grant_id_for_secret_settings(before, &arena), SPAN_NONE });
     if (s->cascade_rules && revocation_find_mount_disabled_by_write(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
@@ -479,7 +478,7 @@ static bool is_removed_secret(const struct region_state *s, const struct region_
 {
     return s->cascade_rules && revoked->n && is_secret(e) &&
            !region_entry_grants_any_access(e, arena) &&
-           map_get(revoked, grant_id_from_hash_of_secret_settings(e, arena));
+           map_get(revoked, grant_id_for_secret_settings(e, arena));
 }
 
 /* Removes revoked access from the user, role or key `e`. Each revocation is recorded in a
@@ -533,8 +532,8 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
     return changed || restricted;
 }
 
-bool secret_has_revocation_from_region_that_wrote_it(const struct region_state *s,
-                                                     const struct region_entry *e)
+bool secret_has_revocation_by_same_region(const struct region_state *s,
+                                          const struct region_entry *e)
 {
     struct items markers = { 0 };
     bool marked = false;
@@ -568,19 +567,19 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-bool revocations_cover_all_of_losing_secret_write(const struct region_state *s,
-                                                  const struct region_entry *loser,
-                                                  const struct region_entry *winner)
+bool secret_losing_write_only_revokes(const struct region_state *s,
+                                      const struct region_entry *loser,
+                                      const struct region_entry *winner)
 {
     struct region_entry result = *winner, cause = { 0 };
     struct arena arena;
     if (!s->cascade_rules || !is_secret(loser) || winner->there != THERE_VALUE)
         return false;
     arena_open_small(&arena, s->alloc);
-    bool kept = remove_revoked(s, &result, NULL, true, &arena, &cause) &&
-                (loser->there == THERE_VALUE
-                     ? secret_includes_everything_in_losing_write(&result, loser, &arena)
-                     : result.there == THERE_DELETED);
+    bool kept =
+        remove_revoked(s, &result, NULL, true, &arena, &cause) &&
+        (loser->there == THERE_VALUE ? secret_is_superset_of_losing_write(&result, loser, &arena)
+                                     : result.there == THERE_DELETED);
     arena_close(&arena);
     return kept;
 }

@@ -146,7 +146,7 @@ enum err region_state_load(struct region_state *s, struct span *bytes)
     return in.bad ? ERR_CORRUPT : ERR_OK;
 }
 
-enum err region_load_entries(struct region_state *s, struct span *bytes)
+enum err region_load_non_kv_items(struct region_state *s, struct span *bytes)
 {
     struct decoder in = { .rest = *bytes };
     while (in.rest.len) {

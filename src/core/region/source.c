@@ -338,10 +338,10 @@ static void send_backup(struct anti_entropy_server *x, const struct region_entry
     const struct region_state *s = x->pin->state;
     struct region_entry hidden;
     if (item->fate || entry_is_in_vector(item, &x->ours) ||
-        !region_decode_hidden_entry(item->value, &x->ours, &hidden) ||
+        !region_decode_entry_backup(item->value, &x->ours, &hidden) ||
         entry_is_in_vector(&hidden, &x->theirs) ||
         region_entry_replication_group_id(s, &hidden) != x->pin->group ||
-        region_entry_predates_prefix_sharing_change(s, x->pin->group, &hidden))
+        region_entry_written_under_old_prefix_rule(s, x->pin->group, &hidden))
         return;
     hidden.past = true; /* so that the peer records no conflict for it */
     region_entry_encode(&hidden, &x->body);

@@ -134,7 +134,7 @@ void region_enable_rejoin_after_forced_failover(struct region_state *s, bool ena
     s->rejoin_rules = enabled;
 }
 
-void region_enable_breaking_home_ties(struct region_state *s, bool enabled)
+void region_enable_home_region_tiebreak(struct region_state *s, bool enabled)
 {
     s->breaks_home_ties = enabled;
 }
@@ -144,12 +144,12 @@ void region_enable_hiding_copied_entries(struct region_state *s, bool enabled)
     s->hides_copied_entries = enabled;
 }
 
-void region_enable_crdt_puts_awaiting_copy(struct region_state *s, bool enabled)
+void region_enable_crdt_put_refusal_in_resync(struct region_state *s, bool enabled)
 {
     s->crdt_puts_await_copy = enabled;
 }
 
-void region_enable_keeping_superseded_home_moves(struct region_state *s, bool enabled)
+void region_enable_losing_home_move_backup(struct region_state *s, bool enabled)
 {
     s->table->keeps_superseded = enabled;
 }
@@ -159,7 +159,7 @@ void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool 
     s->revokes_after_cancel = enabled;
 }
 
-void region_enable_skipping_past_deletions(struct region_state *s, bool enabled)
+void region_enable_ignoring_historical_deletes(struct region_state *s, bool enabled)
 {
     s->skips_past_deletions = enabled;
 }

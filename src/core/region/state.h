@@ -138,11 +138,11 @@ void region_enable_rejoin_after_forced_failover(struct region_state *s, bool ena
 /* Enables a rule for two regions that became the home of a prefix concurrently. The one that
  * remains the home records another takeover, so that its further writes win over those of the other
  * region. */
-void region_enable_breaking_home_ties(struct region_state *s, bool enabled);
+void region_enable_home_region_tiebreak(struct region_state *s, bool enabled);
 /* Enables the rule that anti-entropy does not replace our tombstone with an old deletion from the
  * source region's history of the key. Otherwise our deletion could lose to the source's value
  * without being saved as a conflict. */
-void region_enable_skipping_past_deletions(struct region_state *s, bool enabled);
+void region_enable_ignoring_historical_deletes(struct region_state *s, bool enabled);
 /* Enables a rule for canceling the correction of timestamps from a wrong clock (restamp.c). The
  * home region then removes the revoked grants that arrived while its writes were paused. If the
  * correction completes instead, the anti-entropy run that follows it removes them. */
@@ -153,11 +153,11 @@ void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool 
 void region_enable_hiding_copied_entries(struct region_state *s, bool enabled);
 /* Enables the rule that, after a prefix's list of regions changes, a put of a CRDT key is refused
  * until the anti-entropy run that copies the prefix has finished. */
-void region_enable_crdt_puts_awaiting_copy(struct region_state *s, bool enabled);
+void region_enable_crdt_put_refusal_in_resync(struct region_state *s, bool enabled);
 /* Enables a rule for competing moves of a home region. The losing move is saved until all regions
  * have the winning one. It takes effect again if the winner's replication record is discarded
  * (table_home.c). */
-void region_enable_keeping_superseded_home_moves(struct region_state *s, bool enabled);
+void region_enable_losing_home_move_backup(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
  * span. The caller cannot find this out from the stored users, because the user may have been
@@ -223,4 +223,4 @@ bool region_snapshot_save_non_kv_items_step(struct region_snapshot *snapshot, si
 void region_snapshot_close(struct region_snapshot *snapshot); /* `snapshot` may be NULL */
 /* Loads the replication state that region_state_save wrote. `s` must be newly opened. */
 enum err region_state_load(struct region_state *s, struct span *in) MUST_CHECK;
-enum err region_load_entries(struct region_state *s, struct span *in) MUST_CHECK;
+enum err region_load_non_kv_items(struct region_state *s, struct span *in) MUST_CHECK;

@@ -169,13 +169,13 @@ struct region_state {
     bool cancels_restamps; /* see region_make_clock_correction_cancelable */
     bool archive_rules;    /* see region_enable_saving_deleted_transit_keys */
     bool rejoin_rules;     /* see region_enable_rejoin_after_forced_failover */
-    bool breaks_home_ties; /* see region_enable_breaking_home_ties */
+    bool breaks_home_ties; /* see region_enable_home_region_tiebreak */
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
-    /* See region_enable_skipping_past_deletions. */
+    /* See region_enable_ignoring_historical_deletes. */
     bool skips_past_deletions;
     bool revokes_after_cancel; /* see region_enable_revoking_after_canceled_restamp */
     bool hides_copied_entries; /* see region_enable_hiding_copied_entries */
-    bool crdt_puts_await_copy; /* see region_enable_crdt_puts_awaiting_copy */
+    bool crdt_puts_await_copy; /* see region_enable_crdt_put_refusal_in_resync */
     struct arena out;
     struct buf scratch;
     VEC(struct region_applied_record) written;
@@ -357,13 +357,13 @@ void anti_entropy_back_up_write_that_lost_conflict(struct region_state *s, uint3
 /* Saves `loser`, an entry that anti-entropy delivered and that lost to `winner`, the entry that the
  * key keeps. It is saved only if our version vector will cover `loser`, but not `winner`, once the
  * current anti-entropy run ends. */
-void anti_entropy_back_up_copied_entry(struct region_state *s, uint32_t group,
-                                       const struct region_entry *winner,
-                                       const struct region_entry *loser);
+void anti_entropy_back_up_losing_copied_entry(struct region_state *s, uint32_t group,
+                                              const struct region_entry *winner,
+                                              const struct region_entry *loser);
 /* `saved` is the value of a SPACE_HIDDEN item, and holds backups of a key's overwritten entries.
  * Decodes the newest one that the version vector `applied` covers into *out. Returns false if there
  * is none. */
-bool region_decode_hidden_entry(struct span saved, const struct version_vector *applied,
+bool region_decode_entry_backup(struct span saved, const struct version_vector *applied,
                                 struct region_entry *out);
 /* Call this when another region's write `loser` loses to our entry `local`. `local` may have won
  * only because our clock was ahead. If its timestamp can still be corrected (restamp.c), this saves
@@ -547,7 +547,7 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
 /* Raises the generation (the count of home moves) of each prefix whose home is this region, if
  * another region has also become its home with the same generation. This region's further writes
  * then win over those of the other region. */
-void region_break_home_ties(struct region_state *s, int64_t now_ms);
+void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms);
 
 /* ---- revocation.c ---- */
 
@@ -558,7 +558,7 @@ struct span revocation_marker_get_deleted_user_name(const struct region_state *s
 /* True if `e` is a marker which says that revoked access was deliberately granted again. Each
  * region can create this marker by itself from the writes that it receives, so it is normal for the
  * regions' copies to have different timestamps. */
-bool revocation_entry_records_regranted_access(const struct region_entry *e);
+bool revocation_entry_is_regrant_marker(const struct region_entry *e);
 /* Finds the access that a local write has revoked, such as a role removed from a user. For each
  * item, queues a marker for the other regions, so that a concurrent write cannot undo the
  * revocation (revocation.c). */
@@ -580,13 +580,13 @@ bool revocation_cascade_will_delete_conflict_winner(const struct region_state *s
 /* `loser` and `winner` are concurrent writes to one secret. Returns true if nothing of `loser` is
  * lost, because it only made revocations, such as destroying a version. Revocations are replicated
  * separately, and will be applied to `winner` too. */
-bool revocations_cover_all_of_losing_secret_write(const struct region_state *s,
-                                                  const struct region_entry *loser,
-                                                  const struct region_entry *winner);
+bool secret_losing_write_only_revokes(const struct region_state *s,
+                                      const struct region_entry *loser,
+                                      const struct region_entry *winner);
 /* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
  * that secret, for example by destroying a version. */
-bool secret_has_revocation_from_region_that_wrote_it(const struct region_state *s,
-                                                     const struct region_entry *e);
+bool secret_has_revocation_by_same_region(const struct region_state *s,
+                                          const struct region_entry *e);
 
 /* Call before storing the secret `loser` as a conflict. Erases the versions that another home
  * region has destroyed, so that the conflict does not preserve their data. */
@@ -668,9 +668,9 @@ bool anti_entropy_entry_needs_repair(const struct region_state *s,
 /* Finds the value to put back when another region's write is discarded: the one that
  * `discarded_write` overwrote here. Returns false if there is none. A write is discarded in this
  * way if anti-entropy copied it, and its source region was lost before the run completed. */
-bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
-                                                    const struct region_entry *discarded_write,
-                                                    struct region_entry *overwritten_out);
+bool anti_entropy_find_value_to_restore(const struct region_state *s,
+                                        const struct region_entry *discarded_write,
+                                        struct region_entry *overwritten_out);
 bool anti_entropy_must_replace_local_entry(const struct region_state *s, uint32_t group,
                                            const struct region_entry *local);
 enum err anti_entropy_apply_repair_command(struct region_state *s, const struct region_command *c);
@@ -691,9 +691,9 @@ void region_reconfigure_replication_for_new_table(struct region_state *s,
                                                   struct state_before_table_change before);
 void region_pause_or_rewind_on_diverged_history(struct region_state *s,
                                                 const struct region_command *c, int64_t now_ms);
-void region_encode_log_ends_of_retired_writer_id(
-    const struct region_state *s, const struct writer_final_position *last_record_by_group,
-    struct buf *out);
+void region_encode_writer_final_positions(const struct region_state *s,
+                                          const struct writer_final_position *last_record_by_group,
+                                          struct buf *out);
 enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
                                         int64_t now_ms, struct arena *arena);
 void region_resume_writes_to_replicated_keys(struct region_state *s);
@@ -709,8 +709,8 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
                                                                const struct region_entry *e);
 /* True if e, received in a record of this group, was written before its prefix's sharing rule was
  * last replaced. */
-bool region_entry_predates_prefix_sharing_change(const struct region_state *s, uint32_t group,
-                                                 const struct region_entry *e);
+bool region_entry_written_under_old_prefix_rule(const struct region_state *s, uint32_t group,
+                                                const struct region_entry *e);
 /* True if `e` was replicated before the last change to how its key prefix is shared. Every region
  * that shared the prefix then had `e`, because such a change waits until they all have the same
  * writes. */
@@ -718,8 +718,7 @@ bool region_entry_replicated_before_sharing_change(const struct region_state *s,
                                                    const struct region_entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */
-void region_save_write_under_old_sharing_as_conflict(struct region_state *s,
-                                                     const struct region_entry *late);
+void region_save_late_write_as_conflict(struct region_state *s, const struct region_entry *late);
 /* Call after sharing rules were replaced. Moves CRDT parts to their new replication group, and
  * drops the items that are no longer needed. */
 void region_move_crdts_to_new_replication_group(struct region_state *s);

@@ -286,8 +286,7 @@ bool anti_entropy_continue_log_divergence_check(struct region_sync *sync, struct
 /* Directs further anti-entropy requests back to the region that we are copying data from. To check
  * whether its replication records differ from ours, we may have been querying a third region: the
  * one that wrote them. */
-void anti_entropy_direct_requests_back_to_source(struct region_sync *sync,
-                                                 const struct fork_check *check);
+void anti_entropy_switch_back_to_source(struct region_sync *sync, const struct fork_check *check);
 /* True if anti-entropy could not verify that we and the peer region have the same history for the
  * region that wrote our entry `e`. Equal sequence numbers may then stand for different records. So
  * the peer may never have had `e`, even if its version vector covers it. */
@@ -322,5 +321,5 @@ static inline bool comparison_uses_hash_for(const struct region_entry *e)
 
 /* True if `v` certainly covers all that the group's other regions had applied when the current
  * region table took effect. */
-bool sync_covers_writes_before_table(const struct region_sync *sync, uint32_t group,
-                                     const struct version_vector *v);
+bool sync_vector_covers_earlier_table_writes(const struct region_sync *sync, uint32_t group,
+                                             const struct version_vector *v);

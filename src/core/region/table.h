@@ -307,8 +307,7 @@ enum err regions_prepare_home_move(const struct regions *r, const struct region_
  * false. REGION_MOVE_TAKE says that this region takes over as the home of a prefix that was handed
  * to it. REGION_MOVE_OPEN lets other regions write a newly shared prefix; the caller must delay it
  * until all existing keys below the prefix have been replicated. */
-bool regions_find_next_step_of_home_region_move(const struct regions *r,
-                                                struct region_home_move *out);
+bool regions_next_home_move_to_propose(const struct regions *r, struct region_home_move *out);
 /* Returns the number of times that the key's home region had moved when the given record was
  * written, as far as the record's writer knew. */
 uint64_t regions_get_home_region_generation_at_record(const struct regions *r, struct span key,

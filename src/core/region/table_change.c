@@ -489,8 +489,8 @@ static bool only_adds_regions(const struct region_table *t, const struct region_
            regions != was && !(was & ~regions);
 }
 
-bool region_change_only_grows_former_group_of_prefix(const struct region_table *t,
-                                                     const struct region_change *c)
+bool region_change_only_expands_old_group(const struct region_table *t,
+                                          const struct region_change *c)
 {
     const struct region_prefix_rule *rule =
         c->kind == REGION_CHANGE_RULE && c->n_names ? region_get_prefix_rule(t, c->prefix) : NULL;

@@ -485,8 +485,7 @@ enum err regions_prepare_home_move(const struct regions *r, const struct region_
     return ERR_OK;
 }
 
-bool regions_find_next_step_of_home_region_move(const struct regions *r,
-                                                struct region_home_move *out)
+bool regions_next_home_move_to_propose(const struct regions *r, struct region_home_move *out)
 {
     const struct region_table *t = regions_current_table(r);
     for (size_t i = 0; t && i < t->n_rules; i++) {

@@ -124,7 +124,7 @@ struct regions {
     /* The home region moves that were superseded by those in `homes`. Each one's `prefix` points to
      * memory that its entry in `homes` owns. */
     VEC(struct prefix_home) superseded;
-    bool keeps_superseded; /* see region_enable_keeping_superseded_home_moves; not saved */
+    bool keeps_superseded; /* see region_enable_losing_home_move_backup; not saved */
 };
 
 /* Looks up an error by its text code, because error numbers can differ between releases. */
@@ -182,8 +182,8 @@ bool region_table_adds_replica_without_data(const struct regions *r,
 /* True if the change `c` only adds regions to a replication group that some prefix has moved out
  * of. Membership in a prefix's previous group suggests that a region has the prefix's keys, but the
  * added regions would not have them. */
-bool region_change_only_grows_former_group_of_prefix(const struct region_table *t,
-                                                     const struct region_change *c);
+bool region_change_only_expands_old_group(const struct region_table *t,
+                                          const struct region_change *c);
 
 /* ---- home regions of prefixes ---- */
 

@@ -262,17 +262,17 @@ TEST(region_home_moves)
     setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
-    EXPECT(regions_find_next_step_of_home_region_move(clusters[0].regions, &due) &&
+    EXPECT(regions_next_home_move_to_propose(clusters[0].regions, &due) &&
            due.kind == REGION_MOVE_OPEN);
     EXPECT(move(0, REGION_MOVE_OPEN, "", (struct region_record_stamp){ 1, 100, 1 }, 2) == ERR_OK);
-    EXPECT(!regions_find_next_step_of_home_region_move(clusters[0].regions, &due));
+    EXPECT(!regions_next_home_move_to_propose(clusters[0].regions, &due));
     regions_mark_local_region_joined(clusters[1].regions, 1);
     EXPECT(move(1, REGION_MOVE_HAND, "us", (struct region_record_stamp){ 0 }, 2) ==
            ERR_REGION_ELSEWHERE);
     EXPECT(move(0, REGION_MOVE_HAND, "us", (struct region_record_stamp){ 2, 100, 2 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_MOVING && write_access(1) == REGION_MOVING);
-    EXPECT(!regions_find_next_step_of_home_region_move(clusters[0].regions, &due) &&
-           regions_find_next_step_of_home_region_move(clusters[1].regions, &due));
+    EXPECT(!regions_next_home_move_to_propose(clusters[0].regions, &due) &&
+           regions_next_home_move_to_propose(clusters[1].regions, &due));
     EXPECT(due.kind == REGION_MOVE_TAKE);
     EXPECT(move(1, REGION_MOVE_TAKE, "", (struct region_record_stamp){ 3, 90, 1 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_WRITABLE);

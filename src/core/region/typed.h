@@ -92,9 +92,8 @@ void crdt_flush_pending_value_if_key_differs(struct region_state *s, struct span
  * which users can read and redo from the conflict list. Returns false if there is nothing to
  * report. Set `may_exist_elsewhere` if other regions may still have the entry although `winner` is
  * empty. */
-bool crdt_format_losing_update_for_conflict_list(struct region_state *s, struct region_entry *loser,
-                                                 const struct region_entry *winner,
-                                                 bool may_exist_elsewhere);
+bool crdt_convert_loser_to_client_op(struct region_state *s, struct region_entry *loser,
+                                     const struct region_entry *winner, bool may_exist_elsewhere);
 
 /* ---- typed_write.c ---- */
 

@@ -254,9 +254,8 @@ static bool continues_winner(const struct region_state *s, const struct region_e
     return won->origin == lost->origin;
 }
 
-bool crdt_format_losing_update_for_conflict_list(struct region_state *s, struct region_entry *loser,
-                                                 const struct region_entry *winner,
-                                                 bool may_exist_elsewhere)
+bool crdt_convert_loser_to_client_op(struct region_state *s, struct region_entry *loser,
+                                     const struct region_entry *winner, bool may_exist_elsewhere)
 {
     struct crdt_part p, kept;
     struct span key;

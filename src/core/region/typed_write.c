@@ -230,7 +230,7 @@ enum err region_rewrite_crdt_put_as_merged_value(struct region_state *s, struct 
         return ERR_OK;
     /* Refuse the write while this region may still lack the key's stored parts. Otherwise it could
      * overwrite an earlier part from this region, such as its counter total. */
-    if (region_key_awaits_comparison_after_sharing_change(s, put->key))
+    if (region_key_awaits_resync(s, put->key))
         return ERR_REGION_JOINING;
     struct crdt *t = crdt_load_state_of_key(s, put->key, arena);
     enum err err = put->ignore_value ? ERR_REGION_TYPE : plan_parts(s, t, put->value);

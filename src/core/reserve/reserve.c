@@ -284,7 +284,7 @@ static bool ends_rollout(const struct write *w)
 /* True if the put reports a failed gate, which a region does at most once for each rollout. */
 static bool reports_failed_gate(const struct write *w)
 {
-    return rollout_encoded_report_stops(w->put->value, w->arena);
+    return rollout_report_has_failed_gate(w->put->value, w->arena);
 }
 
 /* True if the put pauses a running rollout. Such writes cannot keep growing the store, because a
@@ -555,8 +555,10 @@ static bool is_denied(const struct machine *m, struct request r)
     return e != ERR_OK && e != ERR_AUTH_OLD_REVISION;
 }
 
-enum log_priority reserve_log_priority(const struct machine *m, const struct request *r,
-                                       enum reserve_class class, struct arena *arena)
+enum log_priority emergency_space_compute_log_priority(const struct machine *m,
+                                                       const struct request *r,
+                                                       enum reserve_class class,
+                                                       struct arena *arena)
 {
     static const enum log_priority by_class[] = { [RESERVE_NONE] = LOG_PRIORITY_OTHER,
                                                   [RESERVE_LOGIN] = LOG_PRIORITY_LOGIN,
@@ -610,7 +612,7 @@ bool writing_key_might_be_kill_switch_or_revocation(const struct kv *kv, struct 
     case KEYS_ROLLOUT_STATE:
         return rollout_encoded_state_is_finished(value);
     case KEYS_ROLLOUT_SEEN:
-        return rollout_encoded_report_stops(value, arena);
+        return rollout_report_has_failed_gate(value, arena);
     case KEYS_SECRET:
         return withdraws_version(kv_get(kv, key, 0), value, arena);
     case KEYS_ACCOUNT:

@@ -98,8 +98,8 @@ static const char *overtaken_reason(const struct rollout *r, struct arena *arena
     return arena_format(arena, "%.*s was written for everybody", SPAN_ARG(name));
 }
 
-const struct rollout *rollout_with_pending_end(const struct rollout *r, int64_t wall_ms,
-                                               struct arena *arena)
+const struct rollout *rollout_get_with_effective_state(const struct rollout *r, int64_t wall_ms,
+                                                       struct arena *arena)
 {
     if (!r || !r->overtaken.len)
         return r;

@@ -450,7 +450,7 @@ struct span rollout_plan_zone_label_name(const struct rollout_plan *p)
 }
 
 /* Config keys sort before flag keys, so checking the first or last change is enough. */
-bool rollout_plan_has_change_of_kind(const struct rollout_plan *p, bool is_flag)
+bool rollout_plan_changes_flags_or_configs(const struct rollout_plan *p, bool is_flag)
 {
     return p->changes[is_flag ? p->n_changes - 1 : 0].flag == is_flag;
 }

@@ -48,7 +48,7 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
     return s;
 }
 
-bool rollout_encoded_report_stops(struct span text, struct arena *arena)
+bool rollout_report_has_failed_gate(struct span text, struct arena *arena)
 {
     return jdoc_get_bool(rollout_parse_json_object(arena_copy(arena, text), arena), "stop");
 }

@@ -168,7 +168,7 @@ bool rollout_wave_targets_all_clients(const struct rollout_wave *w);
 /* Returns a description of the wave, such as "zone b". */
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena);
 /* True if the plan changes any flag (if is_flag is true) or any config (if it is false). */
-bool rollout_plan_has_change_of_kind(const struct rollout_plan *p, bool is_flag);
+bool rollout_plan_changes_flags_or_configs(const struct rollout_plan *p, bool is_flag);
 /* Returns the number of approvals that each wave needs. */
 int64_t rollout_approvals_needed(const struct rollout_plan *p);
 /* Returns the checksum of a version's type and value, or 0 for NULL. */
@@ -302,8 +302,8 @@ struct rollout {
 
 /* If a direct write has ended the rollout, returns a copy with the state that the leader is about
  * to record. Otherwise returns `r`, which may be NULL. */
-const struct rollout *rollout_with_pending_end(const struct rollout *r, int64_t wall_ms,
-                                               struct arena *arena);
+const struct rollout *rollout_get_with_effective_state(const struct rollout *r, int64_t wall_ms,
+                                                       struct arena *arena);
 /* Returns the key of a rollout's plan (KEYS_ROLLOUT) or state (KEYS_ROLLOUT_STATE), with the suffix
  * appended. */
 struct span rollout_build_store_key(enum keys_prefix_id prefix, int64_t id, const char *suffix,
@@ -336,7 +336,7 @@ const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id);
 /* Returns the active rollout that changes this key, or NULL. */
 const struct rollout *rollout_that_changes_key(const struct rollout_set *s, struct span key);
 /* True if a write to this key could change the set of active rollouts. */
-bool rollout_key_write_may_change_active_set(const struct rollout_set *s, struct span key);
+bool rollout_key_may_affect_active_set(const struct rollout_set *s, struct span key);
 /* Returns the id of an older rollout that r must wait for, or 0. */
 int64_t rollout_find_blocking_rollout_id(const struct rollout_set *s, const struct rollout *r);
 
@@ -434,7 +434,7 @@ void rollout_index_apply_changes(struct rollout_index *index, const struct kv *k
 const struct rollout_set *rollout_active_set(const struct rollout_index *index);
 /* Returns the rollouts that a write must be validated against. It leaves out those that a direct
  * write has ended, which stay in the active set until the leader records their end. */
-const struct rollout_set *rollouts_in_effect(const struct rollout_index *index);
+const struct rollout_set *rollout_active_set_excluding_ended(const struct rollout_index *index);
 /* Returns the rollouts that were active before the last rollout_index_apply_changes. The pointer
  * equals that of rollout_active_set if they did not change. */
 const struct rollout_set *
@@ -729,7 +729,7 @@ struct rollout_region_report {
     const char *blocked; /* why the region cannot update this report, or NULL; set by the node */
 };
 /* True if the encoded report says that a gate has failed. */
-bool rollout_encoded_report_stops(struct span text, struct arena *arena);
+bool rollout_report_has_failed_gate(struct span text, struct arena *arena);
 struct span rollout_region_report_key(struct span region, int64_t id, struct arena *arena);
 struct rollout_region_report rollout_region_report_load(const struct kv *kv, struct span region,
                                                         int64_t id, int64_t revision,

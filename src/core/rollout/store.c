@@ -150,7 +150,7 @@ const struct rollout *rollout_that_changes_key(const struct rollout_set *s, stru
     return NULL;
 }
 
-bool rollout_key_write_may_change_active_set(const struct rollout_set *s, struct span key)
+bool rollout_key_may_affect_active_set(const struct rollout_set *s, struct span key)
 {
     bool touched =
         span_starts(key, SPAN(ROLLOUT_ROOT "rollout")) || span_starts(key, ROLLOUT_OVERRIDES);
@@ -266,8 +266,7 @@ void rollout_index_apply_changes(struct rollout_index *index, const struct kv *k
     bool touched = false;
     index->before = index->now;
     for (size_t i = 0; i < n; i++) {
-        touched =
-            touched || rollout_key_write_may_change_active_set(index->now, kv_key(changes[i].now));
+        touched = touched || rollout_key_may_affect_active_set(index->now, kv_key(changes[i].now));
         if (index->registry.built)
             rollout_service_index_update(&index->registry, kv, &changes[i]);
     }
@@ -282,7 +281,7 @@ const struct rollout_set *rollout_active_set(const struct rollout_index *index)
     return index->now;
 }
 
-const struct rollout_set *rollouts_in_effect(const struct rollout_index *index)
+const struct rollout_set *rollout_active_set_excluding_ended(const struct rollout_index *index)
 {
     return &index->in_effect;
 }

@@ -521,7 +521,7 @@ enum err rollout_expand_requested_waves(struct rollout_plan *p, const struct rol
     struct wave_builder x = {
         .asked = p, .census = c, .arena = arena, .regions = regions, .end = ROLLOUT_WAVES_MAX
     };
-    *why = rollout_plan_has_change_of_kind(p, false) ? add_for_configs(&x) : NULL;
+    *why = rollout_plan_changes_flags_or_configs(p, false) ? add_for_configs(&x) : NULL;
     if (*why)
         return ERR_ROLLOUT_REACHES_NOBODY;
     if (p->guarded && (hosts_are_inseparable(&x, c->clients, c->n) ||
@@ -531,7 +531,7 @@ enum err rollout_expand_requested_waves(struct rollout_plan *p, const struct rol
             "on all clients, so all hosts would change at once";
         return ERR_GUARD_ROLLOUT;
     }
-    *why = rollout_plan_has_change_of_kind(p, true) ? add_for_flags(&x) : NULL;
+    *why = rollout_plan_changes_flags_or_configs(p, true) ? add_for_flags(&x) : NULL;
     if (x.over)
         *why = "these come to more than 20 waves, with the last one for everybody";
     if (*why)

@@ -4,7 +4,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-bool tcp_source_address(const char *to, char out[TCP_PEER_MAX])
+bool tcp_find_source_address(const char *to, char out[TCP_PEER_MAX])
 {
     struct addrinfo hints = { .ai_socktype = SOCK_DGRAM, .ai_flags = AI_NUMERICHOST }, *list;
     struct sockaddr_storage storage;

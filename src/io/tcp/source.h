@@ -4,4 +4,4 @@
 
 /* Looks up the local IP address of the route to the IP address `to`. Sends nothing and does not
  * block. Returns false if there is no route. */
-bool tcp_source_address(const char *to, char out[TCP_PEER_MAX]);
+bool tcp_find_source_address(const char *to, char out[TCP_PEER_MAX]);

@@ -29,9 +29,9 @@ struct runner_ops {
 struct runner *runner_start_thread(struct alloc *alloc, struct loop *parent_loop, const char *name,
                                    const struct runner_ops *ops, void *context);
 /* Returns the mailbox for messages to the runner's thread. */
-struct mailbox *runner_inbox(struct runner *r);
+struct mailbox *runner_get_mailbox_to_thread(struct runner *r);
 /* Returns the mailbox for messages from the runner's thread to the loop that opened it. */
-struct mailbox *runner_outbox(struct runner *r);
+struct mailbox *runner_get_mailbox_from_thread(struct runner *r);
 /* Call this on the runner's own thread to sleep until its inbox has a message. No other events are
  * handled meanwhile. Returns false if this runner does not support blocking. */
 bool runner_wait_for_message(struct runner *r);

@@ -95,7 +95,7 @@ bool probe_exchange_receive(struct probe_exchange *exchange, struct span in, boo
     return exchange->judged;
 }
 
-bool probe_exchange_try_use_partial_response(struct probe_exchange *exchange)
+bool probe_exchange_accept_partial_response(struct probe_exchange *exchange)
 {
     exchange->judged = exchange->target->kind == PROBE_HTTP &&
                        probe_http_has_final_response_headers(buf_all(&exchange->in));

@@ -92,7 +92,7 @@ bool probe_exchange_receive(struct probe_exchange *exchange, struct span in, boo
 /* Call this after a timeout or a broken connection. Returns true if enough of the response has
  * arrived to decide the check. As in Consul, an HTTP status is enough even if the body is
  * incomplete, unless the response is a redirect. */
-bool probe_exchange_try_use_partial_response(struct probe_exchange *exchange);
+bool probe_exchange_accept_partial_response(struct probe_exchange *exchange);
 /* Returns the health check's result, and appends its text to `check_output`. *redirect is valid
  * until the check is closed. */
 enum probe_verdict probe_exchange_get_result(struct probe_exchange *exchange,

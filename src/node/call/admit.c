@@ -625,13 +625,14 @@ void admit_check_unread_responses(struct node *n)
         size_t open = c->call ? c->call->answer_bytes : 0;
         uint64_t owner = open ? c->call->answer_owner : c->answer_owner;
         if (c->answer_bytes || open)
-            net_conn_check_stall(&c->net, eviction_of(n, owner, c->answer_bytes + open, &kept));
+            net_conn_evict_if_slow_reader(&c->net,
+                                          eviction_of(n, owner, c->answer_bytes + open, &kept));
     }
     for (size_t i = 0; i < s->calls.n; i++) {
         const struct call *call = s->calls.items[i];
         if (call->answer_bytes && call->stream)
-            net_stream_check_stall(call->stream,
-                                   eviction_of(n, call->answer_owner, call->answer_bytes, &kept));
+            net_stream_evict_if_slow_reader(
+                call->stream, eviction_of(n, call->answer_owner, call->answer_bytes, &kept));
     }
 }
 

@@ -105,7 +105,7 @@ static void abort_unread_streams(struct serve *s)
 {
     for (struct conn *c = s->conns; c; c = c->next)
         if (held_by_conn(c))
-            net_conn_check_stall(&c->net, NET_EVICT_STALLED);
+            net_conn_evict_if_slow_reader(&c->net, NET_EVICT_STALLED);
     for (size_t i = 0; i < s->calls.n; i++) {
         struct call *call = s->calls.items[i];
         if (!held_by_call(call))
@@ -113,9 +113,9 @@ static void abort_unread_streams(struct serve *s)
         enum net_eviction evict =
             ++call->undrained_s > STREAM_DRAIN_S ? NET_EVICT_UNSENT : NET_EVICT_STALLED;
         if (call->stream)
-            net_stream_check_stall(call->stream, evict);
+            net_stream_evict_if_slow_reader(call->stream, evict);
         else
-            net_conn_check_stall(&call->conn->net, evict);
+            net_conn_evict_if_slow_reader(&call->conn->net, evict);
     }
 }
 

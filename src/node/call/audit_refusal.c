@@ -24,7 +24,7 @@ static bool has_write_method(const struct call *call)
     return etcd_method_always_writes(m) || (!call->asked && strcmp(m->name, "Txn") == 0);
 }
 
-void call_record_refusal_for_forwarding_region(struct call *call, enum err e)
+void call_save_forwarded_error_for_audit(struct call *call, enum err e)
 {
     if (call->conn && call->conn->relay && !call->ended && call->conn->relay->refusal == ERR_OK)
         call->conn->relay->refusal = e;
@@ -32,7 +32,7 @@ void call_record_refusal_for_forwarding_region(struct call *call, enum err e)
 
 void call_audit_refusal(struct call *call, enum err e)
 {
-    call_record_refusal_for_forwarding_region(call, e);
+    call_save_forwarded_error_for_audit(call, e);
     if (call->audited || !call->node->params.audit_log[0])
         return;
     /* Audit a denied read of a secret. Other refusal paths do this too, but a gRPC call that fails

@@ -445,7 +445,7 @@ void call_send_text(struct call *call, struct span text)
         return;
     }
     if (call->node->machine.regions && !c->net.websocket)
-        text = call_send_region_prefix_of_sse_event_id(call, text);
+        text = call_send_sse_id_region_prefix(call, text);
     call_write_text(call, text);
 }
 
@@ -790,7 +790,7 @@ static void on_lease_renewed(struct waiter *t, int64_t lease, enum err e, int64_
 static void on_lease_ttl(struct waiter *t, enum err e, int64_t ttl_ms)
 {
     if (is_still_open(call_of(t)))
-        call_execute_after_lease_ttl(call_of(t), e, ttl_ms);
+        call_on_leader_lease_ttl(call_of(t), e, ttl_ms);
 }
 
 static struct proposal_observer *note(struct waiter *t, const struct request *r)

@@ -289,7 +289,7 @@ bool call_member_is_ready_for_unseal_request(const struct node *n);
 /* Retries a write whose compare failed. By now this member has applied the conflicting write, so
  * the retry is planned from newer state. The first retry usually succeeds, so it runs at once.
  * Later ones wait in a retry queue. */
-void call_retry(struct call_request *request);
+void call_retry_conflicting_write(struct call_request *request);
 
 /* Waits for a read index at the given consistency and then calls `resume`. For calls that do not
  * use a struct call_request. */
@@ -308,7 +308,7 @@ void call_reauthorize_suspended_requests(struct node *n);
 /* Called when a call is answered with an error. Writes an audit record if the call is a write. */
 void call_audit_refusal(struct call *call, enum err e);
 /* If another region has forwarded the call, keeps its first error for that region's audit log. */
-void call_record_refusal_for_forwarding_region(struct call *call, enum err e);
+void call_save_forwarded_error_for_audit(struct call *call, enum err e);
 /* Called when a call loses its connection before it is answered. If the call is a write, records
  * the cancellation in the audit log. A write that was already proposed is skipped, because the
  * proposal gets its own audit record. */
@@ -344,7 +344,7 @@ bool call_try_encode_reply_on_network_thread(struct call *call, const struct rep
 
 void call_execute_after_read_index(struct call *call, enum err e);
 /* Continues a follower's LeaseTimeToLive request with the leader's response. */
-void call_execute_after_lease_ttl(struct call *call, enum err e, int64_t ttl_ms);
+void call_on_leader_lease_ttl(struct call *call, enum err e, int64_t ttl_ms);
 /* Rebuilds the request of a call that has waited, using the current state and the caller's current
  * identity. */
 enum err call_rebuild_request_after_wait(struct call *call, struct request *r) MUST_CHECK;
@@ -407,7 +407,7 @@ size_t call_build_consistency_headers(struct call *call, struct http_header *out
 void call_save_revision_and_consistency_headers(struct call *call);
 /* If this cluster is a region, the ID of a server-sent event starts with the region's name. Sends
  * that prefix and returns the rest of the event. */
-struct span call_send_region_prefix_of_sse_event_id(struct call *call, struct span event);
+struct span call_send_sse_id_region_prefix(struct call *call, struct span event);
 /* Reads the consistency level and the cross-region session token from a gRPC call's metadata. */
 enum err call_parse_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
 /* Returns the age of this member's state in ms, as text that is valid for this iteration. */

@@ -240,5 +240,5 @@ void call_change_members(struct call *call, const struct request *r)
     struct member_change *c = ARENA_NEW(&call->arena, struct member_change);
     call->proposed = true;
     call_push_work_item(call, &c->work, &change_work);
-    c->by = reconfigure_begin(call->node, r, on_members_changed, call);
+    c->by = reconfigure_start_member_change(call->node, r, on_members_changed, call);
 }

@@ -211,7 +211,7 @@ bool call_retry_raw_write(struct call *call, const struct reply *reply)
     w->retry->stage = CALL_RUNNING;
     if (attempts < CALL_ATTEMPTS_MIN ||
         attempts * (size_t)request_cost(&w->request) <= CALL_RETRY_BYTES_MAX)
-        call_retry(w->retry);
+        call_retry_conflicting_write(w->retry);
     else
         call_refuse(w->retry, ERR_TOO_MANY_REQUESTS);
     return true;

@@ -344,7 +344,7 @@ void call_execute_after_read_index(struct call *call, enum err e)
         call_fail(call, ERR_NO_LEADER);
 }
 
-void call_execute_after_lease_ttl(struct call *call, enum err e, int64_t ttl_ms)
+void call_on_leader_lease_ttl(struct call *call, enum err e, int64_t ttl_ms)
 {
     struct request r;
     if (e != ERR_OK && e != ERR_LEASE_NOT_FOUND) {

@@ -138,7 +138,8 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     /* Refuse the write if this member is stalled while the other members have a quorum, so that the
      * client moves to one of them. Otherwise the write would be based on this member's old state,
      * and would not reach the others until the stall ends. */
-    if (consistency == CALL_AVAILABLE && request->writes && replica_is_stalled_behind_quorum(n)) {
+    if (consistency == CALL_AVAILABLE && request->writes &&
+        replica_is_stalled_but_quorum_is_not(n)) {
         call_refuse(request, ERR_UNHEALTHY);
         return false;
     }
@@ -448,7 +449,7 @@ enum err call_commit_pipelined_txn(struct call_request *request, const struct kv
     return e == ERR_OK ? send_proposal(call, &r, call->conflicts > 0) : e;
 }
 
-void call_retry(struct call_request *request)
+void call_retry_conflicting_write(struct call_request *request)
 {
     if (!call_begin_retry(request->call, ++request->conflicts)) {
         call_refuse(request, ERR_TOO_MANY_REQUESTS);
@@ -474,7 +475,7 @@ static void on_reply(struct call *call, const struct reply *reply)
     } else if (reply->type == REQUEST_TXN && !reply->txn.succeeded &&
                (!request->ops->is_conflict || request->ops->is_conflict(request, reply))) {
         call->audited = false;
-        call_retry(request);
+        call_retry_conflicting_write(request);
     } else {
         call->audited = false;
         leave_retry_queue(request);
@@ -492,7 +493,7 @@ void call_refuse(struct call_request *request, enum err e)
     CHECK(e != ERR_OK);
     stop_waiting(request);
     leave_retry_queue(request);
-    call_record_refusal_for_forwarding_region(call, e);
+    call_save_forwarded_error_for_audit(call, e);
     if (request->writes)
         audit_log_rejected_write(call, request->resources, request->n_resources, e);
     if (request->ops->refused)

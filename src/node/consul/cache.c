@@ -51,7 +51,7 @@ static void respond(struct consul_query *q, struct span body, bool zipped, bool 
     if (zipped)
         http_answer_add_header(&a, "content-encoding", SPAN("gzip"));
     if (q->call.kind == CONSUL_LOCAL)
-        consul_add_readable_header(q, &a);
+        consul_add_read_permissions_header(q, &a);
     else
         consul_add_meta_headers(q, consul_keep_index_monotonic(index, q->call.index), &a);
     consul_respond(q->owner, &a);
@@ -126,13 +126,13 @@ static void start_worker(struct consul_query *q, const struct catalog *c, struct
     struct list_encoder *x = ARENA_NEW(arena, struct list_encoder);
     *x = (struct list_encoder){ .encoder = { .encode = encode_list, .close = close_list_encoder },
                                 .api = n->state.consul,
-                                .snapshot = consul_snapshot_copy_catalog_for_response(&q->call,
-                                                                                      &view, arena),
+                                .snapshot =
+                                    consul_snapshot_create_from_catalog(&q->call, &view, arena),
                                 .bytes_max = call_response_bytes_max(n),
                                 .response = ARENA_NEW(arena, struct worker_response),
                                 .answer = ARENA_NEW(arena, struct http_answer),
                                 .key = arena_copy(arena, key),
-                                .index = consul_limit_remote_index(q, c, index) };
+                                .index = consul_clamp_remote_catalog_index(q, c, index) };
     CHECK(!x->api->encoding);
     x->api->encoding = true;
     x->api->encoding_is_outdated = false;
@@ -218,7 +218,7 @@ void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c
         struct http_answer a;
         if (!encode_on_core_thread(q, c, &s->body, &a)) {
             response_cache_abandon_entry(all, s);
-            begin_large_list(q, consul_limit_remote_index(q, c, state[0]));
+            begin_large_list(q, consul_clamp_remote_catalog_index(q, c, state[0]));
             return;
         }
         if (a.status != 200) {
@@ -229,5 +229,5 @@ void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c
     }
     bool zipped = response_cache_finish_and_gzip_entry(all, s, wants_gzip(q));
     respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped, !miss,
-            consul_limit_remote_index(q, c, state[0]));
+            consul_clamp_remote_catalog_index(q, c, state[0]));
 }

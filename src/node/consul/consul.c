@@ -202,8 +202,8 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
                                span_text(words[is_remote(q) ? CONSUL_STALE : mode]));
 }
 
-uint64_t consul_limit_remote_index(const struct consul_query *q, const struct catalog *c,
-                                   uint64_t index)
+uint64_t consul_clamp_remote_catalog_index(const struct consul_query *q, const struct catalog *c,
+                                           uint64_t index)
 {
     const struct node *n = q->owner->node;
     if (c == registry_catalog(n))
@@ -218,7 +218,8 @@ uint64_t consul_limit_remote_index(const struct consul_query *q, const struct ca
 
 static uint64_t index_for_client(const struct consul_query *q, const struct catalog *c)
 {
-    uint64_t index = consul_limit_remote_index(q, c, consul_compute_response_index(&q->call, c));
+    uint64_t index =
+        consul_clamp_remote_catalog_index(q, c, consul_compute_response_index(&q->call, c));
     return consul_keep_index_monotonic(index, q->call.index);
 }
 
@@ -313,7 +314,7 @@ static struct span select_readable(struct consul_query *q, struct span list)
     return arena_take(arena, &b);
 }
 
-void consul_add_readable_header(struct consul_query *q, struct http_answer *a)
+void consul_add_read_permissions_header(struct consul_query *q, struct http_answer *a)
 {
     struct span list;
     if (q->agent_node.len && http_header_find(&q->owner->http, CONSUL_READABLE_HEADER, &list))
@@ -326,7 +327,7 @@ static void read_agent(struct consul_query *q, const struct catalog *c)
     struct buf body;
     buf_open(&body, &q->owner->node->alloc);
     consul_encode_catalog_response(q, c, &body, &a);
-    consul_add_readable_header(q, &a);
+    consul_add_read_permissions_header(q, &a);
     struct span hash = header_of(&a, "x-consul-contenthash");
     if (hash.len && span_equal(hash, q->call.hash) && !q->request.timed_out)
         wait_for_change(q, consul_remaining_blocking_wait_ms(q));
@@ -713,7 +714,7 @@ static void decode(struct call *call)
         return;
     }
     if (q->call.op == CONSUL_TXN) /* A transaction uses PUT even if it only reads. */
-        call->writes = consul_keys_has_write_op(&q->call);
+        call->writes = consul_kv_request_has_write(&q->call);
     if (!datacenter_is_reachable(q)) {
         if (is_remote(q))
             forward_to_datacenter(q);

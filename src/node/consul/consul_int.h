@@ -153,8 +153,8 @@ void consul_wake_affected_queries(struct node *n, const struct catalog *c);
  * The index of the service list is also raised to at least the revision at which the copy was
  * loaded. A service may have been deleted at any earlier revision, and a blocking query must not
  * miss that either. */
-uint64_t consul_limit_remote_index(const struct consul_query *q, const struct catalog *c,
-                                   uint64_t index);
+uint64_t consul_clamp_remote_catalog_index(const struct consul_query *q, const struct catalog *c,
+                                           uint64_t index);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
 /* Limits a blocking query's wait to the time since a checkpoint was installed, but not below 1 s.
@@ -186,7 +186,7 @@ void consul_cache_clear_on_state_machine_dropped(struct node *n);
 
 /* If a request from `confman agent` lists instances in CONSUL_READABLE_HEADER, adds that header to
  * the response, with the instances that the caller may read. */
-void consul_add_readable_header(struct consul_query *q, struct http_answer *a);
+void consul_add_read_permissions_header(struct consul_query *q, struct http_answer *a);
 /* Responds with an error and returns true if the request's region or this one has been removed. */
 bool consul_refuse_if_datacenter_is_gone(struct consul_query *q) MUST_CHECK;
 struct consul_sessions {
@@ -253,13 +253,14 @@ void consul_handle_catalog_write(struct call *call); /* handles catalog/register
 /* ---- keys and sessions ---- */
 
 /* True if one of the request's operations can change a key. */
-bool consul_keys_has_write_op(const struct consul_call *c);
+bool consul_kv_request_has_write(const struct consul_call *c);
 /* Sets the resources and consistency in q->request. */
 void consul_keys_set_acl_resources(struct consul_query *q);
 void consul_keys_handle_request(struct consul_query *q);
 /* True if the caller has used up its fair share of the `limit` keys that may exist below a prefix.
  * That is when it has written at least as many of them as can still be created. */
-bool consul_share_is_used_up(const struct consul_query *q, struct span prefix, size_t limit);
+bool consul_caller_reached_key_quota(const struct consul_query *q, struct span prefix,
+                                     size_t limit);
 bool consul_query_keys_may_have_changed(const struct consul_query *q);
 
 /* Keeps the first `limit` keys that the caller may read. */
@@ -315,4 +316,4 @@ consul_find_instance_by_session_check_id(struct node *n, const struct catalog_ag
                                          struct span check_id, size_t *check_index,
                                          struct arena *arena);
 /* Returns the lease of some session of the node, or 0 if it has none. */
-int64_t consul_find_any_session_lease_of_agent(struct node *n, struct span agent);
+int64_t consul_find_node_session_lease(struct node *n, struct span agent);

@@ -466,7 +466,7 @@ static bool validate_session_checks(struct consul_query *q)
 
 /* A user's share is used up once it has at least as many keys as can still be created. That cannot
  * happen while fewer than half of `limit` keys exist, so the user's keys are not counted then. */
-bool consul_share_is_used_up(const struct consul_query *q, struct span prefix, size_t limit)
+bool consul_caller_reached_key_quota(const struct consul_query *q, struct span prefix, size_t limit)
 {
     struct node *n = q->owner->node;
     const struct kv *kv = n->machine.kv;
@@ -504,7 +504,7 @@ static void create_session(struct consul_query *q)
     }
     if (!validate_session_checks(q))
         return;
-    if (consul_share_is_used_up(q, SPAN(COORDINATE_SESSIONS), ENTRIES_MAX)) {
+    if (consul_caller_reached_key_quota(q, SPAN(COORDINATE_SESSIONS), ENTRIES_MAX)) {
         consul_build_text_response(
             429,
             SPAN("Too many sessions: the remaining ones are kept for other users. "
@@ -618,7 +618,7 @@ static enum call_verb verb_of(enum consul_kv_verb verb)
     return deletes ? CALL_DELETE : CALL_READ;
 }
 
-bool consul_keys_has_write_op(const struct consul_call *c)
+bool consul_kv_request_has_write(const struct consul_call *c)
 {
     for (size_t i = 0; i < c->n_ops; i++)
         if (verb_of(c->ops[i].verb) != CALL_READ)
@@ -641,7 +641,7 @@ static void describe_ops(struct consul_query *q)
                       : call_acl_resource_for_key(verb, key);
         q->request.unmetered &= op->verb == COORDINATE_UNLOCK;
     }
-    q->request.writes = consul_keys_has_write_op(&q->call);
+    q->request.writes = consul_kv_request_has_write(&q->call);
     q->request.resources = all;
     q->request.n_resources = q->call.n_ops;
     if (!q->request.writes && q->call.consistency == CONSUL_STALE)

@@ -251,7 +251,7 @@ static const char *find_conflict(struct consul_query *q, const struct prepared_q
         return "A prepared query with this ID exists";
     if (kv_count(kv, SPAN(PREPARED_KEYS), kv_prefix_end(SPAN(PREPARED_KEYS), &n->turn)) <
             PREPARED_QUERIES_MAX &&
-        !consul_share_is_used_up(q, SPAN(PREPARED_KEYS), PREPARED_QUERIES_MAX))
+        !consul_caller_reached_key_quota(q, SPAN(PREPARED_KEYS), PREPARED_QUERIES_MAX))
         return NULL;
     n->metrics.consul_queries_full++;
     return "There are too many prepared queries: delete some, or use a template";

@@ -230,7 +230,7 @@ static bool has_failed(struct node *n, const struct session_check *c)
     return catalog_get_check_status(i, at) == CATALOG_CRITICAL;
 }
 
-int64_t consul_find_any_session_lease_of_agent(struct node *n, struct span agent)
+int64_t consul_find_node_session_lease(struct node *n, struct span agent)
 {
     while (index_of(n)->cursor.len)
         rebuild_step(n);

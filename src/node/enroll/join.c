@@ -397,7 +397,7 @@ const char *enroll_admit_member(struct node *n, struct span peer_url)
         return refusal;
     if (!s->change && (leads || !removes)) {
         snprintf(s->change_peer, sizeof(s->change_peer), "%.*s", SPAN_ARG(peer_url));
-        s->change = reconfigure_begin(n, &r, on_membership_changed, n);
+        s->change = reconfigure_start_member_change(n, &r, on_membership_changed, n);
         node_request_loop_iteration(n);
     }
     return leads ? "the cluster is adding this member; it starts in a moment" : refer_to_leader(n);

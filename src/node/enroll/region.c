@@ -152,7 +152,7 @@ static void advance_pending_join(struct node *n, const struct kv_version *v,
         start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
     else if (answers && !t)
         start_change(n, (struct region_change){ REGION_CHANGE_FOUND, .name = a->founder });
-    else if (answers && !next && !registry_is_publishing_first_copy(n))
+    else if (answers && !next && !registry_initial_export_is_running(n))
         start_change(n, (struct region_change){ REGION_CHANGE_ADD, .name = a->region, .urls = &peer,
                                                 .n_urls = 1 });
 }

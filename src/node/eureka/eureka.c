@@ -162,8 +162,8 @@ static struct encoded encode_list(const struct encoder *e, size_t budget, struct
     struct buf *body = &x->response->body;
     buf_open(body, arena->alloc);
     buf_span(body, x->head);
-    if (!eureka_encode_rest_of_application_list(
-            x->call, &x->remainder, budget < x->bytes_max ? budget : x->bytes_max, body))
+    if (!eureka_finish_application_list(x->call, &x->remainder,
+                                        budget < x->bytes_max ? budget : x->bytes_max, body))
         return (struct encoded){ .err = ERR_ANSWER_TOO_LARGE };
     worker_response_gzip(x->response);
     return (struct encoded){ .body = buf_all(body) };

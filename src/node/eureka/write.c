@@ -402,7 +402,7 @@ static bool changes_override_up(struct eureka_query *q, const struct catalog_ins
 {
     if (wanted_override(q) == EUREKA_UP)
         return eureka_status_reported_by_instance(i, &q->owner->arena) != EUREKA_UP;
-    return eureka_instance_has_override_up(i, &q->owner->arena);
+    return eureka_stored_status_override_is_up(i, &q->owner->arena);
 }
 
 /* Stores or removes Eureka's status override UP, with which an operator forces an instance to count

@@ -171,7 +171,7 @@ static void evaluate_response(struct probe *p);
 
 static void interrupt(struct probe *p, bool silent, const char *why)
 {
-    if (p->talk && probe_exchange_try_use_partial_response(p->talk))
+    if (p->talk && probe_exchange_accept_partial_response(p->talk))
         evaluate_response(p);
     else
         fail(p, silent, why);

@@ -139,8 +139,8 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
         return c->second;
-    if (catalog_rate_limit_allow_unconfirmed_failure(
-            d->guard, i, registry_clock_excluding_stalls_ms(n), loop_wall_ms(n->loop)))
+    if (catalog_admit_unconfirmed_failure(d->guard, i, registry_clock_excluding_stalls_ms(n),
+                                          loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
     return catalog_pick_prober_to_confirm_timeout(d->catalog, i, from);

@@ -241,8 +241,8 @@ static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
            (alone ||
-            catalog_rate_limit_allow_unconfirmed_failure(
-                d->guard, i, registry_clock_excluding_stalls_ms(n), loop_wall_ms(n->loop)));
+            catalog_admit_unconfirmed_failure(d->guard, i, registry_clock_excluding_stalls_ms(n),
+                                              loop_wall_ms(n->loop)));
 }
 
 /* Returns how long the check's expiry has been postponed, or 0 if it is not postponed. The start
@@ -389,7 +389,7 @@ static bool run_as_leader(struct node *n)
             registry_clock_excluding_stalls_ms(n) - h->since_ms < HEARTBEAT_COLLECT_MS)
             /* Keep waiting. This runs again when a member replies, or at the next tick. */
             return false;
-        catalog_set_default_last_heartbeat_time(n->state.health->catalog, h->known_ms);
+        catalog_set_assumed_heartbeat_time(n->state.health->catalog, h->known_ms);
         h->phase = HEARTBEAT_EXPIRING;
     }
     return handle_all_overdue(n);

@@ -259,11 +259,9 @@ int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a 
 
 /* Returns a record of the credential that has just authenticated the call, allocated in the call's
  * arena. token is the string that the caller presented. */
-struct bearer_origin credential_make_token_provenance_from_caller(struct call *call,
-                                                                  struct span token);
-struct bearer_origin credential_make_token_provenance_from_password(struct node *n,
-                                                                    struct span user,
-                                                                    struct arena *arena);
+struct bearer_origin credential_describe_caller_login(struct call *call, struct span token);
+struct bearer_origin credential_describe_password_login(struct node *n, struct span user,
+                                                        struct arena *arena);
 /* Returns the expiry time of the credential that was used to obtain the Vault token t, according to
  * the replicated state. The time is in Unix milliseconds and may be in the past; 0 means never. */
 int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t);
@@ -289,7 +287,7 @@ struct span client_token_to_store_key(struct node *n, struct span vault_token,
 enum err client_token_load_if_valid(struct node *n, struct span key,
                                     struct bearer_token *out) MUST_CHECK;
 /* Returns the number of ancestors (parent, grandparent and so on) of the Vault token t. */
-int client_token_count_vault_token_ancestors(struct node *n, const struct bearer_token *t);
+int client_token_count_ancestors(struct node *n, const struct bearer_token *t);
 /* Returns the login credential with which the oldest ancestor of `vault_token` was obtained. A new
  * child of `vault_token` depends on that credential too. The result is valid for this event loop
  * iteration. */

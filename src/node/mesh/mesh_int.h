@@ -47,7 +47,7 @@ struct mesh {
     struct arena memory;
     int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* next due time of each periodic task */
 
-    /* The value of xds_count_session_status_changes when the summary of this member's xDS clients
+    /* The value of xds_session_status_version when the summary of this member's xDS clients
      * was last stored. */
     uint64_t seen_version;
     int64_t seen_ms;

@@ -221,7 +221,7 @@ static void dispatch_event(struct net_thread *t, struct net_batch *b, const stru
 static void on_mail(void *context)
 {
     struct net_thread *t = context;
-    struct mailbox *from = runner_outbox(t->runner);
+    struct mailbox *from = runner_get_mailbox_from_thread(t->runner);
     for (struct net_batch *b; (b = (struct net_batch *)mailbox_peek(from)) != NULL;) {
         while (b->replayed < b->records.n) {
             dispatch_event(t, b, &b->records.items[b->replayed++]);
@@ -243,7 +243,7 @@ static void post_commands(struct net_thread *t)
     t->credit = 0;
     t->spent = (struct preparsed_list){ 0 };
     atomic_fetch_add(&t->far->unobeyed, batch_bytes(t->batches.open));
-    net_batch_post_to_mailbox(&t->batches, runner_inbox(t->runner));
+    net_batch_post_to_mailbox(&t->batches, runner_get_mailbox_to_thread(t->runner));
 }
 
 void net_thread_flush_commands(struct net_thread *t)
@@ -290,7 +290,7 @@ void net_thread_abort_all_conns(struct net_thread *t)
 
 void net_thread_join(struct net_thread *t)
 {
-    struct mailbox *from = runner_outbox(t->runner);
+    struct mailbox *from = runner_get_mailbox_from_thread(t->runner);
     post_commands(t);
     runner_join_thread(t->runner);
     for (struct net_batch *b; (b = (struct net_batch *)mailbox_peek(from)) != NULL;) {

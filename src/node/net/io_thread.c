@@ -93,7 +93,7 @@ static void run_stream_command(const struct net_batch *b, const struct record *r
          * thread has counted the estimate, and both threads' byte counts must agree. */
         io_thread_count_bytes_queued_on_stream(s, r->deferred->bytes);
     } else if (r->kind == ORDER_CHECK_STALL) {
-        net_stream_check_stall(&s->local, (enum net_eviction)r->number);
+        net_stream_evict_if_slow_reader(&s->local, (enum net_eviction)r->number);
     } else if (r->kind == ORDER_GRPC_RESPOND) {
         net_grpc_send_headers(&s->local);
     } else if (r->kind == ORDER_GRPC_FINISH) {
@@ -129,7 +129,7 @@ static void run_conn_command(const struct net_batch *b, const struct record *r)
         c->written++;
         transport_mark_dirty(c->transport);
     } else if (r->kind == ORDER_CHECK_STALL) {
-        net_conn_check_stall(c, (enum net_eviction)r->number);
+        net_conn_evict_if_slow_reader(c, (enum net_eviction)r->number);
     } else if (r->kind == ORDER_GOAWAY) {
         net_send_goaway(c);
     } else if (r->kind == ORDER_HANG_UP) {
@@ -182,7 +182,7 @@ static void publish_memory_use(struct io_thread *f)
 
 static void run_commands(struct io_thread *f)
 {
-    struct mailbox *from = runner_inbox(f->runner);
+    struct mailbox *from = runner_get_mailbox_to_thread(f->runner);
     for (struct net_batch *b; (b = (struct net_batch *)mailbox_peek(from)) != NULL;) {
         f->heap.wipes = f->pool.alloc.wipes = b->heap.wipes;
         for (size_t i = 0; i < b->records.n && !f->ending; i++)
@@ -210,7 +210,7 @@ static void post_events(struct io_thread *f)
     f->unheard += batch_flow_control_cost(f->batches.open);
     if (read_on && f->unheard > NET_BACKLOG_BYTES_MAX)
         atomic_fetch_add(&f->pauses, 1);
-    net_batch_post_to_mailbox(&f->batches, runner_outbox(f->runner));
+    net_batch_post_to_mailbox(&f->batches, runner_get_mailbox_from_thread(f->runner));
 }
 
 static void shut_down(struct io_thread *f)

@@ -218,8 +218,8 @@ enum net_eviction {
 
 /* Call these once a second to track whether the client reads its output. They close the connection
  * or reset the stream under the condition that `evict` names. */
-void net_conn_check_stall(struct net_conn *c, enum net_eviction evict);
-void net_stream_check_stall(struct net_stream *s, enum net_eviction evict);
+void net_conn_evict_if_slow_reader(struct net_conn *c, enum net_eviction evict);
+void net_stream_evict_if_slow_reader(struct net_stream *s, enum net_eviction evict);
 
 /* ---- deferred.c: responses that a connection's network thread encodes ----
  *

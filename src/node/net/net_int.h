@@ -89,16 +89,16 @@ struct transport {
     /* Data was written that the peer's TCP stack may not have acknowledged yet. While this is set,
      * the socket is checked for an unreachable peer. */
     bool unproven;
-    /* True if net_conn_check_stall has run since the last attempt to send. The next attempt then
-     * adds one second to `stall_clock`. */
+    /* True if net_conn_evict_if_slow_reader has run since the last attempt to send. The next
+     * attempt then adds one second to `stall_clock`. */
     bool stall_check_pending;
     bool socket_full; /* the last attempt to send would have blocked */
     /* A clock, in seconds, for measuring how long the client has not read its output. It advances
-     * only when net_conn_check_stall has run and we have then tried to send. A pause of this thread
-     * therefore does not count against the client. */
+     * only when net_conn_evict_if_slow_reader has run and we have then tried to send. A pause of
+     * this thread therefore does not count against the client. */
     uint32_t stall_clock;
     /* The values of `stall_clock` when output last made progress: on the socket, and on any HTTP/2
-     * stream that net_stream_check_stall monitors. */
+     * stream that net_stream_evict_if_slow_reader monitors. */
     uint32_t socket_progress_at, stream_progress_at;
     /* When the current timeout period began. For HTTP/1.1 that is the accept or the end of the last
      * request; for HTTP/2 and WebSocket, the last input, ping or close frame. */

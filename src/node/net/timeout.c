@@ -99,7 +99,7 @@ static bool is_stalled_since(const struct transport *t, uint32_t progress_at)
     return t->stall_clock - progress_at >= NET_STALL_S;
 }
 
-void net_conn_check_stall(struct net_conn *c, enum net_eviction evict)
+void net_conn_evict_if_slow_reader(struct net_conn *c, enum net_eviction evict)
 {
     struct transport *t = c->transport;
     if (c->thread)
@@ -117,7 +117,7 @@ void net_conn_check_stall(struct net_conn *c, enum net_eviction evict)
     }
 }
 
-void net_stream_check_stall(struct net_stream *s, enum net_eviction evict)
+void net_stream_evict_if_slow_reader(struct net_stream *s, enum net_eviction evict)
 {
     struct transport *t = s->conn->transport;
     if (!t) {
@@ -126,7 +126,7 @@ void net_stream_check_stall(struct net_stream *s, enum net_eviction evict)
         r->number = evict;
         return;
     }
-    net_conn_check_stall(s->conn, evict ? NET_EVICT_STALLED : NET_EVICT_NONE);
+    net_conn_evict_if_slow_reader(s->conn, evict ? NET_EVICT_STALLED : NET_EVICT_NONE);
     /* Decide whether the client has stopped reading this HTTP/2 stream. The stream does not count
      * as stalled while the socket itself has unsent output, or while the client is reading another
      * stream that this function monitors. */

@@ -20,7 +20,7 @@ void registry_advance_clock_excluding_stalls(struct node *n)
     d->clock_read_ms = now;
     if (step > 0 && step <= STALL_MS)
         d->clock_ms += step;
-    catalog_set_clock(d->catalog, d->clock_ms);
+    catalog_set_monotonic_clock(d->catalog, d->clock_ms);
 }
 
 bool heartbeat_flush_to_members(struct node *n)

@@ -86,7 +86,7 @@ void registry_purge_expired_instances_step(struct node *n)
     d->lists_due = true;
     if (!replica_clock_is_trusted(n))
         return;
-    r.contact_ms = registry_contact_with_all_members_ms(n);
+    r.contact_ms = registry_all_members_reachable_for_ms(n);
     catalog_visit_instances(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
     if (keeps_tombstones)
         return;

@@ -256,7 +256,7 @@ bool registry_any_member_may_hold_no_quorum_writes(struct node *n)
     return registry_supports_writes_without_quorum(n) && now - p->complete_ms < MERGE_MS;
 }
 
-int64_t registry_contact_with_all_members_ms(const struct node *n)
+int64_t registry_all_members_reachable_for_ms(const struct node *n)
 {
     return replica_cluster(n)->alone ? INT64_MAX : loop_lasting_ms() - state(n)->complete_ms;
 }

@@ -135,4 +135,4 @@ void registry_timestamp_ttl_update_for_conflict_check(struct node *n, const stru
 bool registry_any_member_may_hold_no_quorum_writes(struct node *n);
 /* Returns how long this leader has been in contact with all members, as last observed by
  * registry_any_member_may_hold_no_quorum_writes. Returns INT64_MAX if it is the only member. */
-int64_t registry_contact_with_all_members_ms(const struct node *n);
+int64_t registry_all_members_reachable_for_ms(const struct node *n);

@@ -121,7 +121,8 @@ int64_t registry_remote_staleness_ms(struct node *n, struct span region)
 {
     struct span key = ARENA_JOIN(&n->turn, SPAN(CATALOG_PIECES), region, SPAN("/"));
     uint32_t group = region_get_key_placement(n->machine.regions, key).group;
-    return longer(region_staleness_ms(n, region, group), region_read_only_ms(n, region));
+    return longer(region_staleness_ms(n, region, group),
+                  region_catalog_read_only_for_ms(n, region));
 }
 
 struct span registry_datacenter(const struct node *n)
@@ -186,7 +187,7 @@ static void publish_one(struct remote *r)
     free_stale(&s->node, &n->alloc);
 }
 
-bool registry_is_publishing_first_copy(const struct node *n)
+bool registry_initial_export_is_running(const struct node *n)
 {
     enum { FIRST_COPY_MS = 10000 };
     const struct remote *r = n->state.registry->remote;
@@ -326,7 +327,7 @@ static void rank(struct remote *r)
         int64_t silence = region_ms_since_heartbeat(r->node, name);
         int64_t age = longer(silence, age_of_copy_ms(r, &r->mirrors[i]));
         /* Replication lag does not affect the order, because its cause may be in this region. */
-        int64_t away = longer(silence, region_read_only_ms(r->node, name));
+        int64_t away = longer(silence, region_catalog_read_only_for_ms(r->node, name));
         int64_t distance =
             away > CATALOG_AWAY_MS ? away : region_round_trip_us(r->node, name) / DISTANCE_STEP_US;
         bool avoided = update_avoided(r, health, &r->mirrors[i].standing);

@@ -67,7 +67,7 @@ static bool update_source_address(struct node *n)
             registry_is_loopback(&ip))
             continue;
         to[catalog_format_address(&ip, to)] = 0;
-        if (tcp_source_address(to, source) && catalog_parse_address(span_text(source), &ip)) {
+        if (tcp_find_source_address(to, source) && catalog_parse_address(span_text(source), &ip)) {
             n->state.registry->source = ip;
             n->state.registry->has_source = true;
             return true;

@@ -26,7 +26,7 @@ bool registry_is_loading_remote_catalogs(const struct node *n);
 /* On the leader of a federation's only region, true until the leader has published the region's
  * services for the first time. This lasts at most 10 s, because the publishing never completes if
  * services keep changing. */
-bool registry_is_publishing_first_copy(const struct node *n);
+bool registry_initial_export_is_running(const struct node *n);
 /* Returns how stale the local copy of a region's catalog may be, in milliseconds. The copy has
  * everything that the region published before that point in time. The result also includes any time
  * for which the region has been unable to publish. */

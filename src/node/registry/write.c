@@ -352,7 +352,8 @@ static bool found_no_quorum(const struct node *n, enum err e)
 {
     return e == ERR_NO_LEADER || e == ERR_TIMEOUT || e == ERR_LEADER_FAILED ||
            e == ERR_LEADER_CHANGED ||
-           (e == ERR_NOSPACE && replica_lacks_quorum_with_space(n) && replica_quorum_is_stalled(n));
+           (e == ERR_NOSPACE && replica_writes_blocked_by_peer_disks(n) &&
+            replica_quorum_is_stalled(n));
 }
 
 static void refused(struct call_request *request, enum err e)
@@ -451,7 +452,7 @@ static bool heartbeat_is_current(struct registry_work *w)
     /* A stalled member will refuse the heartbeat. If the heartbeat reports "passing", extend the
      * TTL anyway, for the sake of clients that know no other member. If it reports a failure, do
      * not extend the TTL, because that would keep the check passing. */
-    bool extends_ttl = w->ask.status == CATALOG_PASSING || !replica_is_stalled_behind_quorum(n);
+    bool extends_ttl = w->ask.status == CATALOG_PASSING || !replica_is_stalled_but_quorum_is_not(n);
     if (extends_ttl && authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)
         record_heartbeat(n, &w->ask);
     return call_pass_or_await_read_barrier(&w->commit, CALL_AVAILABLE);
@@ -504,8 +505,8 @@ static void await_merge_of_instance(struct registry_work *w)
         call_refuse(w->request, e);
         return;
     }
-    provisional_writes_record_waiting_write(registry_get_provisional_writes(w->call->node),
-                                            &w->place);
+    provisional_writes_mark_client_waiting(registry_get_provisional_writes(w->call->node),
+                                           &w->place);
     await_merge(w);
 }
 
@@ -553,7 +554,7 @@ static enum call_consistency consistency_of(const struct registry_work *w)
 {
     if (w->ask.op == CATALOG_CHECK_UPDATE)
         return CALL_LOCAL;
-    if (may_be_provisional(w) && replica_is_stalled_behind_quorum(w->call->node))
+    if (may_be_provisional(w) && replica_is_stalled_but_quorum_is_not(w->call->node))
         /* This member is stalled, so the read barrier will refuse the write. */
         return CALL_AVAILABLE;
     if (registry_catalog(w->call->node) && must_be_provisional(w))

@@ -139,7 +139,7 @@ static const char *change_membership(struct node *n, const struct peer_auto_join
     if (e != ERR_OK)
         return err_text(e);
     if (!n->state.replica->reconfigures.n)
-        reconfigure_begin(n, &r, on_changed, NULL);
+        reconfigure_start_member_change(n, &r, on_changed, NULL);
     return "the leader is changing the membership";
 }
 

@@ -472,8 +472,8 @@ static void on_read_index(struct waiter *t, enum err e)
 
 static const struct waiter_ops waiter_ops = { .replied = on_reply, .read = on_read_index };
 
-struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
-                                      reconfigure_done *done, void *context)
+struct reconfigure *reconfigure_start_member_change(struct node *n, const struct request *r,
+                                                    reconfigure_done *done, void *context)
 {
     CHECK(done); /* A request without a callback counts as cancelled. */
     struct reconfigure *x = mem_zero(&n->alloc, sizeof(*x));

@@ -42,8 +42,8 @@ typedef void reconfigure_done(void *context, const struct reconfigured *r);
 
 /* Starts a MEMBER_ADD, _REMOVE, _UPDATE, _PROMOTE, _CANCEL or MOVE_LEADER request. done is called
  * in a later loop iteration. */
-struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
-                                      reconfigure_done *done, void *context);
+struct reconfigure *reconfigure_start_member_change(struct node *n, const struct request *r,
+                                                    reconfigure_done *done, void *context);
 /* Ensures that the request's completion callback is not called. */
 void reconfigure_detach_done_callback(struct reconfigure *change);
 /* Validates a membership change or leadership transfer as far as this member can, without

@@ -48,13 +48,13 @@ enum err replica_propose_planned(struct node *n, const struct request *r, struct
                                  uint8_t conflicts) MUST_CHECK;
 /* Call this when a write that another region has planned fails its compares. If the write is
  * contended and this member has the turn (the leader is delaying competing writes for it, see
- * write_turn.h), this extends the turn. It then lasts until replica_note_retry_arrived is called
+ * write_turn.h), this extends the turn. It then lasts until replica_on_cas_retry_received is called
  * with the same nonzero ID, or until it times out. A turn is extended for one write only. */
-void replica_extend_turn_for_retry(struct node *n, uint64_t write_id, uint8_t conflicts);
-void replica_note_retry_arrived(struct node *n, uint64_t write_id);
+void replica_extend_cas_retry_window(struct node *n, uint64_t write_id, uint8_t conflicts);
+void replica_on_cas_retry_received(struct node *n, uint64_t write_id);
 /* True if an attempt of this duration can finish within the time for which the leader delays
  * competing writes (a turn, see write_turn.h). */
-bool replica_retry_fits_in_turn(int64_t attempt_ms);
+bool replica_cas_retry_fits_in_window(int64_t attempt_ms);
 /* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of
  * replica_propose. A follower that cannot keep up with the log refuses with ERR_UNHEALTHY. It would
  * otherwise flood the log, because callers retry until they see the transaction applied locally. */
@@ -229,13 +229,13 @@ bool replica_is_out_of_disk_or_memory(const struct node *n);
  * forwards writes for as long as it can keep up with the log. */
 bool replica_refuses_writes_for_lack_of_space(const struct node *n);
 /* True if the full disks of other members are the only reason why ordinary writes are refused. */
-bool replica_lacks_quorum_with_space(const struct node *n);
+bool replica_writes_blocked_by_peer_disks(const struct node *n);
 /* True if nothing can be committed, because too many voters are down or do not store entries. */
 bool replica_quorum_is_stalled(const struct node *n);
 /* True if this member is stalled, and a majority of the voters has recently reported that they are
  * not stalled. The result is false for a member that gets no replies, because it may be in a
  * partition. */
-bool replica_is_stalled_behind_quorum(const struct node *n);
+bool replica_is_stalled_but_quorum_is_not(const struct node *n);
 /* True if the write fits neither within --quota-backend-bytes nor in the reserve that a full store
  * keeps for emergency writes. */
 bool replica_is_over_quota(struct node *n, const struct request *r);

@@ -335,10 +335,10 @@ enum err store_space_admit_write(struct node *n, const struct request *r) MUST_C
 int64_t store_space_log_bytes_left(const struct node *n);
 /* Returns ERR_NOSPACE if disks are full, and the pending commands leave less log space than the
  * priority of `r` requires. Call it after appending the command of `r`. */
-enum err store_space_admit_to_log(struct node *n, const struct request *r) MUST_CHECK;
+enum err store_space_check_log_space(struct node *n, const struct request *r) MUST_CHECK;
 /* Adds a batch of log records to the estimate of the log space that followers with full disks have
  * used (follower_log_bytes). */
-void store_space_count_follower_batch(struct node *n, size_t bytes);
+void store_space_count_follower_log_bytes(struct node *n, size_t bytes);
 /* Counts a write against the space reserve if it uses the reserve. Call it after the write is
  * proposed. */
 void store_space_track_use_of_emergency_space(struct node *n, const struct request *r);

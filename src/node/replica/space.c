@@ -61,7 +61,7 @@ bool store_space_is_exhausted(const struct node *n)
            alarm_any(&n->machine.alarms, ALARM_NOSPACE) || exceeds_backend_quota(n, 1);
 }
 
-bool replica_lacks_quorum_with_space(const struct node *n)
+bool replica_writes_blocked_by_peer_disks(const struct node *n)
 {
     return (space_of(n)->quorum_low || replica_full_disks_prevent_quorum(n)) &&
            !replica_is_out_of_disk_or_memory(n) && !alarm_any(&n->machine.alarms, ALARM_NOSPACE) &&
@@ -146,7 +146,7 @@ void store_space_track_use_of_emergency_space(struct node *n, const struct reque
  * depends on followers with full disks therefore estimates their remaining space from the bytes
  * that it has sent since they last had a spare segment. */
 
-void store_space_count_follower_batch(struct node *n, size_t bytes)
+void store_space_count_follower_log_bytes(struct node *n, size_t bytes)
 {
     if (space_of(n)->quorum_low)
         space_of(n)->follower_log_bytes += (int64_t)bytes + LOG_BLOCK;
@@ -166,7 +166,7 @@ int64_t store_space_log_bytes_left(const struct node *n)
     return left > 0 ? left : 0;
 }
 
-enum err store_space_admit_to_log(struct node *n, const struct request *r)
+enum err store_space_check_log_space(struct node *n, const struct request *r)
 {
     if (!space_of(n)->disk_low && !space_of(n)->quorum_low)
         return ERR_OK;
@@ -176,7 +176,7 @@ enum err store_space_admit_to_log(struct node *n, const struct request *r)
         return ERR_OK;
     enum reserve_class class = store_space_get_write_priority_when_full(n, r).class;
     int64_t kept = (int64_t)n->state.replica->spare_bytes / LOG_PRIORITY_PARTS *
-                   reserve_log_priority(&n->machine, r, class, &n->turn);
+                   emergency_space_compute_log_priority(&n->machine, r, class, &n->turn);
     return store_space_log_bytes_left(n) >= kept ? ERR_OK : ERR_NOSPACE;
 }
 

@@ -180,7 +180,7 @@ bool replica_quorum_is_stalled(const struct node *n)
     return working <= voters / 2 || n->state.replica->age.cannot_commit;
 }
 
-bool replica_is_stalled_behind_quorum(const struct node *n)
+bool replica_is_stalled_but_quorum_is_not(const struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
     size_t voters = 0, working = 0;

@@ -178,12 +178,12 @@ static bool is_turn_over(const struct node *n)
             !t->awaits_retry);
 }
 
-bool replica_retry_fits_in_turn(int64_t attempt_ms)
+bool replica_cas_retry_fits_in_window(int64_t attempt_ms)
 {
     return attempt_ms < WRITE_TURN_MS;
 }
 
-void replica_extend_turn_for_retry(struct node *n, uint64_t write_id, uint8_t conflicts)
+void replica_extend_cas_retry_window(struct node *n, uint64_t write_id, uint8_t conflicts)
 {
     struct write_turns *t = &n->state.replica->turns;
     bool has_turn = replica_is_leader(n) ? t->member == n->header.member_id : t->granted_by != 0;
@@ -193,7 +193,7 @@ void replica_extend_turn_for_retry(struct node *n, uint64_t write_id, uint8_t co
     t->awaits_retry = true;
 }
 
-void replica_note_retry_arrived(struct node *n, uint64_t write_id)
+void replica_on_cas_retry_received(struct node *n, uint64_t write_id)
 {
     struct write_turns *t = &n->state.replica->turns;
     if (t->extended_for == write_id)

@@ -212,7 +212,7 @@ static bool dispatch_outbound(struct replication *r, struct remote_region *x,
         replication_receiver_on_batch(r, x, &f->batch);
         return true;
     case REGION_FRAME_GONE:
-        replication_receiver_drop_source_lacking_records(r, x, f->gone.id);
+        replication_receiver_on_records_missing(r, x, f->gone.id);
         return true;
     case REGION_FRAME_ANSWER:
         region_on_forwarded_response(r, x->channel.id, &f->answer);

@@ -184,7 +184,7 @@ bool region_has_published_services(const struct node *n, const struct region_inf
            p->complete_ms >= x->publishing_ms + REPUBLISH_MS;
 }
 
-int64_t region_read_only_ms(const struct node *n, struct span name)
+int64_t region_catalog_read_only_for_ms(const struct node *n, struct span name)
 {
     const struct replication *r = n->state.region;
     const struct remote_region *x = remote_region_find(r, name);
@@ -193,7 +193,7 @@ int64_t region_read_only_ms(const struct node *n, struct span name)
     return x->writable_ms ? region_now_ms(r) - x->writable_ms : REGION_NEVER_MS;
 }
 
-const char *region_explain_why_reports_are_blocked(const struct node *n, struct span name,
+const char *region_explain_blocked_rollout_reports(const struct node *n, struct span name,
                                                    bool survives_drain)
 {
     const struct remote_region *x = remote_region_find(n->state.region, name);

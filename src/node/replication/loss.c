@@ -122,8 +122,8 @@ static void put_alarm(struct node *n, struct txn *t, struct span key, enum data_
     txn_put(t, key, &value);
 }
 
-void region_add_alarm_that_local_flag_override_ended(struct node *n, struct txn *t,
-                                                     struct span flag_key, bool flag_deleted)
+void region_add_flag_override_ended_alarm(struct node *n, struct txn *t, struct span flag_key,
+                                          bool flag_deleted)
 {
     struct span flag = span_from(flag_key, keys_prefix(KEYS_FLAG).len);
     const char *text = arena_format(

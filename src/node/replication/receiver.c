@@ -197,9 +197,8 @@ static struct replication_receiver *find_subscription(const struct replication *
     return NULL;
 }
 
-void replication_receiver_drop_source_lacking_records(struct replication *r,
-                                                      struct remote_region *remote,
-                                                      uint64_t subscription_id)
+void replication_receiver_on_records_missing(struct replication *r, struct remote_region *remote,
+                                             uint64_t subscription_id)
 {
     struct replication_receiver *in = find_subscription(r, remote, subscription_id);
     if (!in)
@@ -229,7 +228,7 @@ void replication_receiver_on_batch(struct replication *r, struct remote_region *
         slog(SLOG_WARN, "a received record is damaged or too large; catching up by comparison",
              "region=%s record=%llu", remote->channel.name, (unsigned long long)b->first);
     if (!usable || b->chain != in->chain) {
-        replication_receiver_drop_source_lacking_records(r, remote, b->id);
+        replication_receiver_on_records_missing(r, remote, b->id);
         return;
     }
     in->granted -= (int64_t)records.len;

@@ -35,10 +35,10 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
  * joining, has REGION_DRAIN_ALL or has a wrong clock. Returns 0 once the region has accepted writes
  * for long enough to publish its services. Returns REGION_NEVER_MS if this member has never seen
  * the region accept them. */
-int64_t region_read_only_ms(const struct node *n, struct span name);
+int64_t region_catalog_read_only_for_ms(const struct node *n, struct span name);
 /* Returns why another region may be unable to write its rollout reports, or NULL. `survives_drain`
  * is true if the region is known to keep writing them while it is drained. */
-const char *region_explain_why_reports_are_blocked(const struct node *n, struct span name,
+const char *region_explain_blocked_rollout_reports(const struct node *n, struct span name,
                                                    bool survives_drain);
 /* True if another region has had time to publish its services under its current writer id, and this
  * member has applied those writes. */
@@ -50,8 +50,8 @@ int64_t region_round_trip_us(const struct node *n, struct span name); /* -1 if u
 /* Adds to `t` a put that raises the alarm named "lost". This region had switched the flag
  * `flag_key` off with a local override, and the alarm reports that the override has ended. The home
  * region has either deleted the flag (`flag_deleted`) or switched it on again. */
-void region_add_alarm_that_local_flag_override_ended(struct node *n, struct txn *t,
-                                                     struct span flag_key, bool flag_deleted);
+void region_add_flag_override_ended_alarm(struct node *n, struct txn *t, struct span flag_key,
+                                          bool flag_deleted);
 /* True if --region-trust-strict is set and this region's copy of the users and roles cannot be
  * trusted. That is the case if the copy is older than --region-trust, or this region has been
  * removed. */

@@ -125,7 +125,7 @@ struct remote_region {
     int64_t listed_ms;  /* When the region table last listed the remote region. */
     int64_t relayed_ms; /* when a third region last relayed the remote region's gossip, or 0 */
     /* `writable_ms` is when the region last counted as able to write shared keys, or 0. It counts
-     * as read-only until `read_only_until_ms`. See region_read_only_ms. */
+     * as read-only until `read_only_until_ms`. See region_catalog_read_only_for_ms. */
     int64_t writable_ms, read_only_until_ms;
     /* The last writer id under which the region was able to publish its services, and when this
      * member first saw that. */
@@ -485,9 +485,8 @@ void replication_receivers_propose_records(struct replication *r);
 void replication_receivers_on_disconnect(struct replication *r, const struct remote_region *remote);
 void replication_receiver_on_batch(struct replication *r, struct remote_region *remote,
                                    const struct region_frame_batch *b);
-void replication_receiver_drop_source_lacking_records(struct replication *r,
-                                                      struct remote_region *remote,
-                                                      uint64_t subscription_id);
+void replication_receiver_on_records_missing(struct replication *r, struct remote_region *remote,
+                                             uint64_t subscription_id);
 void replication_receivers_raise_alarms(struct replication *r);
 size_t replication_receivers_queued_bytes(const struct replication *r);
 /* Returns the newest timestamp of a received record that is not applied because it is too far ahead

@@ -12,7 +12,7 @@
 
 /* Handles the successful reply to one step of an account call. Returns true if the caller should
  * now respond from call->rest->access, and false if the call continues or has been refused. */
-bool accounts_continue_call_after_reply(struct call *call, const struct reply *reply);
+bool accounts_on_step_reply(struct call *call, const struct reply *reply);
 
 /* Applies the per-prefix rate limits to the planned changes of a batch, as one request. */
 enum err transaction_rate_limit_batch(struct call_request *request) MUST_CHECK;

@@ -83,7 +83,7 @@ static const struct rollout *load(struct request_state *a)
     bool aborts = a->ask->what == ROLLOUTS_COMMAND && a->ask->verb == ROLLOUT_ABORT;
     if (aborts || !replica_is_in_config_home_region(call->node))
         return r;
-    return rollout_with_pending_end(r, loop_wall_ms(call->node->loop), &call->arena);
+    return rollout_get_with_effective_state(r, loop_wall_ms(call->node->loop), &call->arena);
 }
 
 static void respond_rollout(struct request_state *a, const struct rollout *r, int status)
@@ -278,7 +278,7 @@ static void try_gates(void *context)
             continue;
         *g = (struct rollout_gate_query){ .heard = on_gate_trial, .context = a };
         struct rollout_gate_result said =
-            !rollout_plan_has_change_of_kind(&r->plan, false) &&
+            !rollout_plan_changes_flags_or_configs(&r->plan, false) &&
                     rollout_promql_uses_host_list_variables(r->plan.gates[i].text)
                 ? rollout_make_gate_result(ROLLOUT_HOLDS,
                                            "flags go by users, so $in and $out have no hosts")

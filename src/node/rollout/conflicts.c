@@ -14,7 +14,7 @@ struct lost_end {
     struct rollout_state next; /* the state that the rollout should have */
 };
 
-bool rollout_is_state_conflict(const struct kv_version *v)
+bool rollout_key_is_state_conflict_record(const struct kv_version *v)
 {
     struct span start = SPAN("{\"key\":\"");
     return span_starts(kv_key(v), keys_prefix(KEYS_CONFLICT)) && span_starts(kv_value(v), start) &&
@@ -50,7 +50,7 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
     const struct kv *kv = n->machine.kv;
     struct region_conflict c;
     struct rollout_state lost;
-    if (!rollout_is_state_conflict(v) ||
+    if (!rollout_key_is_state_conflict_record(v) ||
         region_conflict_decode(kv_value(v), &n->turn, &c) != ERR_OK ||
         !rollout_encoded_state_is_finished(c.value) ||
         !rollout_state_decode(c.value, &n->turn, &lost) || !lost.n_log)
@@ -125,7 +125,7 @@ bool rollout_was_ended_by_other_home(struct node *n, const struct rollout *r,
     return true;
 }
 
-void rollout_record_lost_completions(struct node *n)
+void rollout_mark_done_if_finished_elsewhere(struct node *n)
 {
     struct kv_range_result all = unchecked_conflicts(n);
     struct lost_end end;

@@ -192,15 +192,15 @@ static void on_census_done(void *context)
     if (r && !d->home) {
         rollout_write_region_report(n, r, &d->memory, &f);
     } else if (r && rollout_was_ended_by_other_home(n, r, &d->draft_checked_revision, &next)) {
-        /* rollout_record_lost_completions handles ROLLOUT_DONE. */
+        /* rollout_mark_done_if_finished_elsewhere handles ROLLOUT_DONE. */
         if (next.phase == ROLLOUT_UNDONE)
             propose(d, r, &next);
     } else if (r) {
         r = rollout_drop_unauthorized_approvals(
             r, config_make_user_callbacks(n, r->author, &n->turn), n->machine.kv, &n->turn);
         f.n_regions = rollout_load_region_reports(n, r->id, &n->turn, &f.regions);
-        f.ahead =
-            rollout_find_blocking_rollout_id(rollouts_in_effect(config_get_rollout_index(n)), r);
+        f.ahead = rollout_find_blocking_rollout_id(
+            rollout_active_set_excluding_ended(config_get_rollout_index(n)), r);
         if (rollout_compute_next_state(r, &d->memory, &f, &n->turn, &next) &&
             clock_allows(n, r, &next))
             propose(d, r, &next);

@@ -94,7 +94,7 @@ void rollout_audit_state_transition(struct node *n, const struct request *reques
 /* ---- conflicts.c ---- */
 
 /* True if `v` is a stored conflict about a rollout's state. */
-bool rollout_is_state_conflict(const struct kv_version *v);
+bool rollout_key_is_state_conflict_record(const struct kv_version *v);
 /* True if a former or concurrent home region has ended the rollout `r`, which is still running
  * here. Sets *next to its final state. The caller keeps *draft_checked_revision between calls; it
  * starts at 0. */
@@ -102,7 +102,7 @@ bool rollout_was_ended_by_other_home(struct node *n, const struct rollout *r,
                                      int64_t *draft_checked_revision, struct rollout_state *next);
 /* Marks the rollouts that a former home region has finished as done, even those that were rolled
  * back here. Called periodically on the home region's leader. */
-void rollout_record_lost_completions(struct node *n);
+void rollout_mark_done_if_finished_elsewhere(struct node *n);
 
 /* ---- regions.c ---- */
 

@@ -29,7 +29,7 @@ static void close(struct node *n)
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     for (size_t i = 0; i < d->n_changes && n->machine.regions; i++)
-        if (rollout_is_state_conflict(d->changes[i].now))
+        if (rollout_key_is_state_conflict_record(d->changes[i].now))
             n->state.rollouts->conflicts_checked = false;
     if (rollouts_active_before_last_index_update(config_get_rollout_index(n)) !=
         rollout_active_set(config_get_rollout_index(n)))
@@ -67,13 +67,13 @@ static void on_tick(struct node *n)
     rollout_delete_old_region_reports(n);
     if (!replica_is_in_config_home_region(n))
         return;
-    rollout_record_lost_completions(n);
+    rollout_mark_done_if_finished_elsewhere(n);
     remove_old(n);
 }
 
 static void measure(struct node *n, struct gauges *g)
 {
-    const struct rollout_set *set = rollouts_in_effect(config_get_rollout_index(n));
+    const struct rollout_set *set = rollout_active_set_excluding_ended(config_get_rollout_index(n));
     g->rollouts = (double)set->n;
     for (size_t i = 0; i < set->n; i++) {
         int64_t ms = rollout_stalled_ms(&set->items[i]->state, loop_wall_ms(n->loop));

@@ -11,7 +11,7 @@ struct barrier {
     void (*resume)(struct call *call);
 };
 
-void routing_note_if_caught_up_with_leader(struct node *n)
+void routing_update_caught_up_flag(struct node *n)
 {
     struct federation *f = n->state.federation;
     f->caught_up = f->caught_up || (!transfer_is_loading_snapshot(n) && replica_is_caught_up(n));
@@ -55,7 +55,7 @@ static bool barrier_needed(const struct routing_call_state *probe)
      * replicated to more regions than we know of. */
     if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
-    routing_note_if_caught_up_with_leader(n);
+    routing_update_caught_up_flag(n);
     bool starting = !n->state.federation->caught_up;
     /* We already know that the key is replicated between regions, so an outdated region table
      * rarely matters. Wait for a read index, which brings the table up to date, in only two cases.

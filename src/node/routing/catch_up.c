@@ -27,7 +27,7 @@ static void reject(struct call *call, enum err e)
 
 static void on_replicated(struct routing_call_state *x)
 {
-    if (session_token_wait_is_over(x))
+    if (session_token_needs_no_wait(x))
         x->caught_up(x->call);
     else
         reject(x->call, ERR_REGION_UNREACHABLE);
@@ -40,7 +40,7 @@ static void on_home_response(struct routing_call_state *x)
 {
     x->answerer = SPAN_NONE;
     if (x->answer && (x->answer->status == 200 || x->answer->status == 404))
-        routing_wait_until(x, session_token_wait_is_over, FORWARD_MS, on_replicated);
+        routing_wait_until(x, session_token_needs_no_wait, FORWARD_MS, on_replicated);
     else if (x->answer && x->answer->status == 401 && !auth_enabled(x->call->node->machine.auth))
         reject(x->call, ERR_REGION_AUTH_OFF);
     else if (x->answer)
@@ -89,7 +89,7 @@ static void resume_login(struct routing_call_state *x)
 static void on_home_response_for_login(struct routing_call_state *x)
 {
     x->answerer = SPAN_NONE;
-    routing_wait_until(x, session_token_wait_is_over, x->answer ? SESSION_WAIT_MS : 0,
+    routing_wait_until(x, session_token_needs_no_wait, x->answer ? SESSION_WAIT_MS : 0,
                        resume_login);
 }
 

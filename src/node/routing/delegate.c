@@ -101,8 +101,9 @@ static void on_replicated(struct routing_call_state *x)
     struct request local;
     x->answerer = SPAN_NONE;
     call->retry_ms = x->retry_ms;
-    x->fits_in_turn |= replica_retry_fits_in_turn(loop_now_ms(call->node->loop) - x->delegated_ms);
-    if (x->answer && !session_token_wait_is_over(x))
+    x->fits_in_turn |=
+        replica_cas_retry_fits_in_window(loop_now_ms(call->node->loop) - x->delegated_ms);
+    if (x->answer && !session_token_needs_no_wait(x))
         reply.err = ERR_HOME_SILENT;
     if (reply.err == ERR_REGION_DELETIONS) {
         routing_reject_call(call, reply.err, "repeat it with confirm_deletions=%zu",
@@ -110,7 +111,7 @@ static void on_replicated(struct routing_call_state *x)
         return;
     }
     if (reply.err == ERR_REGION_DRAINED) {
-        routing_reject_drained(call, HOME_KEY);
+        routing_reject_for_drained_region(call, HOME_KEY);
         return;
     }
     if (reply.err == ERR_OK && x->rest_of_command.len) {
@@ -127,7 +128,7 @@ static void on_replicated(struct routing_call_state *x)
 
 static void on_home_response(struct routing_call_state *x)
 {
-    routing_wait_until(x, session_token_wait_is_over, x->answer ? FORWARD_MS : 0, on_replicated);
+    routing_wait_until(x, session_token_needs_no_wait, x->answer ? FORWARD_MS : 0, on_replicated);
 }
 
 static bool is_logout_in_drained_region(const struct node *n, const struct request *r)
@@ -254,7 +255,7 @@ static void on_applied(struct call *call, const struct reply *reply)
     bool failed = reply->err == ERR_OK && reply->type == REQUEST_TXN && !reply->txn.succeeded;
     struct http_answer a;
     if (failed)
-        replica_extend_turn_for_retry(call->node, write_id_of(call), conflicts_of(call));
+        replica_extend_cas_retry_window(call->node, write_id_of(call), conflicts_of(call));
     write_error_code(failed ? ERR_PRECONDITION : reply->err, NULL, NULL, &a);
     call_answer_http(call, &a);
 }
@@ -305,7 +306,7 @@ void routing_run_write_delegated_by_other_region(struct call *call, enum err ref
     struct span *owner = ARENA_NEW(&call->arena, struct span);
     if (http_header_find(&call->http, RATE_OWNER_HEADER, owner))
         call->token_owner = owner;
-    replica_note_retry_arrived(call->node, write_id_of(call));
+    replica_on_cas_retry_received(call->node, write_id_of(call));
     if (e == ERR_OK)
         e = federation_hooks.head(call, &call->http);
     if (e == ERR_OK && r.type != REQUEST_TXN && !request_changes_users_or_roles(r.type))

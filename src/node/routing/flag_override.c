@@ -251,7 +251,7 @@ static void end_override(struct node *n, const struct kv_version *override, stru
     txn_put(&t, keys_prefix(KEYS_PENDING), &empty);
     const struct kv_version *now = stored_flag(n, key);
     if (!now || !is_off_for_everybody(n, now, override))
-        region_add_alarm_that_local_flag_override_ended(n, &t, key, !now);
+        region_add_flag_override_ended_alarm(n, &t, key, !now);
     struct request r = txn_to_request(&t, true);
     r.author = SPAN("regions");
     if (replica_propose(n, &r, NULL, 0) == ERR_OK)

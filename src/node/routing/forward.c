@@ -164,7 +164,7 @@ void forward_http_request_to_target_region(struct routing_call_state *routing,
     buf_open(&headers, &n->alloc);
     put_number(&headers, HOPS_HEADER, routing->hops + 1);
     put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
-    put_number(&headers, "confirm_deletions", mass_delete_limit_confirmed_count(routing->call));
+    put_number(&headers, "confirm_deletions", mass_delete_get_confirmed_count(routing->call));
     put_header(&headers, SPAN(SESSION_HEADER),
                session_encode_tokens(&routing->session, &routing->call->arena));
     /* Put our request ID before the client's headers. The receiver uses the first header of this

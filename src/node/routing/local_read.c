@@ -75,7 +75,7 @@ static bool awaits_home(const struct routing_call_state *x)
 
 static bool is_ready(struct routing_call_state *x)
 {
-    return !table_is_outdated(x) && !awaits_home(x) && session_token_wait_is_over(x);
+    return !table_is_outdated(x) && !awaits_home(x) && session_token_needs_no_wait(x);
 }
 
 /* Checks that this region can serve the read with the requested consistency. If not, rejects the

@@ -100,7 +100,8 @@ static struct footprint footprint_of(struct node *n, const struct request *r)
     return f;
 }
 
-void routing_reject_mixed_keys(struct call *call, struct span key, struct span other_key)
+void routing_reject_key_placement_mismatch(struct call *call, struct span key,
+                                           struct span other_key)
 {
     static const char *const texts[] = { [REGION_LOCAL] = "is local",
                                          [REGION_HOME] = "has its home in ",
@@ -120,7 +121,7 @@ static void reject_local_keys(struct call *call, const struct footprint *f)
                             "separate requests for the shared prefix and for the local keys",
                             TEXT(f->homed), TEXT(f->home));
     else
-        routing_reject_mixed_keys(call, f->homed, f->local);
+        routing_reject_key_placement_mismatch(call, f->homed, f->local);
 }
 
 bool routing_reject_if_keys_span_regions(const struct routing_call_state *routing,
@@ -145,13 +146,13 @@ bool routing_reject_if_keys_span_regions(const struct routing_call_state *routin
     else if (routing->absent) /* Forwarding must not bypass data residency. */
         call_end(call, ERR_REGION_ABSENT);
     else if (wants_home && f.other.len)
-        routing_reject_mixed_keys(call, f.homed, f.other);
+        routing_reject_key_placement_mismatch(call, f.homed, f.other);
     else
         return false;
     return true;
 }
 
-bool routing_reject_if_changes_services(struct call *call)
+bool routing_reject_if_txn_writes_registry(struct call *call)
 {
     if (!call->rest || !call->rest->change || !call->rest->change->services)
         return false;

@@ -53,8 +53,7 @@ static struct global_quorum_requirement need_of(const struct routing_call_state 
         op = (struct kv_op){ .type = KV_OP_DELETE, .del = r->del };
     else if (r->type == REQUEST_TXN)
         op = (struct kv_op){ .type = KV_OP_TXN, .txn = &r->txn };
-    struct global_quorum_requirement need =
-        region_global_quorum_catch_up_needed_for_op(m->region, &op);
+    struct global_quorum_requirement need = region_global_quorum_requirement_for_op(m->region, &op);
     need.key = arena_copy(&x->call->arena, need.key);
     return need;
 }

@@ -35,7 +35,7 @@ static void refuse_absent(struct call *call, struct span key)
  * the region, because the client may have sent the write to a different one. For etcd and Vault
  * clients, the message still starts with the standard error text, by which they recognize the
  * error. */
-void routing_reject_drained(struct call *call, struct span key)
+void routing_reject_for_drained_region(struct call *call, struct span key)
 {
     const struct regions *regions = call->node->machine.regions;
     struct region_key_placement place = region_get_key_placement(regions, key.len ? key : HOME_KEY);
@@ -61,9 +61,9 @@ static void reject_with_verdict(struct call *call, const struct region_verdict *
     if (v->err == ERR_REGION_ABSENT)
         refuse_absent(call, v->key);
     else if (v->err == ERR_REGION_DRAINED)
-        routing_reject_drained(call, v->key);
+        routing_reject_for_drained_region(call, v->key);
     else if (v->err == ERR_REGION_MIXED)
-        routing_reject_mixed_keys(call, v->key, v->other_key);
+        routing_reject_key_placement_mismatch(call, v->key, v->other_key);
     else if (v->err == ERR_REGION_ELSEWHERE || v->err == ERR_REGION_MOVING)
         routing_reject_call(call, v->err, "the home is %.*s", TEXT(v->home));
     else
@@ -142,7 +142,8 @@ static void send_home_response(struct routing_call_state *x)
 {
     struct call *call = x->call;
     if (x->answer && call->rest && !x->reads)
-        rest_localize_draft_revision(call->rest, call->node->machine.kv, &call->arena, x->answer);
+        rest_translate_draft_revision_to_local(call->rest, call->node->machine.kv, &call->arena,
+                                               x->answer);
     forward_send_response_to_client(x);
 }
 
@@ -154,7 +155,7 @@ static void on_home_response(struct routing_call_state *x)
         return;
     if (retry_after_catalog_is_published(x))
         return;
-    routing_wait_until(x, session_token_wait_is_over, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
+    routing_wait_until(x, session_token_needs_no_wait, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
                        send_home_response);
 }
 
@@ -200,7 +201,7 @@ static void on_no_home(struct routing_call_state *x, struct region_key_placement
 
 static void forward_home(struct routing_call_state *x, struct span home, int64_t timeout_ms)
 {
-    if (routing_reject_if_changes_services(x->call))
+    if (routing_reject_if_txn_writes_registry(x->call))
         return;
     enum err e = call_rate_limit_forwarded_request(x->call);
     if (e == ERR_OK)
@@ -226,7 +227,7 @@ static void route(struct routing_call_state *x)
     else if (!x->go_on || forwards)
         forward_home(x, place.home, is_long_request(call) ? FORWARD_LONG_MS : FORWARD_MS);
     else
-        routing_wait_until(x, session_token_wait_is_over, SESSION_WAIT_MS, run_here);
+        routing_wait_until(x, session_token_needs_no_wait, SESSION_WAIT_MS, run_here);
 }
 
 bool routing_caller_is_authenticated(struct call *call)
@@ -380,7 +381,7 @@ static bool refuse_mixed_rest(const struct routing_call_state *x)
     if (call->rest->route == ROUTE_KEYS)
         return routing_reject_if_keys_span_regions(x, &call->rest->request);
     return (call->from->relayed || call_requires_global_quorum(call)) &&
-           routing_reject_if_changes_services(call);
+           routing_reject_if_txn_writes_registry(call);
 }
 
 static bool route_rest(struct call *call, void (*go_on)(struct call *call))
@@ -704,7 +705,7 @@ const struct regional_hooks federation_hooks = {
     .propose = on_propose,
     .moved = on_home_moved,
     .deletes = reject_mass_deletion,
-    .confirmed_deletions = mass_delete_limit_confirmed_count,
+    .confirmed_deletions = mass_delete_get_confirmed_count,
     .delegate = routing_try_delegate_write_to_home_region,
     .catch_up = routing_defer_until_caught_up_with_home,
     .catch_up_for_login = routing_try_catch_up_for_login,

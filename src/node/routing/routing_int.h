@@ -153,7 +153,7 @@ __attribute__((format(printf, 3, 4))) void routing_reject_call(struct call *call
                                                                const char *format, ...);
 /* Like routing_reject_call, but `text` replaces the error's standard text. */
 void routing_reject_with_text(struct call *call, enum err e, const char *text);
-void routing_reject_drained(struct call *call, struct span key);
+void routing_reject_for_drained_region(struct call *call, struct span key);
 /* A response whose body is one JSON object. */
 struct json_response {
     struct buf body;
@@ -173,12 +173,13 @@ bool routing_reject_call_if_on_standby(struct call *call, enum err e);
 
 /* ---- placement.c: the functions that may reject a call return true if they did ---- */
 
-void routing_reject_mixed_keys(struct call *call, struct span key, struct span other_key);
+void routing_reject_key_placement_mismatch(struct call *call, struct span key,
+                                           struct span other_key);
 /* Rejects a request on raw keys that needs another region for only some of its keys. */
 bool routing_reject_if_keys_span_regions(const struct routing_call_state *routing,
                                          const struct request *r);
 /* Rejects a transaction that changes the service registry, which must never be forwarded. */
-bool routing_reject_if_changes_services(struct call *call);
+bool routing_reject_if_txn_writes_registry(struct call *call);
 
 /* ---- local_read.c: the functions that take over a call return true if they did ---- */
 
@@ -200,7 +201,7 @@ bool routing_may_need_read_index(const struct call *call);
 bool routing_await_read_index_if_needed(const struct routing_call_state *routing,
                                         void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
-void routing_note_if_caught_up_with_leader(struct node *n);
+void routing_update_caught_up_flag(struct node *n);
 void routing_reset_catch_up_state_and_cached_token(struct node *n);
 
 /* ---- session.c ---- */
@@ -229,7 +230,7 @@ void session_record_keys_accessed_by_request(struct routing_call_state *routing,
 /* True if the call need not wait for its session token. Either this region has applied all that the
  * session has seen in the accessed replication groups, or it has left one of those groups and will
  * never catch up. */
-bool session_token_wait_is_over(struct routing_call_state *routing);
+bool session_token_needs_no_wait(struct routing_call_state *routing);
 /* Returns false, and rejects the call, if this region cannot satisfy its session or
  * max_staleness_ms. */
 bool session_admit_call_unless_region_stale(struct routing_call_state *routing);
@@ -309,7 +310,7 @@ bool conflict_webhook_url_is_allowed(struct span webhook, struct arena *arena);
 
 /* ---- deletions.c ---- */
 
-int64_t mass_delete_limit_confirmed_count(const struct call *call);
+int64_t mass_delete_get_confirmed_count(const struct call *call);
 bool mass_delete_limit_admit_or_reject(struct routing_call_state *routing, struct span user,
                                        const struct region_verdict *verdict);
 void mass_delete_limit_close(struct node *n);

@@ -213,7 +213,7 @@ static enum err coverage(const struct routing_call_state *x)
     return ERR_OK;
 }
 
-bool session_token_wait_is_over(struct routing_call_state *routing)
+bool session_token_needs_no_wait(struct routing_call_state *routing)
 {
     enum err e = cluster_can_serve_reads(routing->call->node) ? coverage(routing) : ERR_UNHEALTHY;
     return e == ERR_OK || e == ERR_REGION_ABSENT;

@@ -28,7 +28,7 @@ struct watcher_catch_up {
 /* After this region has left and rejoined the federation, the earlier history of shared keys has
  * changes that no client made, and counts as compacted. If the watcher needs that history, returns
  * the revision of the rejoin (that of MACHINE_REJOIN_KEY). Otherwise returns 0. */
-int64_t catch_up_missed_rejoin_revision(const struct node *n, const struct watcher *w);
+int64_t catch_up_history_gap_revision(const struct node *n, const struct watcher *w);
 
 /* Sends history to lagging watchers until the time budget is used up. Returns true if more work is
  * ready. */

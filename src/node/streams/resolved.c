@@ -329,7 +329,7 @@ static bool is_unknown_environment(struct node *n, struct span name)
     struct span found, from = config_build_store_key(&n->turn, name, SPAN_NONE);
     return !span_is(name, "default") &&
            !kv_get(n->machine.kv, environment_record_key(&n->turn, name), 0) &&
-           !(environment_iterate_names(n->machine.kv, &from, &n->turn, &found) &&
+           !(environment_next_name(n->machine.kv, &from, &n->turn, &found) &&
              span_equal(found, name));
 }
 

@@ -81,7 +81,7 @@ void rollout_delta_advance_to_next_revision(const struct node *n, struct rollout
                                      .changes = changes,
                                      .n = count };
     for (size_t i = 0; i < count && !touched; i++)
-        touched = rollout_key_write_may_change_active_set(delta->before, kv_key(changes[i]->now));
+        touched = rollout_key_may_affect_active_set(delta->before, kv_key(changes[i]->now));
     if (touched)
         delta->after = rollouts_active_at_revision(config_get_rollout_index(n), n->machine.kv,
                                                    revision, arena);

@@ -415,7 +415,7 @@ static void end_compacted(struct node *n, struct watcher *w)
 {
     struct watch_stream *s = w->owner;
     int64_t compacted = kv_compact_revision(n->machine.kv), id = w->id;
-    int64_t rejoined = catch_up_missed_rejoin_revision(n, w);
+    int64_t rejoined = catch_up_history_gap_revision(n, w);
     compacted = rejoined > compacted ? rejoined : compacted;
     n->metrics.watch_compacted++;
     if (s->etcd) {

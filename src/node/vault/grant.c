@@ -192,9 +192,8 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     if (l->user) {
         t->user = span_text(l->user);
         t->role = l->role ? span_text(l->role_key) : SPAN_NONE;
-        t->origin = l->by_password
-                        ? credential_make_token_provenance_from_password(w->node, t->user, w->arena)
-                        : (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
+        t->origin = l->by_password ? credential_describe_password_login(w->node, t->user, w->arena)
+                                   : (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
         t->display = span_text(l->display ? l->display : w->mount.type);
         t->path = span_text(VAULT_TEXT(w, "%s/login", w->mount.path));
     } else {
@@ -406,7 +405,7 @@ bool vault_handle_token_create_request(struct vault_work *w)
                               jsonr_get_integer(role, "token_num_uses")),
     };
     inherit(w, role, &h.token);
-    if (client_token_count_vault_token_ancestors(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)
+    if (client_token_count_ancestors(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)
         return VAULT_BAD(w, "too many tokens that made one another");
     if (h.text.len)
         vault_warn(w,

@@ -268,7 +268,7 @@ static bool pair_at_rest(int i, int j, uint32_t group)
     struct region_home_move due;
     return !region_is_catching_up(site_state(i), group) &&
            !region_count_tombstones(site_state(i)) &&
-           !regions_find_next_step_of_home_region_move(site_table(i), &due) &&
+           !regions_next_home_move_to_propose(site_table(i), &due) &&
            (world.settings.repair_ms || !status.repairing) &&
            regions_current_table(site_table(i))->epoch ==
                regions_current_table(site_table(j))->epoch &&

@@ -164,7 +164,7 @@ struct client *quorum_request(int i, const char *text, struct client how)
                       : text[0] == '-' ? (struct kv_op){ .type = KV_OP_DELETE, .del.key = key }
                                        : (struct kv_op){ .type = KV_OP_PUT, .put.key = key };
     struct global_quorum_requirement need =
-        region_global_quorum_catch_up_needed_for_op(site_state(i), &op);
+        region_global_quorum_requirement_for_op(site_state(i), &op);
     c->quorum = region_global_quorum_request_open(
         world.sites[i].sync, &voters, 1, c->whole ? (struct global_quorum_requirement){ 0 } : need,
         c->reads ? NULL : c->id, world.now_ms);

@@ -184,7 +184,7 @@ static void deliver(int from, int to, struct message m)
                            .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_on_heartbeat(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
-        region_sync_set_peer_heartbeat_freshness(s->sync, site_name(from), m.sent_ms);
+        region_sync_set_peer_state_time(s->sync, site_name(from), m.sent_ms);
         world.links[from][to].greeted = true;
         world.links[from][to].heard_ms = world.now_ms;
     } else if (m.kind == POLL) {

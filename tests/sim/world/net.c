@@ -604,7 +604,7 @@ void tcp_peer(int fd, char out[TCP_PEER_MAX])
 }
 
 /* The simulated network has no routing table. */
-bool tcp_source_address(const char *to, char out[TCP_PEER_MAX])
+bool tcp_find_source_address(const char *to, char out[TCP_PEER_MAX])
 {
     (void)to;
     out[0] = 0;

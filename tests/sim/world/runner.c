@@ -51,12 +51,12 @@ struct runner *runner_start_thread(struct alloc *alloc, struct loop *home, const
     return r;
 }
 
-struct mailbox *runner_inbox(struct runner *r)
+struct mailbox *runner_get_mailbox_to_thread(struct runner *r)
 {
     return &r->inbox;
 }
 
-struct mailbox *runner_outbox(struct runner *r)
+struct mailbox *runner_get_mailbox_from_thread(struct runner *r)
 {
     return &r->outbox;
 }

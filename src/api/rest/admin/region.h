@@ -140,8 +140,8 @@ bool rest_request_modifies_state(const struct rest_call *c, const struct http_re
  * "published_revision" to this region's revision numbers. That is needed because a client's
  * ?revision= is compared with local revisions. If this region does not have that version of the
  * draft, "revision" becomes 0, which ?revision= rejects. */
-void rest_localize_draft_revision(const struct rest_call *c, const struct kv *kv,
-                                  struct arena *arena, struct http_answer *a);
+void rest_translate_draft_revision_to_local(const struct rest_call *c, const struct kv *kv,
+                                            struct arena *arena, struct http_answer *a);
 /* Prepares a request for forwarding to the home region. Revision numbers differ between regions, so
  * each revision in `http` is replaced by an equivalent version number or timestamp. If there is no
  * equivalent, returns ERR_PRECONDITION or ERR_REGION_ELSEWHERE and sets *detail. */

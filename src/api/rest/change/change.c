@@ -59,7 +59,7 @@ static void counts_write(struct jsonw *w, const struct change_set *c, int64_t re
 
 void change_write_rollout_warning(struct jsonw *w, const struct change_set *c, struct arena *arena)
 {
-    long long id = change_set_find_rollout_left_running(c, arena);
+    long long id = change_set_find_rollout_of_unchanged_key(c, arena);
     if (id)
         jsonw_put_string(w, "warning",
                          arena_format(arena,

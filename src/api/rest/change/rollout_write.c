@@ -308,7 +308,7 @@ void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv
         arena_reset(&scratch);
         const struct rollout *r = rollout_load(kv, id, 0, &scratch);
         if (in_home_region)
-            r = rollout_with_pending_end(r, call->now_ms, &scratch);
+            r = rollout_get_with_effective_state(r, call->now_ms, &scratch);
         bytes += r ? r->text.len + state->value_size : 0;
         if (!r || !(ask->phases >> r->state.phase & 1) ||
             rollout_authorize_view(r, call->world, &scratch) != ERR_OK)

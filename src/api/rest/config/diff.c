@@ -227,8 +227,7 @@ static enum err items_write(struct writing *g)
     const struct diff_call *d = g->d;
     const struct kv_version *x, *y;
     if (!d->key)
-        return config_walk_two_key_ranges_in_order(g->kv, &d->from.walk, &d->to.walk, g->arena,
-                                                   item, g);
+        return config_merge_join_key_ranges(g->kv, &d->from.walk, &d->to.walk, g->arena, item, g);
     enum err e = nearest(g->kv, &d->from.walk, &x);
     if (e == ERR_OK)
         e = nearest(g->kv, &d->to.walk, &y);
