@@ -2,10 +2,12 @@
 import subprocess
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import pytest
 
 from lib.cluster import Cluster
+from lib.etcd_api import pb
 from lib.node import confman_only, free_port, wait_until
 from lib.web import curl
 
@@ -51,15 +53,8 @@ class MemberChangeTest(unittest.TestCase):
         wait_until(lambda: cluster.leader() is moved, 60, "the moved member leads")
         away.start().wait_ready()
 
-    def test_members_that_missed_their_removal_exit_after_the_others_have_restarted(self):
-        cluster = self.enterContext(Cluster(3))
-        removed = [cluster.followers()[0], cluster.join_member(4, "--learner")]
-        wait_until(removed[1].status, 60, "the learner responds")
-        wait_until(lambda: b'"name":"%s"' % removed[1].name.encode()
-                   in curl(removed[1].url + "/v1/cluster").body, 60, "the learner has caught up")
-        for member in removed:
-            member.id = member.status(30).header.member_id
-            member.stop()
+    def assert_exit_after_missed_removal(self, cluster, removed):
+        """Removes the stopped members, and starts them after the others have restarted."""
         for member in removed:
             cluster.etcdctl("member", "remove", "%x" % member.id)
         for member in cluster.running():
@@ -71,6 +66,30 @@ class MemberChangeTest(unittest.TestCase):
             self.assertEqual(member.process.wait(60), 1)
             self.assertIn("this member was removed", member.log())
             member.kill()
+
+    def test_members_that_missed_their_removal_exit_after_the_others_have_restarted(self):
+        cluster = self.enterContext(Cluster(3))
+        removed = [cluster.followers()[0], cluster.join_member(4, "--learner")]
+        wait_until(removed[1].status, 60, "the learner responds")
+        wait_until(lambda: b'"name":"%s"' % removed[1].name.encode()
+                   in curl(removed[1].url + "/v1/cluster").body, 60, "the learner has caught up")
+        for member in removed:
+            member.id = member.status(30).header.member_id
+            member.stop()
+        self.assert_exit_after_missed_removal(cluster, removed)
+
+    def test_a_former_leader_with_a_longer_log_exits_after_a_missed_removal(self):
+        cluster = self.enterContext(Cluster(3, proxied=True))
+        old = cluster.leader()
+        api = self.enterContext(closing(old.api()))
+        api.Put(pb.PutRequest(key=b"a"), timeout=60)
+        cluster.separate([old.number], list(cluster.members))
+        for put in [api.Put.future(pb.PutRequest(key=b"a"), timeout=60) for _ in range(100)]:
+            self.assertTrue(put.exception())
+        old.kill()
+        cluster.proxy.tell("heal")
+        cluster.leader()
+        self.assert_exit_after_missed_removal(cluster, [old])
 
     def test_a_cancelled_removal_is_not_reported_as_done(self):
         cluster = self.enterContext(Cluster(3, args=["--election-timeout-ms", "2000"]))

@@ -123,13 +123,15 @@ void cluster_on_raft_update(struct node *n, const struct raft_update *u)
  *
  * The peer layer forgets removals at a restart, and then accepts a removed member as one that it
  * has yet to learn of. A pre-vote request distinguishes the two: its sender is a member according
- * to its own log. If we have applied at least as much of the log, our membership is the newer one.
- */
+ * to its own log. If what we have applied is at least as up to date as that log (Raft 5.4.1), our
+ * membership is the newer one. A former leader's log can be longer, but ends in an older term. */
 
 static void refuse_sender_if_removed(struct node *n, const struct raft_message *m)
 {
-    if (m->type == RAFT_PREVOTE && m->index <= n->machine.applied_index &&
-        m->index_term <= n->machine.applied_term && replica_leader_id(n) &&
+    bool behind = m->index_term == n->machine.applied_term
+                      ? m->index <= n->machine.applied_index
+                      : m->index_term < n->machine.applied_term;
+    if (m->type == RAFT_PREVOTE && behind && replica_leader_id(n) &&
         raft_is_level(n->state.replica->raft))
         peers_remove_guest(n, m->from);
 }
