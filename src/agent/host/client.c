@@ -10,7 +10,7 @@ enum {
      * may still be waiting for a response, but it may also have disconnected. The agent cannot tell
      * which, so the time is short. */
     HALF_CLOSED_MS = 5000,
-    LINGER_MS = 5000, /* how long the rest of a refused request is discarded */
+    LINGER_MS = 5000, /* how long input is read and discarded after refusing a request */
     ACCEPT_PAUSE_MS = 100,
 };
 
@@ -35,7 +35,8 @@ static void close_client(void *context)
     mem_free(&cli_heap, c, sizeof(*c));
 }
 
-/* Returns false if the connection is broken. */
+/* Writes as much of the pending output as the socket accepts. Returns false if the connection is
+ * broken. */
 static bool flush(struct agent_client *c)
 {
     while (c->sent < c->out.len) {

@@ -242,8 +242,8 @@ struct agent_registration {
     struct buf output;
     struct buf reporter; /* the ACL token of the last check update that a member accepted */
     bool has_reporter;
-    /* Hash of the entry's token if a member has refused that token since it last accepted a
-     * client's write with it, or else 0. */
+    /* Hash of the entry's ACL token if a member has refused that token, or else 0. The refusal no
+     * longer counts once a member accepts a client's write with the same token. */
     uint64_t refused_token;
     int64_t critical_ms; /* when the check became critical */
     unsigned successes, failures;
@@ -303,9 +303,9 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
  * compared its entries with the catalog. */
 bool agent_detect_cluster_restored_from_backup(const struct agent *a,
                                                const struct http1_response *response);
-/* Handles each service whose maintenance mode is on at the agent but off in the catalog. If the
- * catalog still has the service, the maintenance has ended. If the catalog has lost the service,
- * the agent turns maintenance on again.
+/* Reconciles each service whose maintenance mode is on at the agent but off in the catalog. If the
+ * catalog still has the service, the agent treats the maintenance as ended. If the catalog has lost
+ * the service, the agent turns maintenance on again.
  *
  * `catalog_services` is the catalog's list of this node's services; pass NULL if the catalog has
  * lost none. A service is skipped if the agent has yet to read it from the catalog with the
@@ -390,10 +390,11 @@ struct late_write {
     int64_t until_ms;
     bool on;
     bool reversed; /* A later write through this agent has made the opposite change. */
-    /* True if this write turned maintenance mode off while the cluster had no quorum. Until the
-     * write is committed, the catalog may show maintenance as on again. The agent normally just
-     * waits for the commit. But renaming the service stores its maintenance mode anew, so after a
-     * rename the agent must turn it off again. */
+    /* True if the agent needs to repeat this write only if the service is renamed. This applies to
+     * a write that turned maintenance mode off while the cluster had no quorum. Until that write is
+     * committed, the catalog may show maintenance as on again, and the agent normally just waits.
+     * But a rename stores the service's maintenance mode again, so the agent must then turn it off
+     * once more. */
     bool only_if_renamed;
 };
 
@@ -402,8 +403,8 @@ struct agent_sync {
     struct arena arena; /* holds the data of the agent's current request to a member */
     struct loop_timer wake, compare, beat, after_merge;
     enum sync_step step; /* the current step of comparing the agent's entries with the catalog */
-    /* If true, clients' writes wait until the agent has registered again what the cluster has
-     * lost. */
+    /* If true, local clients' writes wait until the agent has restored its registrations that are
+     * missing from the cluster's catalog. */
     bool holds_writes;
     bool node_unsent;
     /* The node's address and metadata have yet to be sent. They are written with catalog/register,
@@ -419,8 +420,8 @@ struct agent_sync {
     /* True if the last response to a heartbeat or to another of the agent's own requests reported
      * that there is no quorum. */
     bool lacks_quorum;
-    /* True if a member has accepted a write without a quorum, and the agent has not since read the
-     * node's checks from a member that has one. */
+    /* True if a member has accepted one of the agent's writes without a quorum. It is cleared when
+     * the agent next reads the node's checks from a member that has a quorum. */
     bool unconfirmed;
     /* The last comparison with the catalog failed with an error that is not transient. */
     bool node_refused;
@@ -434,12 +435,14 @@ struct agent_sync {
      * changes. A cached response that was stored with an older value may show an outdated
      * maintenance mode. */
     uint64_t marks_version;
-    /* A hash of each maintenance check that the agent has seen in the catalog, oldest first. They
-     * let the agent recognize an old maintenance that a restore from a backup brings back. */
+    /* Hashes of the maintenance checks that the agent has seen in the catalog, oldest first. With
+     * them the agent can recognize an old maintenance check that reappears because the cluster was
+     * restored from a backup. */
     uint64_t seen_marks[AGENT_SEEN_MARKS_MAX];
     size_t n_seen_marks;
     struct late_write late_writes[AGENT_LATE_WRITES_MAX];
-    /* The cluster was restored from a backup, and may still have the backup's maintenance state. */
+    /* True if the cluster was restored from a backup, and may still have the outdated maintenance
+     * modes from that backup. */
     bool restored;
     /* True if a definition file has changed a service's name since the agent last began to compare
      * its entries with the catalog. */

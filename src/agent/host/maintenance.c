@@ -94,11 +94,11 @@ void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span se
     mark->unsent = mark->unlisted = false;
 }
 
-/* True if a 404 response to enabling maintenance is permanent, so that retrying is useless. A 404
- * means either that the member lacks the service, or that the token is not allowed to read it.
- * Syncing with the catalog repairs the first cause. The 404 is therefore permanent only if the
- * request was refused before, the agent has since synced with a member that has a quorum, and the
- * service's registration has been sent. */
+/* True if a 404 response to a request to enable maintenance is permanent, so that retrying is
+ * useless. A 404 means either that the member does not know the service, which the next sync with
+ * the catalog repairs, or that the token is not allowed to read it. To rule out the first cause,
+ * three conditions must hold: the request was refused before, the agent has since synced with a
+ * member that has a quorum, and the service's registration has been sent. */
 static bool is_not_found_final(const struct agent_registration *mark)
 {
     const struct agent *a = mark->agent;
@@ -162,11 +162,12 @@ static bool take_late_write(struct agent *a, struct span service_id, bool on, st
     return false;
 }
 
-/* Called when a maintenance is on at the agent but off in the cluster. The cause may be an old
- * "disable" request that timed out and was applied late; the maintenance is then queued to be
- * enabled again. Otherwise the maintenance has really ended, and the agent frees its copy. If the
- * last change was accepted without a quorum, the copy is kept until the agent has read from a
- * member that has one. */
+/* Called when maintenance mode is on at the agent but off in the cluster. Normally the maintenance
+ * has ended, and the agent frees its copy.
+ *
+ * There are two exceptions. If an old "disable" request timed out and was applied late, the agent
+ * queues a request to enable the maintenance again. If the last change was accepted without a
+ * quorum, the agent keeps its copy until it has read from a member that has a quorum. */
 static void free_or_resend(struct agent_registration *mark)
 {
     if (mark->is.provisional && mark->agent->sync.unconfirmed)
@@ -195,8 +196,9 @@ static bool remember_mark(struct agent_sync *s, uint64_t hash)
  * the catalog's health check that represents the maintenance mode. The agent remembers every such
  * check, so that it can recognize an old one after a restore.
  *
- * Returns true if `check` is outdated. The agent will then turn maintenance off again or, if only
- * the reason has changed, send the newer reason. */
+ * Returns true if `check` is outdated. The agent will then turn maintenance off again. If
+ * maintenance should stay on and only its reason is outdated, the agent sends the newer reason
+ * instead. */
 static bool replace_restored_mark(struct agent *a, const struct jdoc *check, struct span token)
 {
     struct span id = jdoc_get_text(check, "CheckID"), reason = jdoc_get_text(check, "Notes");
@@ -217,11 +219,11 @@ static bool replace_restored_mark(struct agent *a, const struct jdoc *check, str
     return mark->gone || (mark->unsent && !span_equal(mark->is.check.notes, reason));
 }
 
-/* Undoes a request to enable maintenance mode that took effect too late. For example, the request
- * times out, a client then disables maintenance, and only then does the cluster apply the first
- * request. If the catalog's maintenance check `check` arose that way, queues a request to disable
- * it again and returns true. Does the same if the catalog still shows a maintenance that was turned
- * off without a quorum. */
+/* Turns maintenance mode off again if a request to enable it took effect too late. For example,
+ * that request times out, a client then disables maintenance, and only then does the cluster apply
+ * the first request. If the catalog's maintenance check `check` was created that way, this function
+ * queues a request to disable maintenance and returns true. It does the same if the catalog still
+ * shows maintenance after it was turned off without a quorum. */
 static bool end_late_mark(struct agent *a, const struct jdoc *check, struct span token,
                           bool renamed)
 {
@@ -258,13 +260,13 @@ static void copy_mark(struct agent *a, const struct jdoc *check)
         service && !span_equal(jdoc_get_text(check, "ServiceName"), service->is.service.name);
     if (replace_restored_mark(a, check, token) || end_late_mark(a, check, token, renamed))
         return;
-    /* `renamed` means that the catalog shows the service under its old name. If a definition file
-     * renamed it, the agent has yet to send the new name. Queue the maintenance mode to be sent
-     * again too, because members of earlier releases drop it on a rename.
+    /* `renamed` means that the catalog still shows the service under its old name. If a definition
+     * file renamed the service, the agent has yet to send the new name. The maintenance mode must
+     * then be sent again too, because members of earlier releases drop it on a rename.
      *
-     * Do not queue it if a client renamed the service through the API. The cluster has already
-     * accepted that rename, so this response is outdated, and the maintenance may have ended
-     * since. */
+     * If a client renamed the service through the API, do not send the maintenance mode again. The
+     * cluster has already accepted that rename, so this response is outdated, and the maintenance
+     * may have ended since. */
     bool resend = renamed && (service->from_file || (mark && mark->unsent));
     bool provisional = mark && mark->is.provisional && a->sync.unconfirmed;
     if (!mark || !span_equal(mark->is.check.notes, reason)) {
@@ -370,17 +372,17 @@ static void save_history(struct agent *a)
         AGENT_LOG("cannot write %s: %s", path, strerror(errno));
 }
 
-/* Calls free_or_resend for maintenance entries that were missing from the catalog's last list of
- * checks. Two kinds of entry qualify: the maintenance of the whole node, if it has already been
- * sent, and any maintenance that the agent was about to turn off, which no longer needs a
- * request. */
+/* Calls free_or_resend for maintenance entries that were missing from the list of checks that the
+ * catalog last returned. This applies to the node's own maintenance if it has already been sent to
+ * the cluster. It also applies to any maintenance that the agent was about to turn off, since no
+ * request is needed any more. */
 static void free_ended_marks(struct agent *a)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];
-        /* Skip a provisional change of a service's maintenance. The service may be hidden from the
-         * agent's token, so its absence from the list proves nothing until the service itself has
-         * been read. */
+        /* Skip a service's maintenance if its last change is provisional (perhaps not committed).
+         * The agent's token may not be allowed to see the service, so a missing entry in the list
+         * proves nothing until the service itself has been read. */
         if (e->is.provisional && agent_registration_get(a, CONSUL_IS_SERVICE, e->is.service_id))
             continue;
         if (e->unlisted && (e->gone || (!e->is.service_id.len && !e->unsent)))

@@ -24,9 +24,9 @@ enum {
     /* Interval for resending an unchanged check status. It is far below the TTL with which the
      * check is registered in the cluster. */
     STATUS_REPEAT_MS = CONSUL_AGENT_CHECK_TTL_S * 1000 / 24,
-    /* When the quorum returns, the agent compares its entries with the catalog, and does so again
-     * after this delay. The delay is long enough for members to start committing their provisional
-     * writes. */
+    /* When the cluster regains its quorum, the agent compares its registrations with the catalog,
+     * and compares them again after this delay. By then the members have started to commit the
+     * writes that they accepted without a quorum. */
     AFTER_MERGE_MS = 5000,
     REASON_MAX = 300,
     /* Maximum length of a maintenance reason that the agent sends. It must fit into a URL. */
@@ -810,16 +810,16 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
     agent_sync_wake_up(a);
 }
 
-/* Returns the next entry for which the agent must send a request during shutdown, or NULL.
+/* Returns the next registration for which the agent must send a request during shutdown, or NULL.
  *
- * Services whose state has yet to be read from the cluster come first, because each such read saves
- * the agent's entries to disk. Next come maintenance changes that were accepted without a quorum
- * and must be sent again.
+ * Services whose state has yet to be read from the cluster come first, because each such read
+ * causes the agent's registrations to be saved to disk. Next come maintenance changes that were
+ * accepted without a quorum and must be sent again.
  *
- * Services to deregister come last. A service in maintenance mode is never deregistered. If the
- * node stays registered (`node_stays`), every other service needs a request. If the node is
- * deregistered, only a service with its own ACL token needs one, because the agent's token may not
- * be allowed to remove it. */
+ * Services to deregister come last, except that a service in maintenance mode is never
+ * deregistered. If the node stays registered (`node_stays`), each service needs its own request.
+ * Otherwise deregistering the node removes its services, and only a service with its own ACL token
+ * needs a request, because the agent's token may not be allowed to remove it. */
 static struct agent_registration *next_to_leave(const struct agent *a, bool node_stays)
 {
     for (size_t i = 0; i < a->entries.n; i++)

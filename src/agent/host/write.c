@@ -77,7 +77,7 @@ static struct agent_registration *deregistered_mark(const struct client_write *w
     return agent_registration_get(w->agent, CONSUL_IS_MAINTENANCE, w->call.name);
 }
 
-/* ---- changing the entries ---- */
+/* ---- changing the agent's services, checks and maintenance entries ---- */
 
 /* Removes a service, check or maintenance entry from the agent. `sent` is true if a member has
  * already applied the removal, so that the agent need not send it. */
@@ -115,9 +115,9 @@ static void apply_maintenance(struct client_write *w, bool provisional)
 {
     struct consul_definition d;
     consul_build_maintenance_definition(w->call.name, w->call.reason, w->token, &w->arena, &d);
-    /* Increment `marks_version` to mark the maintenance state in cached responses as outdated.
-     * Reads then use the agent's own copy of that state. Also refresh that copy from the cluster
-     * now, because it may be outdated for other services. */
+    /* Cached responses still show the old maintenance state. Incrementing `marks_version` makes
+     * reads use the agent's own copy of that state instead. Also refresh that copy from the cluster
+     * at once, because it may be outdated for other services. */
     w->agent->sync.marks_version++;
     agent_schedule_anti_entropy(w->agent, 0);
     if (!w->call.enable && !provisional) {
@@ -145,7 +145,8 @@ static void apply_update(struct client_write *w, struct agent_registration *e, b
     buf_span(&e->reporter, w->token);
 }
 
-/* `r` is the response of the member that accepted the write, or NULL if none is reachable. */
+/* Applies a client's write to the agent's own copy of its services and checks. `r` is the response
+ * of the member that accepted the write, or NULL if no member is reachable. */
 static void apply(struct client_write *w, const struct http1_response *r)
 {
     bool sent = r != NULL, provisional = agent_is_provisional_response(r);
@@ -238,8 +239,9 @@ bool agent_is_not_found_response(const struct http1_response *r)
 /* Stops trusting this write's ACL token for updates of the check. Called when a member refuses the
  * update with 403 or "unknown check", which suggests that the token has lost its permission.
  *
- * The agent can accept updates from a trusted token (`reporter`) locally, and later sends them with
- * the check's own token. A token that stayed trusted could thus bypass the member's refusal. */
+ * The agent accepts updates from a trusted token (`reporter`) without asking a member, and later
+ * sends them with the check's own token. If the refused token stayed trusted, it could therefore
+ * keep updating the check. */
 static void forget_reporter(const struct client_write *w)
 {
     struct agent_registration *e = target_of(w);

@@ -19,7 +19,7 @@ struct health_check {
     struct tcp_address place;
     const char *command;                     /* NULL for a TCP or HTTP probe */
     char request[2 * HEALTH_CHECK_PATH_MAX]; /* HTTP request; "" if connecting is enough */
-    /* State of the probe in progress: */
+    /* The fields below hold the state of the probe in progress. */
     struct loop_timer late;
     int fd, child;
     bool asked;

@@ -10,13 +10,13 @@
 
 enum {
     UNHEALTHY_INTERVAL_MS = 200, /* probe interval while the process is unhealthy */
-    HEALTHY_INTERVAL_MS = 2000,  /* probe interval while it is healthy */
+    HEALTHY_INTERVAL_MS = 2000,  /* probe interval while the process is healthy */
     FAILURES_MAX = 3,            /* consecutive failed probes before the instance is critical */
     /* A restarted process has failed to start if it is still unhealthy after START_TIMEOUT_MS + 2 *
      * its slowest startup so far. */
     START_TIMEOUT_MS = 30000,
-    /* A starting process is expected to fail its probes. service_registration_is_check_failing
-     * therefore returns false for START_MARGIN_MS + 2 * the slowest startup so far. */
+    /* A process is expected to fail its probes while it starts. Its failures are therefore not
+     * reported until it has run for twice its slowest startup time so far, plus this margin. */
     START_MARGIN_MS = 1000,
 };
 

@@ -26,9 +26,9 @@ enum {
     RESTART_MAX_MS = 10000,
     PROPAGATE_MS = 1000, /* time for the deregistration to reach callers */
     DRAIN_MS = 2000,     /* time for callers to close their connections */
-    /* During a hot restart, the new Envoy imports the old Envoy's statistics at this interval. A
-     * shutdown during a hot restart waits this much longer before it relies on the count of active
-     * requests. */
+    /* The interval at which a new Envoy imports the old Envoy's statistics during a hot restart.
+     * The count of active requests can be outdated by this much, so a shutdown during a hot restart
+     * waits this much longer before it reads that count. */
     STATS_MS = 5000,
     /* At shutdown, how long to wait for requests in flight, and then for each process to exit. */
     STOP_MS = 30000,

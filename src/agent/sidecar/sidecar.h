@@ -168,7 +168,7 @@ struct xds_relay {
     struct buf log;  /* The incomplete last line read from Envoy's access log. */
     struct caller_count callers[XDS_CALLERS_MAX];
     size_t n_callers;
-    /* When to send the caller counts to the cluster; 0 if they have not changed. */
+    /* When to send the cluster the counts of this service's callers; 0 if they have not changed. */
     int64_t report_ms;
     size_t n_visitors;
 };

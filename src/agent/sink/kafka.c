@@ -31,10 +31,10 @@ static void on_position_record(void *context, const struct kafka_record *record)
     s->reached = s->reached || span_equal(value, s->barrier);
 }
 
-/* Searches the whole position topic for the sink's change feed position, if the topic's last
- * records did not have it. That can happen because an idle sink saves no new position, but still
- * appends a marker record (see read_position) each time it compares Kafka's data with the
- * cluster's. */
+/* Searches the whole position topic for the sink's change feed position, unless it was already
+ * found in the topic's last records. The position can be further back if the sink has been idle. An
+ * idle sink saves no new position, but still appends a marker record (see read_position) each time
+ * it compares Kafka's data with the cluster's. */
 static bool search_whole_topic(struct sink_target *t, struct position_search *s)
 {
     return t->position[0] ||
@@ -83,9 +83,9 @@ static bool read_position(struct sink_target *t)
 
 /* Checks the data topic's offsets. If the end offset has gone down, the topic was recreated.
  *
- * Comparing the topic with the cluster is turned off in two cases: if the topic is very large, and
- * if its first offset is above 0. In the second case retention has removed records, which would
- * look like lost data. */
+ * Also turns off the comparison of the topic's content with the cluster if the topic is very large,
+ * or if its first offset is above 0. Such an offset means that Kafka's retention has removed
+ * records, which the comparison would mistake for lost data. */
 static bool check_kafka(struct sink_target *t)
 {
     int64_t first, end;

@@ -552,9 +552,9 @@ static int start_copying(struct runner *r)
 
 /* Starts a snapshot (a full copy) of the cluster's data.
  *
- * If the cluster has nothing to copy, a new sink skips the snapshot for a webhook receiver that
- * stores no feed position. Such a receiver might hold another cluster's data without the sink
- * knowing, and an empty snapshot would make it delete everything. */
+ * A new sink skips the snapshot if it would be empty and the target is a webhook receiver that
+ * stores no feed position. The sink cannot tell whether such a receiver holds another cluster's
+ * data, and an empty snapshot would make the receiver delete all of it. */
 static int begin_snapshot(struct runner *r)
 {
     struct sink_target *t = &r->target;
@@ -669,8 +669,9 @@ static int repair_page(struct runner *r, struct feed_page *page, bool *repaired)
         if (!sink_entry_is_up_to_date(&r->target, e, &page->changes[i]))
             page->changes[n++] = page->changes[i];
         if (e)
-            /* The cluster has this entry. After the last page, `present` is set only on the entries
-             * that exist at the target but not in the cluster. */
+            /* Clear `present` on each entry that the cluster also has. After the last page, the
+             * flag then remains set only on entries that exist at the target but not in the
+             * cluster. */
             e->present = false;
     }
     if (n && r->confirming)

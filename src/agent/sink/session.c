@@ -332,7 +332,8 @@ int sink_session_renew_lease(struct sink_session *s)
     buf_open(&request, &cli_heap);
     pb_lease_keep_alive_request_encode(&(struct pb_lease_keep_alive_request){ .id = s->lease },
                                        &request);
-    /* No retries here, because wait_to_retry itself renews the lease. */
+    /* Do not retry this request. Retries go through wait_to_retry, which itself renews the
+     * lease. */
     const char *path = "/etcdserverpb.Lease/LeaseKeepAlive";
     int status =
         ensure_connected(s) ? client_call(s->client, path, &request, &answer) : EXIT_UNREACHABLE;

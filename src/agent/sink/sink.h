@@ -57,8 +57,8 @@ struct sink_target {
      * changes when one is recreated or truncated. */
     bool has_configs, has_flags, definitions, verbatim;
     uint64_t tables;
-    /* For Kafka: a lower bound on the data topic's end offset. A smaller one means that the topic
-     * was recreated. */
+    /* For Kafka: a lower bound on the data topic's end offset. If the actual end offset is smaller,
+     * the topic was recreated. */
     int64_t offsets;
     /* Webhook only. `batch_bytes` is the current limit on a batch's size. `refused_bytes` is the
      * smallest size that the receiver has rejected with 413. */

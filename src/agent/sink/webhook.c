@@ -194,8 +194,9 @@ static bool write_webhook(struct sink_target *t)
         sink_encode_message(&batch->changes[i], &b);
     }
     buf_put(&b, "]}", 3);
-    /* Postpone the next query for the webhook's stored feed position, because this write checks it
-     * too: the webhook compares that position with the request's "previous" field. */
+    /* This write also verifies the feed position that the webhook has stored, because the webhook
+     * compares it with the request's "previous" field. So the next separate query for that position
+     * can be postponed. */
     t->asked_ms = loop_lasting_ms();
     bool good = post(t, (const char *)b.data, &answer);
     buf_close(&b);
