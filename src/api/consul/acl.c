@@ -104,7 +104,7 @@ const char *consul_acl_add_policy(struct consul_acl *a, struct span text, bool i
 {
     char why[HCL_WHY_MAX];
     const char *name, *fault = NULL;
-    /* A NUL character would truncate a name. */
+    /* Reject a policy that contains an escaped NUL character, because it would truncate a name. */
     if (text.len && memmem(text.data, text.len, "\\u0000", 6))
         return arena_format(a->arena, "%s has a NUL character", source_label);
     json_t *value, *root = hcl_parse_to_json(text, why);

@@ -357,7 +357,7 @@ unsigned consul_instance_fields_used_by_filter(const struct filter *filter)
     };
     unsigned fields = 0;
     for (const struct filter_field *f = consul_flat_fields; filter && f->name; f++) {
-        unsigned group = FIELDS_ALL; /* for a field that is not in the table */
+        unsigned group = FIELDS_ALL; /* a field that is not in `groups` needs all field groups */
         for (size_t i = 0; i < sizeof(groups) / sizeof(groups[0]); i++)
             group = strcmp(groups[i].name, f->name) == 0 ? groups[i].group : group;
         fields |= consul_filter_uses_field(filter, f->name) ? group : 0;
@@ -747,8 +747,8 @@ static void answer_self(struct consul_response_writer *t)
     struct span agent = server ? host.place.address : v->agent;
     const struct catalog_agent *a = catalog_find_agent(v->catalog, SPAN(CATALOG_NS), agent);
     struct catalog_record node = { .address = agent };
-    /* A caller that may read one of the host's instances, but not its node, gets the host's address
-     * and state without Meta. */
+    /* If the caller may read one of the host's instances but not the host's node, the response has
+     * the host's address and state, but omits the node's metadata (Meta). */
     bool readable = a && can_read_node(t, a);
     if (readable || (a && may_read_any_instance(t, a)))
         catalog_read_agent_record(a, t->arena, &node);

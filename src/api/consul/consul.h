@@ -175,7 +175,8 @@ struct consul_view {
     const struct catalog_regions *regions; /* the other datacenters; may be NULL */
     const struct consul_member *members;
     size_t n_members, self;
-    bool first_attempt; /* a filter gets FILTER_FIRST_ATTEMPT_STEPS instead of FILTER_STEPS */
+    /* True if a filter gets only the smaller budget FILTER_FIRST_ATTEMPT_STEPS. */
+    bool first_attempt;
     /* True if the caller is allowed to read the service. `service` is the name as escaped in keys;
      * "" stands for node checks. If the callback is NULL, everything is allowed. */
     bool (*may_read)(void *context, struct span ns, struct span service);

@@ -49,9 +49,9 @@ static const struct catalog_record *node_record(struct consul_response_writer *t
     if (t->node == a)
         return &t->node_record;
     size_t stored = a->itself ? stored_bytes(a->itself) : 0;
-    /* The CPU budget for evaluating ?filter= grows with the size of each record that is read. Do
-     * not let node records add to it in /v1/catalog/services. That route reads a node again for
-     * each of its services, so the same record would be counted many times. */
+    /* Each record that is read normally increases the CPU budget for evaluating ?filter= by its
+     * size. Node records must not do so in /v1/catalog/services, because that route reads a node
+     * once for each of its services and would count the same record many times. */
     bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
     (void)consul_filter_consume_cpu_budget(&t->run, stored);

@@ -36,7 +36,8 @@ struct filter {
     /* A multiplier for the estimated CPU cost of matching. It grows with the number of non-ASCII
      * characters in the pattern, because PCRE2 searches a character class linearly for those. */
     size_t class_weight;
-    size_t item_steps; /* budget steps charged for trying one item of the regular expression */
+    /* CPU budget charged for trying one literal or character class of the regex. */
+    size_t item_steps;
     /* The most bytes of input that one item of the regular expression can read before it fails to
      * match, such as 500 for a{500}. Used to estimate the CPU cost of matching. */
     size_t item_reach;
@@ -742,7 +743,7 @@ const struct filter *consul_filter_compile(struct span text, const struct filter
 enum {
     HEAP_KIB = 16 << 10,     /* PCRE2's memory limit for backtracking */
     SCAN_BYTES_PER_STEP = 4, /* bytes that a plain search or comparison covers per budget step */
-    MATCH_STEPS = 8,         /* cost of starting a match */
+    MATCH_STEPS = 8,         /* budget steps charged for starting a regular expression match */
 };
 
 /* State for matching regular expressions. PCRE2's own match limit restarts at each position of each

@@ -218,7 +218,7 @@ static bool read_definition(struct consul_request_parser *r)
     jsonw_object_end(&w);
     c->definition = arena_take(r->arena, &b);
     c->query_name = g.is.name;
-    c->id = catalog_escape_name(g.is.id, r->arena); /* stores the ID in lower case */
+    c->id = catalog_escape_name(g.is.id, r->arena); /* escaping converts the ID to lower case */
     if (c->definition.len > PREPARED_BYTES_MAX)
         return consul_reject(r, 413, "Invalid prepared query: it has more than %d bytes",
                              PREPARED_BYTES_MAX);

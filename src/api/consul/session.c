@@ -122,8 +122,8 @@ bool consul_parse_session(struct consul_request_parser *r)
         return false;
     struct texts checks = g.node_checks.given ? g.node_checks : g.checks;
     size_t n_service_checks = g.service_checks ? g.service_checks->n : 0;
-    /* As in Consul, the default check "serfHealth" is kept in addition to the IDs in Checks. It is
-     * dropped if the list is already at its size limit. */
+    /* As in Consul, a session gets the default check "serfHealth" in addition to the IDs in Checks.
+     * The default check is left out if the list is already at its size limit. */
     bool adds = checks.n && checks.n + n_service_checks < COORDINATE_CHECKS_MAX;
     if (!g.node_checks.given && (!checks.given || adds) && !has_null_checks(doc))
         checks = with_host_check(checks, r->arena);

@@ -14,7 +14,7 @@ struct element {
 struct consul_snapshot {
     struct consul_call call; /* has the filter's text, but not the compiled filter */
     struct span datacenter;
-    struct element *first;                 /* for a list of the whole catalog */
+    struct element *first; /* the first element, if the response lists the whole catalog */
     const struct catalog_service *service; /* for the lookup of one service */
     const struct catalog_agent *node;      /* for a list of one node; NULL if it was not found */
     bool may_read_node;                    /* true if the caller may read `node` itself */
@@ -37,8 +37,8 @@ static bool is_lookup(enum consul_op op)
            op == CONSUL_CATALOG_SERVICE;
 }
 
-/* Estimates the JSON of an instance or node with its checks. Each check repeats the instance's
- * tags, which are part of its record. */
+/* Estimates the size of the JSON for an instance or node with its checks. In that JSON, each check
+ * repeats the instance's tags, which are part of the instance's record. */
 static size_t estimate_instance_bytes(const struct catalog_instance *i)
 {
     enum { FIELD_NAME_BYTES = 400 };
@@ -130,7 +130,8 @@ static void copy_instances(struct snapshot_builder *b, const struct catalog_list
     }
 }
 
-/* Finds the services that the caller may read, and copies them if the request lists services. */
+/* Finds the services that the caller may read. If the request is for the list of services, also
+ * copies their instances. */
 static void add_services(struct snapshot_builder *b)
 {
     const struct consul_call *c = b->reader.call;
@@ -247,9 +248,9 @@ struct snapshot_writer {
     bool may_read_node;
 };
 
-/* The permission check for a snapshot. Any service is allowed, because the snapshot contains only
- * those that the caller may read. An empty `service` stands for the node, whose permission was
- * saved in the snapshot. */
+/* Permission callback for encoding a response from a snapshot of the catalog. Every service is
+ * readable, because the snapshot contains only those that the caller may read. An empty `service`
+ * asks about the node itself; that permission was checked earlier and saved in the snapshot. */
 static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct snapshot_writer *w = context;

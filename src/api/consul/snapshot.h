@@ -10,7 +10,8 @@ enum {
     /* A list of the whole catalog counts as large if building it examines more than this number of
      * instances or nodes. */
     CONSUL_LARGE_LIST_ITEMS = 4096,
-    /* A list of instances or checks is large if its estimated size is above this. */
+    /* A response that lists instances or checks counts as large if its estimated size exceeds this
+     * many bytes. */
     CONSUL_LARGE_LIST_BYTES = 16 << 20,
 };
 

@@ -91,7 +91,9 @@ struct dns_zone_view {
 /* Describes a partial DNS response that must be completed by querying a recursor (an upstream DNS
  * server). Offsets count from the start of the partial response. */
 struct dns_zone_forward {
-    size_t name_at, name_len; /* the name to ask for; name_len is 0 if no recursor is needed */
+    /* Offset and length of the name to query at the recursor. name_len is 0 if no recursor is
+     * needed. */
+    size_t name_at, name_len;
     size_t len;               /* length of the partial response, up to the end of its records */
     /* Number of CNAME records that lead from the queried name to the name sent to the recursor. */
     uint16_t cnames;

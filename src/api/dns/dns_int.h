@@ -4,7 +4,8 @@
 #include "base/prng.h"
 
 enum {
-    /* Size of the hash set of addresses: twice the number that fit into the largest response. */
+    /* Slots in the hash set that detects duplicate addresses. It is twice the number of addresses
+     * that fit into the largest response. */
     SEEN_SLOTS = 8192,
     SRV_MAX = 1500,              /* SRV records that fit into the largest response */
     TARGET_BYTES = DNS_NAME_MAX, /* buffer size for a generated DNS name */

@@ -377,10 +377,10 @@ static bool has_instance(const struct catalog_service *s, struct span tag,
     return false;
 }
 
-/* Finds the service to answer with, failing over to other regions if necessary. Returns the service
- * from the nearest region that has an instance with the tag and a status no worse than `worst`.
- * Failing that, prefers a region with an unhealthy instance, so that the name does not get
- * NXDOMAIN. Otherwise returns the service from the queried region, or NULL. */
+/* Finds the service to answer with, failing over to other regions if necessary. The first choice is
+ * the nearest region that has an instance with the tag and a status no worse than `worst`. The
+ * second choice is a region that has an unhealthy instance, so that the answer is not NXDOMAIN. The
+ * last is the queried region. Returns NULL if it has no such service either. */
 static const struct catalog_service *find_service(const struct dns_lookup *l, struct span name,
                                                   struct span tag, enum catalog_status worst)
 {

@@ -175,8 +175,8 @@ static bool is_other_region(const struct dns_zone_view *v, struct span name)
     return v->is_other_region && v->is_other_region(v->context, name);
 }
 
-/* True if label `i` of the query may name a region of whose catalog this member has no copy. A
- * keyword such as "service" is not taken for a region's name, unless it is also the configured
+/* True if label `i` of the query may name a region whose catalog is missing on this member. A
+ * keyword such as "service" does not count as a region's name, unless it is also the configured
  * datacenter (`alias`). */
 static bool lacks_catalog(const struct dns_lookup *l, size_t i, bool is_mirrored, bool alias)
 {

@@ -120,7 +120,8 @@ struct span eureka_instance_id(const struct eureka_info *info);
 /* Returns the status that the instance's client reported, ignoring overrides and checks. */
 enum eureka_status eureka_status_reported_by_instance(const struct catalog_instance *i,
                                                       struct arena *arena);
-/* True if the registration stores the override UP, even if a later override hides it. */
+/* True if the instance's registration holds the status override UP, even if a later override has
+ * taken precedence over it. */
 bool eureka_stored_status_override_is_up(const struct catalog_instance *i, struct arena *arena);
 /* Computes the instance's effective status. Returns false if Eureka clients should no longer see
  * it, as after an eviction. */
@@ -151,8 +152,8 @@ const struct catalog_instance *eureka_find_instance(const struct catalog *c, str
  * remaining instances, and the counts for apps__hashcode. They come from the same catalog state as
  * the start of the response, so the list stays consistent even if the catalog changes. */
 struct eureka_remainder {
-    /* Once the response body exceeds this size, the remaining instances are copied into this struct
-     * to be encoded later. The caller sets this field. */
+    /* Size limit for the part of the response that is encoded immediately; set by the caller. The
+     * instances beyond it are copied into this struct and encoded later. */
     size_t after_bytes;
     /* The instances that have yet to be encoded; NULL if the response is complete. */
     struct eureka_listed_instance *first, *last;

@@ -19,7 +19,7 @@ enum grpc_kind {
     GRPC_REFLECTION,   /* grpc.reflection: one response per request */
     GRPC_OWN_UNARY,    /* api/confman: one request, one response */
     GRPC_OWN_WATCH,    /* api/confman: one request, then a stream of changes */
-    GRPC_DISCOVERY,    /* api/xds: a stream of subscriptions in, resources out */
+    GRPC_DISCOVERY,    /* api/xds: the client streams subscriptions and receives resources */
     GRPC_FLAGD_UNARY,  /* api/flagd: one request, one response */
     GRPC_FLAGD_STREAM, /* api/flagd: one request, then a stream of changes */
 };

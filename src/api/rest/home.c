@@ -24,7 +24,7 @@ bool rest_route_accesses_home_region_data(const struct rest_call *c)
      * certificates and join tokens. */
     if (c->mesh)
         return c->mesh->verb >= MESH_INIT && c->mesh->verb != MESH_ADMIT && !c->mesh->local;
-    /* A transaction belongs to the home region unless it changes only the service registry, which
+    /* A transaction must run in the home region, unless it changes only the service registry, which
      * is local to each region. */
     if (c->change)
         return !c->change->services || c->change->services->n < c->change->list->n;
@@ -97,9 +97,9 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
 }
 
 /* Converts a rollback's target revision to a time, so that the request can be forwarded to the home
- * region. Each region numbers its own revisions, and a client sees both kinds: reads return local
- * revisions, and forwarded writes return the home region's. The client must therefore say which it
- * means, with ?consistency=. */
+ * region. Each region numbers its revisions independently. A client may have got the number from a
+ * read, which returns a local revision, or from a forwarded write, which returns one of the home
+ * region. So the request must state with ?consistency= which region's revision it contains. */
 static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
                                  struct arena *arena, struct http_request *http,
                                  const char **detail)

@@ -68,7 +68,8 @@ struct xds {
     struct tree services;
     struct arena scratch;
     /* Change counters. `touches` rises with every invalidation, and `epoch` only when permissions
-     * change. `facts` is the counter that xds_session_status_version returns. */
+     * change. `facts` changes whenever a session's reported status may have changed
+     * (xds_session_status_version). */
     uint64_t touches, epoch, facts;
 };
 
@@ -124,7 +125,8 @@ struct xds_session {
     struct xds_watch watches[XDS_SERVED];
     struct map use_of; /* maps a struct xds_service pointer to its entry in `uses` */
     VEC(struct xds_service_reference *) uses;
-    struct buf callers; /* the last caller report, as length-prefixed strings */
+    /* The sidecar's last report of who calls its service, as length-prefixed lines. */
+    struct buf callers;
 };
 
 struct xds_session_resource *xds_find_or_add_resource(struct xds_session *s, enum xds_type type,

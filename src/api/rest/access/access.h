@@ -69,8 +69,8 @@ struct access_request {
     bool disabled; /* true to disable the service account */
     bool rotates;  /* true if the account's other API keys expire after grace_s */
     /* A service account is stored as two objects: an account record and a user. The server sets
-     * this field if one Raft proposal updates both, so that no second proposal is needed for the
-     * user object. */
+     * this field when the Raft proposal for the record also updates the user. The user then needs
+     * no proposal of its own. */
     bool user_done;
     int64_t ttl_s;   /* lifetime of the new API key; 0 if it never expires */
     int64_t grace_s; /* how long the old API keys stay valid after a rotation */

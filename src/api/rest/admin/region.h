@@ -136,10 +136,10 @@ bool rest_request_only_disables_flags(const struct rest_call *c, struct arena *a
 bool rest_should_shed_request_in_degraded_region(struct rest_call *c);
 /* True if the request changes state. POSTs that only evaluate or validate do not. */
 bool rest_request_modifies_state(const struct rest_call *c, const struct http_request *http);
-/* If `a`, a response from the home region, describes a draft, translates its fields "revision" and
- * "published_revision" to this region's revision numbers. That is needed because a client's
- * ?revision= is compared with local revisions. If this region does not have that version of the
- * draft, "revision" becomes 0, which ?revision= rejects. */
+/* Revision numbers differ between regions, and a client's ?revision= is compared with local ones.
+ * So if `a`, a response from the home region, describes a draft, this translates its fields
+ * "revision" and "published_revision" to this region's numbers. If this region does not have that
+ * version of the draft, "revision" becomes 0, which is not accepted as ?revision=. */
 void rest_translate_draft_revision_to_local(const struct rest_call *c, const struct kv *kv,
                                             struct arena *arena, struct http_answer *a);
 /* Prepares a request for forwarding to the home region. Revision numbers differ between regions, so

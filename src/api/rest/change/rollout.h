@@ -40,10 +40,11 @@ void rest_respond_rollout_clients(const struct rest_call *call, const struct rol
 
 /* True if a rollout in the set changes a key within the subscription's scope. */
 bool rest_subscription_in_rollout(const struct delivery_scope *s, const struct rollout_set *set);
-/* The input of rest_encode_rollout_update, which encodes the changed values for one subscriber.
- * `before` and `after` are the old and new state of the rollouts. The function examines the keys in
- * `changes` and every key that a rollout covers. It sends a key if the subscriber's value for it
- * has changed. If `anew` is set, it sends the rollouts' keys even if they are unchanged. */
+/* The input of rest_encode_rollout_update, which encodes the values that have changed for one
+ * subscriber. `before` and `after` are the old and new state of the rollouts. That function
+ * examines the keys in `changes` and all keys that a rollout covers, and sends those whose value
+ * has changed for the subscriber. If `anew` is set, it sends the rollouts' keys even if they are
+ * unchanged. */
 struct rollout_update_input {
     struct rollout_view before, after;
     const struct kv_change *const *changes;

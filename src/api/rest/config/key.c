@@ -13,9 +13,10 @@
 
 /* ---- versions ---- */
 
-/* For a key that several regions can write, the REST version combines the key's write count with a
- * hash of its value: count * DIGESTS + hash % DIGESTS. The count wraps after COUNTS, so that the
- * result stays below 2^53 and is exact in JavaScript. */
+/* Concurrent writes in different regions can give different values of a key the same write count.
+ * So if several regions can write a key, its version in the REST API includes a hash of the value:
+ * count * DIGESTS + hash % DIGESTS. The count wraps after COUNTS, so that the result stays below
+ * 2^53 and is exact in JavaScript. */
 enum { DIGESTS = 10000000, COUNTS = 900000000 };
 
 static bool has_many_writers(const struct rest_call *c, struct span key)
@@ -57,8 +58,9 @@ bool rest_conditional_write_needs_read_index(const struct rest_call *c)
 /* Checks a version precondition on a key that several regions can write. The store cannot check it,
  * because such a version includes a hash of the value.
  *
- * If the version matches, the transaction instead compares the key's current mod_revision, which
- * catches a concurrent write. If not, it compares mod_revision with INT64_MAX, and so fails. */
+ * If the version matches, the transaction is made to require the key's current mod_revision, which
+ * catches a concurrent write. If it does not match, the transaction requires a mod_revision of
+ * INT64_MAX, so that it fails. */
 enum err rest_plan_key(struct rest_call *c, const struct kv *kv, struct arena *arena,
                        const char **detail)
 {

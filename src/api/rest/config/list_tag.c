@@ -23,8 +23,8 @@ static uint64_t hash_item(const struct config_item *i, const struct config_list_
                                 i->mark.local, i->mark.staged, i->type,        i->secret };
     uint64_t hash = hash_bytes(span_of(numbers, sizeof(numbers)), seed);
     hash = hash_text(i->template_hash, hash_text(i->unresolved, hash_bytes(i->mark.key, hash)));
-    /* Use a keyed hash for a secret. Otherwise anybody who sees the ETag could test guesses of
-     * it. */
+    /* Use a keyed hash for a secret value. With a plain hash, anybody who sees the ETag could check
+     * guesses of the secret against it. */
     return i->secret ? siphash(tags->key, span_of(&hash, sizeof(hash)), i->value)
                      : hash_bytes(i->value, hash);
 }

@@ -312,9 +312,10 @@ struct part {
         /* The properties of one document in a multi-document Spring file, where an on-profile
          * condition limits that document to certain profiles. */
         PART_CONDITIONAL,
-        /* Repeats the unconditional properties (PART_MAIN) that a profile-specific document also
-         * sets. The response lists this copy at the rank of the properties' own document, so that
-         * Spring picks the right one of the two values. See "conditional documents" below. */
+        /* A copy of those unconditional properties (PART_MAIN) that a profile-specific document
+         * also sets. The response lists the copy with the precedence of the document that the
+         * properties came from, so that Spring picks the correct one of the two values. See
+         * "conditional documents" below. */
         PART_COPY,
     } kind;
     size_t source;
@@ -332,8 +333,9 @@ struct source_reader {
     /* Number of entries in `parts` that represent one document of a multi-document Spring file. */
     size_t n_documents;
     const struct part *part; /* the property source being read */
-    /* For each application and environment, its parsed "@on-profile" config (see NUMBERS), or NULL
-     * if none applies. */
+    /* For each application and environment, the parsed helper config "@on-profile", or NULL if none
+     * applies. It maps each property to the number of the Spring document that set it (see
+     * NUMBERS). */
     json_t *numbers[KV_OPS_MAX];
     /* The set of property names that appear in any Spring document with an on-profile condition. A
      * list item such as "x[0]" is recorded as "x". */
@@ -473,9 +475,10 @@ static struct spring_config *copy_config(struct source_reader *x, const struct k
     c->value = value.data == kv_value(v).data ? arena_copy(x->arena, value) : value;
     c->type = v->type;
     x->response->encoder.input_bytes += c->key.len + value.len;
-    /* Add the config's size to the estimated response size, x->output. The exception is the JSON
-     * object at the key "APPLICATION/" (c->key is empty) in any property source except PART_MAIN.
-     * is_in_part has already added that object to x->work, which counts against the same limit. */
+    /* Add the config's size to the estimated response size, x->output. Skip this for the JSON
+     * object at the key "APPLICATION/" (c->key is empty), unless the property source is PART_MAIN.
+     * In the other sources, is_in_part has already added that object to x->work, which counts
+     * against the same limit. */
     if (c->key.len || x->part->kind == PART_MAIN || !is_object(v))
         x->output += c->key.len + value.len;
     if (x->response->format != SPRING_SOURCES)
@@ -640,8 +643,8 @@ static bool read_numbers(struct source_reader *x, size_t source, struct span jso
  * config "@on-profile" lists those documents. `base` is the index of the first source of the
  * environment "default".
  *
- * Environments with a lower precedence than "default" are skipped. So is a profile with a parent
- * other than "default", because the parent's values would override the profile's documents. */
+ * Environments with a lower precedence than "default" are skipped. A profile whose parent is not
+ * "default" is skipped too, because the parent's values would override the profile's documents. */
 static void add_documents(struct source_reader *x, size_t base)
 {
     const struct spring_ask *a = x->call->spring;

@@ -30,12 +30,12 @@ enum { SPRING_BYTES_MAX = 64 << 20 };
 struct spring_filter {
     /* Maps each property name to the number of the document that set it; may be NULL. */
     json_t *numbers;
-    /* A Spring file can hold several numbered documents, separated by "---". This is the set of
-     * property names that appear in a document with an on-profile condition.
+    /* The names of the properties that appear in a document with an on-profile condition. (A Spring
+     * file can hold several documents, separated by "---".)
      *
-     * If it is not NULL, the filter accepts a property only if it is in this set and `numbers` maps
-     * it to `document`. If it is NULL, the filter accepts the properties that have no positive
-     * entry in `numbers`. */
+     * If this set is not NULL, the filter accepts only those properties in it that `numbers` maps
+     * to `document`. If it is NULL, the filter accepts the properties that have no positive
+     * document number in `numbers`. */
     json_t *contested;
     json_int_t document;
 };

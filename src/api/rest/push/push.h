@@ -153,8 +153,8 @@ void push_encode_deleted_config(struct span name, struct span environment, struc
 enum {
     /* Maximum number of secrets that a client can list in "uses_secrets". */
     PUSH_NAMED_SECRETS_MAX = 100,
-    /* The field "stagger" of a "secrets" message is below this value. Clients derive a delay from
-     * it, so that they do not all restart at once. */
+    /* A "secrets" message has a field "stagger", from which each client derives a delay so that the
+     * clients do not all restart at once. The field's value is below this limit. */
     PUSH_STAGGER_RANGE = 1000,
 };
 

@@ -510,10 +510,10 @@ static void copy_instances(struct response_writer *t, const struct catalog_servi
     }
 }
 
-/* True if the lookup should be encoded on a worker thread: it has many instances, and their copies
- * take at most half of the response size limit. The copies include whole registration records,
- * which can be much larger than their JSON in the response. If they would take more, the lookup is
- * encoded on this thread, so that the size of the copies cannot cause the request to be refused. */
+/* True if the service lookup has so many instances that it should be encoded on a worker thread.
+ * The worker needs copies of the instances, which include whole registration records and can be
+ * much larger than their JSON in the response. Returns false if the copies would take more than
+ * half of the response size limit, so that their size cannot cause the request to be refused. */
 static bool is_large_lookup(const struct response_writer *t)
 {
     const struct catalog_service *s =

@@ -126,8 +126,8 @@ static void write_changes(struct jsonw *w, const char *name, enum change_kind ne
     jsonw_array_end(w);
 }
 
-/* Counts the instances that were sent to the subscriber before but are now gone. Also writes them,
- * unless `w` is NULL. */
+/* Counts the instances that were sent to the subscriber earlier but have since disappeared. Also
+ * writes their keys to `w`, unless it is NULL. */
 static size_t write_gone(struct jsonw *w, const char *prefix, struct span ns, struct span service,
                          const struct service_sent_state *before,
                          const struct service_sent_state *now, struct arena *scratch)
