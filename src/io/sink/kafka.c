@@ -200,8 +200,8 @@ struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
         sink_set_error(error, true, "Kafka needs the package librdkafka1: %s", why);
         return NULL;
     }
-    /* The murmur2 partitioner picks the same partitions as Kafka's Java clients. A read-only
-     * connection does not set the transactional ID. */
+    /* Use the murmur2 partitioner, because it picks the same partitions as Kafka's Java clients.
+     * "transactional.id" is left out for a read-only connection. */
     const char *const own[] = { "transactional.id",
                                 o->transactional_id,
                                 "partitioner",

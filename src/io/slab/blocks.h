@@ -20,7 +20,7 @@ struct block_allocator {
 };
 
 void *block_allocator_alloc(struct block_allocator *allocator, struct alloc *heap,
-                            size_t size); /* aligned to 16 bytes */
+                            size_t size); /* the result is aligned to 16 bytes */
 void block_allocator_free(struct block_allocator *allocator, void *object);
 /* Returns about `bytes` of free pages to the system. True if more remain. */
 bool block_allocator_release_free_pages(struct block_allocator *allocator, size_t bytes);

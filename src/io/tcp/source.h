@@ -1,4 +1,4 @@
-/* source: the address from which this machine reaches another. */
+/* source: finds the local IP address that this machine uses to reach a given remote address. */
 #pragma once
 #include "io/tcp/tcp.h"
 

@@ -25,7 +25,7 @@ size_t terminal_width(void);
 /* Prints a line, in bold if the terminal supports it and NO_COLOR is not set
  * (https://no-color.org). */
 void terminal_print_heading(const char *text);
-/* The values are the parameters of ECMA-48's SGR sequence. */
+/* Text colors. The values are the ANSI color codes (parameters of ECMA-48's SGR sequence). */
 enum terminal_color { TERMINAL_PLAIN, TERMINAL_RED = 31, TERMINAL_GREEN, TERMINAL_YELLOW };
 /* Prints text, in color if the terminal supports it and NO_COLOR is not set. */
 void terminal_print_colored(enum terminal_color color, struct span text);

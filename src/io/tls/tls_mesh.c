@@ -55,8 +55,8 @@ void tls_request_mesh_client_cert(struct tls_context *c, SSL *ssl)
     if (c->o.ca_file)
         return;
     SSL_set_verify(ssl, SSL_VERIFY_PEER, NULL);
-    /* A session whose handshake did not ask for a certificate must not be resumed, because its
-     * client would stay anonymous. */
+    /* Use a separate session ID context, so that the client cannot resume a TLS session in which no
+     * client certificate was requested. The client would stay anonymous in such a session. */
     static const unsigned char context[] = "mesh";
     CHECK(SSL_set_session_id_context(ssl, context, sizeof(context)) == 1);
 }

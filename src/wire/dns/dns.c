@@ -20,7 +20,9 @@ enum {
     /* Marks a query that we have forwarded. The option has no data, and its code is from the range
      * for local use (RFC 6891 9). */
     OPTION_FORWARDED = 65301,
-    SUBNET_BYTES = 4,            /* family, source and scope */
+    /* Size of the fixed fields of the EDNS client subnet option: address family, source prefix
+     * length and scope prefix length. */
+    SUBNET_BYTES = 4,
     ADVERTISED_UDP_BYTES = 1232, /* UDP payload size that we advertise; no query is this long */
 };
 

@@ -49,7 +49,8 @@ struct feed_page {
     int64_t compacted;         /* revision up to which the history is compacted */
     int64_t skipped;           /* keys omitted because they are not valid config or flag names */
     bool more;                 /* the next page is available now */
-    /* True if the cursor has passed any write, not counting the status reports of sinks. */
+    /* True if reading this page advanced the cursor past at least one write. The status reports of
+     * sinks do not count as writes. */
     bool moved;
 };
 

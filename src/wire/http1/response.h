@@ -1,4 +1,5 @@
-/* response: reads an HTTP/1.1 response (RFC 9112) for a client that buffers it whole. Pure. */
+/* response: parses an HTTP/1.1 response (RFC 9112) for a client that buffers all of it. This module
+ * does no I/O. */
 #pragma once
 #include "base/buf.h"
 #include "wire/http/http.h"

@@ -29,8 +29,9 @@ static size_t skip_digits(struct span s, size_t i)
     return i;
 }
 
-/* True if `s` is a valid JSON number (RFC 8259, section 6). Invalid numbers must not be turned into
- * marked strings, or jansson would accept them. */
+/* True if `s` is a valid JSON number (RFC 8259, section 6). To preserve a number's text, we wrap it
+ * in a string before jansson parses it. An invalid number must not be wrapped, or jansson would
+ * accept it. */
 static bool is_number(struct span s)
 {
     if (!s.len)
