@@ -350,10 +350,9 @@ bool connection_forces_tls(const struct options *o)
     return o->cacert || o->insecure_skip_verify;
 }
 
-/* True if the loopback address `endpoint` belongs to a member of the cluster that the user chose,
- * according to that cluster's member list. The list is needed even if the user's own endpoint is a
- * loopback address, because that may be a tunnel or a container's port. The list is cached, since a
- * command may visit every member. */
+/* True if the loopback address `endpoint` is in the member list of the cluster that the user chose.
+ * It is not enough that the user's own endpoint is also a loopback address, because that may be a
+ * tunnel or a container's port. The list is cached, since a command may contact every member. */
 static bool is_local_member(const struct options *o, const char *endpoint)
 {
     static char asked[LOCAL_LIST_BYTES], members[LOCAL_LIST_BYTES];

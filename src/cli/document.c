@@ -16,9 +16,9 @@ void cli_print_file_parse_warnings(const char *path, const struct docfile *file)
         cli_error(EXIT_DONE, "warning: %s: %s", shown_name(path), file->warnings[i]);
 }
 
-/* Returns advice to append to the parse error `why`, unless the error already includes advice. The
- * advice says "at or before that place", because a parser detects an unclosed quote or bracket only
- * later in the text. */
+/* Returns advice to append to the parse error `why`, or "" if the error already includes advice.
+ * The advice points "at or before" the reported position, because a parser detects an unclosed
+ * quote or bracket only later in the text. */
 static const char *next_step(const char *why)
 {
     if (!why)

@@ -21,14 +21,15 @@ int door_ask(const struct options *o, const char *method, struct buf *path, stru
  * request, *out is the error response, provided that it is JSON. */
 int door_read(const struct options *o, const char *method, struct buf *path, struct span body,
               json_t **out);
-/* Sends a POST like door_read or, if `print` is set, like door_ask. If the outcome of the write is
- * unknown, prints that and returns EXIT_UNREACHABLE. */
+/* Sends a POST and parses the response into *out. If `print` is set, the response is printed under
+ * --output json, as in door_ask. If the outcome of the write is unknown, this reports that and
+ * returns EXIT_UNREACHABLE. */
 int door_write(const struct options *o, struct buf *path, struct span body, bool print,
                json_t **out);
 /* Part of the message with which an older server refuses ?action=update. */
 #define DOOR_UNKNOWN_ACTION "POST wants ?action="
-/* Sends a POST like door_read. If the server refuses it with a message that contains `expected`,
- * prints nothing and sets *met. */
+/* Sends a POST request and reads the response as door_read does. If the server refuses the request
+ * with a message that contains `expected`, prints no error and sets *met to true. */
 int door_post_expecting(const struct options *o, struct buf *path, struct span body,
                         const char *expected, bool *met, json_t **out);
 /* Like door_read, for an optional request: prints no error, and returns NULL on failure. */

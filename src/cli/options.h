@@ -40,9 +40,9 @@ struct options {
     /* The current context's name, if the context has TLS settings but was ignored because it does
      * not list the endpoint. The hint after a TLS failure mentions this name. */
     const char *unused_context;
-    /* The endpoint that the user chose; the stored login is looked up by this address. Leave it
-     * unchanged in a copy of the options that contacts another member of the same cluster. To
-     * contact another cluster, use connection_resolve_source_cluster_options. */
+    /* The endpoint that the user chose, which is also the address under which the stored login is
+     * looked up. When copying the options to contact another member of the same cluster, leave this
+     * field unchanged. For another cluster, use connection_resolve_source_cluster_options. */
     const char *named_endpoint;
     /* The context's endpoints followed by its other members, or NULL. See connection_endpoints. */
     const char *failover;

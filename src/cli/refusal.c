@@ -96,9 +96,9 @@ static int public_length(const struct options *o, const char *argument)
     return n < ARGUMENT_SHOWN_MAX ? (int)n : ARGUMENT_SHOWN_MAX;
 }
 
-/* True if the argument is known to be a user name with a colon, such as "service:ci", rather than
- * NAME:PASSWORD. Error messages still cut such a name off at the colon, as they would a
- * password. */
+/* True if the argument is known to be a user name that contains a colon, such as "service:ci",
+ * rather than NAME:PASSWORD. Error messages show even such a name only up to the colon, because
+ * they hide anything that could be a password. */
 static bool is_cut_name(const struct options *o, const char *argument)
 {
     return strcmp(o->of->name, "user") == 0 && strchr(argument, ':') &&
@@ -112,8 +112,9 @@ void cli_describe_failed_command(const struct options *o, struct buf *out)
     buf_format(out, "%s%s%.*s", o->of->name, n ? " " : "", n, o->verb->usage);
     const char *word = "";
     for (int i = 0; i < o->n_args; i++) {
-        /* A list of regions repeats its placeholder, so that the message shows every region. With
-         * only some of them, it would describe a different command. */
+        /* Keep using the placeholder "[REGION...]" for all remaining arguments, so that the message
+         * shows every region. With only some of the regions, it would describe a different
+         * command. */
         if (strcmp(word, "[REGION...]") != 0)
             word = verb_get_usage_suffix(o->verb, i);
         if (is_identifier(word))
@@ -263,8 +264,8 @@ static void write_culprit(const struct options *o, enum err e, struct buf *out)
         buf_format(out, " with --%s %s", culprits[e], given_value(o, culprits[e]));
 }
 
-/* Returns a specific message for an etcd auth error that has two possible causes. The verb shows
- * which cause applies. */
+/* One etcd auth error has two possible causes. Returns a message for the cause that fits the
+ * subcommand being run, or NULL if neither fits. */
 static const char *explain_auth_error(const struct options *o)
 {
     bool is_role = strcmp(o->of->name, "role") == 0;

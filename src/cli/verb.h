@@ -52,7 +52,9 @@ struct cli_verb {
     int (*run)(const struct options *o, struct arena *arena);
     const char *text; /* the subcommand's help text; NULL if the command has no subcommands */
     const struct cli_option *options[VERB_OPTIONS_MAX];
-    const char *ignores; /* like cli_command.ignores, for this verb only */
+    /* Names of options that this verb ignores with a warning instead of rejecting them (see
+     * cli_command.ignores). */
+    const char *ignores;
     /* Describes a writing verb's effect, for --dry-run and the confirmation prompt. $1 stands for
      * args[1], and @1 for the part of args[1] before a colon. If this is NULL, the verb rejects
      * --dry-run, unless it declares and handles that option itself (dry_run.h). */

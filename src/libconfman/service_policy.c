@@ -46,15 +46,17 @@ void service_mesh_policy_free(struct service_mesh_policy *p)
     mem_free(alloc, p, sizeof(*p));
 }
 
-/* The application's options take precedence over the mesh settings from the server. */
+/* Applies the service's mesh settings from the server. The application's own options take
+ * precedence over them. */
 void service_set_mesh_policy(struct confman_service *s, const struct jdoc *told)
 {
     static const enum balance_policy ways[] = { [MESH_PICK_LEAST] = BALANCE_LEAST,
                                                 [MESH_PICK_ROUND] = BALANCE_ROUND,
-                                                /* Treat the mesh's hash-based balancing as
-                                                 * least-loaded. Hashing works only if the
-                                                 * application passes a hash with each call, so the
-                                                 * application has to enable it itself. */
+                                                /* If the mesh config asks for hash-based balancing,
+                                                 * pick the least-loaded instance instead. Hashing
+                                                 * works only if the application passes a hash with
+                                                 * each call, so only the application can enable
+                                                 * it. */
                                                 [MESH_PICK_HASH] = BALANCE_LEAST };
     struct service_mesh_policy *old = s->policy, *p = read_policy(s, told);
     const struct mesh_traffic *t = &p->traffic;

@@ -461,9 +461,9 @@ static int import_seal(struct init *x, struct span config)
 }
 
 /* Creates the data directory for the first member of a new region. The user root gets a random
- * password that is never shown. This keeps anyone from writing keys, which could prevent the
- * cluster from being added as a region. Once the cluster is added, it takes over the root user of
- * the existing regions. */
+ * password that is never shown, so that nobody can write keys yet. Existing keys could prevent the
+ * cluster from being added as a region. Once it is added, the cluster uses the root user of the
+ * existing regions. */
 int setup_init_data_dir_for_new_region(const struct setup *s, struct span seal_config)
 {
     struct init x = { .setup = *s,

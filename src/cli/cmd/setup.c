@@ -741,7 +741,7 @@ void setup_unlock_dir_and_clean_up_on_error(struct setup *s, int exit_status, bo
     file_close(s->marker);
 }
 
-/* ---- the context and the summary ---- */
+/* ---- storing the CLI context and printing the summary ---- */
 
 /* Returns the name for the new CLI context. An existing context's name is reused only if that
  * context uses this directory's CA file. Otherwise a number is appended to the name. */

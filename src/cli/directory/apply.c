@@ -67,8 +67,9 @@ static enum outcome_of_write write_object(struct directory_command *r, struct pl
         return WRITE_REFUSED;
     }
     /* To undo the creation of a Vault policy, delete its store key directly instead of using the
-     * Vault API. That API saves a deleted policy's restrictions so that they stay in force. It
-     * would thereby overwrite the restrictions saved from an earlier policy with the same name. */
+     * Vault API. When that API deletes a policy, it saves the policy's restrictions so that they
+     * stay in force. That would overwrite the restrictions that were saved when an earlier policy
+     * with the same name was deleted. */
     if (undo && c->kind == KIND(POLICY) && !to.len) {
         int deleted = directory_delete_raw_key(r, c->kind, c->name);
         c->written = deleted != EXIT_DONE;
@@ -206,9 +207,9 @@ static bool read_again(struct directory_command *r, const struct planned_change 
     return false;
 }
 
-/* Finds out whether a step was applied after its request ended without a definite result, as in a
- * timeout, by reading the step's objects. Returns true only if the step was certainly applied.
- * After false, the request could still take effect later. */
+/* A step's request can end without a definite result, as in a timeout. This function reads the
+ * step's objects to find out whether it was applied. Returns true only if it certainly was. If the
+ * result is false, the request could still take effect later. */
 static bool recover_step(struct directory_command *r, struct plan_step step)
 {
     bool applied = true;
@@ -555,7 +556,8 @@ static int apply(struct directory_command *r)
         directory_print_plan_text(r, true);
     if (fflush(stdout) != 0 || ferror(stdout))
         return cli_error(EXIT_REFUSED, "standard output cannot be written; nothing was changed");
-    /* A rollout is sent even with --dry-run, because its route has a dry run of its own. */
+    /* Send a rollout to the server even with --dry-run, because the rollout API performs the dry
+     * run itself. */
     if (r->changes.n && (!o->dry_run || option_flag(o, "rollout")))
         status = proposal ? propose(r, proposal, &id) : write_all(r);
     if (status == EXIT_DONE)

@@ -76,7 +76,7 @@ static bool has_chosen_consistency(const struct directory_command *r)
     return r->options.consistency || r->serializable;
 }
 
-/* Sends a GET request, which is linearizable by default, and closes the path. */
+/* Sends a GET request, which is linearizable by default, and frees the buffer `path`. */
 static int get(struct directory_command *r, struct buf *path, const struct jdoc **out)
 {
     path_query(path, "consistency", has_chosen_consistency(r) ? NULL : "linearizable");
@@ -156,9 +156,9 @@ static void add(struct directory_command *r, struct directory_objects *out, stru
 
 /* ---- kinds of object that are read directly from their store keys ---- */
 
-/* These are read through etcd's API, which refuses a range that the caller cannot read completely,
- * and so never returns a partial list. Unlike the REST lists, it also finds the flags of an
- * environment that has no configs. */
+/* These kinds of object are read through etcd's API. That API refuses a range that the caller
+ * cannot read completely, so it never returns a partial list. Unlike the REST lists, it also finds
+ * the flags of an environment that has no configs. */
 
 static void add_stored(struct directory_command *r, const struct object_kind *kind,
                        const struct pb_key_value *kv, struct directory_objects *out)

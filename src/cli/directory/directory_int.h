@@ -203,7 +203,8 @@ struct directory_command {
     struct span change_log, cluster_id;
     VEC(struct planned_change *) changes;
     VEC(struct plan_step) steps;
-    /* Transactions must not be split, for example because the plan was shown as atomic. */
+    /* True if the plan's transactions must not be split, for example because the user was told that
+     * the plan is atomic. */
     bool keeps_steps;
     const char *disorder; /* error message if no valid order of the steps was found, or NULL */
     struct reaches reaches;

@@ -240,11 +240,11 @@ static void check_policy(const struct managed_object *x, struct arena *arena,
 
 /* ---- the table of object kinds ---- */
 
-/* The phases order the writes of an apply. Schemas come first, because the new values must satisfy
- * the new schemas. Guards and quotas come after the values, so that an apply is checked against the
- * guards and quotas that were in force at its start. The kinds that /v1/txn supports have adjacent
- * phases, and so can share a transaction. Among those kinds, order.c may depart from the order of
- * the phases. */
+/* Each kind of object has a phase, which orders the writes of `confman apply`. Schemas come first,
+ * because the new values must satisfy the new schemas. Guards and quotas come after the values, so
+ * that the writes are checked against the guards and quotas that were in force at the start. The
+ * kinds that /v1/txn supports have adjacent phases, so that they can share a transaction. Among
+ * those kinds, order.c may depart from the order of the phases. */
 
 /* clang-format off */
 const struct object_kind directory_kinds[KIND_COUNT] = {

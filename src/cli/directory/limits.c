@@ -31,8 +31,8 @@ static void read_existing(struct directory_command *r, const struct object_kind 
             directory_objects_add(out, r->current.items[i]);
 }
 
-/* Checks the number of objects against `max` after each step. Without a server connection there are
- * no steps, and every object counts as an addition. */
+/* Checks that the number of objects of this kind stays within `max` after each step of the plan.
+ * Without a server connection the plan has no steps, and every object counts as an addition. */
 static void check_count(struct directory_command *r, const struct object_kind *kind, size_t max)
 {
     const struct plan_step all = { r->changes.items, r->changes.n };

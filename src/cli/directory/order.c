@@ -56,8 +56,9 @@ struct watch {
     struct watch *next_of_change, *next_of_value;
 };
 
-/* Which validation errors a value may have between two steps of an apply, from strict to lax. The
- * ordering moves on to the next level only if no change can be scheduled at the current one. */
+/* Which validation errors a value is allowed to have between two steps of an apply, from strict to
+ * lax. The changes are ordered with the strictest tolerance first, and the next one is tried only
+ * if no change can be scheduled. */
 enum tolerance { TOLERATE_NOTHING, TOLERATE_VARIANTS, TOLERATE_ABSENCE, TOLERATE_ALL };
 
 struct orderer {
@@ -134,10 +135,10 @@ static void join_group(struct orderer *o, struct planned_change *c, struct load 
     plan_simulation_set_change_applied(&o->state, c, true);
 }
 
-/* The transaction being assembled (o->group) may leave the config or flag `t` invalid. This adds
- * further planned changes to the transaction until `t` is valid. Returns false if `t` stays invalid
- * or the transaction becomes too large. It gives up early if it needs a change that already could
- * not be scheduled in this pass. */
+/* Adds further planned changes to the transaction being assembled (o->group) until it leaves the
+ * config or flag `t` valid. Returns false if `t` stays invalid or the transaction becomes too
+ * large. Gives up early if `t` needs a change that has already failed to be scheduled in this
+ * pass. */
 static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, struct load *load)
 {
     for (struct planned_change *c; (c = find_needed(o, t)) != NULL;) {
@@ -150,10 +151,10 @@ static bool repair_value(struct orderer *o, struct tracked *t, bool may_grow, st
     return true;
 }
 
-/* Checks each config or flag that the change `c` can affect (c->watches). If one would be invalid
- * and `may_grow` is set, tries to fix it by adding other planned changes to the same transaction.
- * Returns false if one stays invalid. Those that were invalid move to the front of the list, so
- * that the next attempt to schedule `c` tests the likely failures first. */
+/* Checks that each config or flag that the change `c` can affect (c->watches) would still be valid.
+ * If one would not and `may_grow` is set, tries to fix it by adding other planned changes to the
+ * same transaction. Returns false if a config or flag stays invalid. Invalid ones are moved to the
+ * front of c->watches, so that the next attempt to schedule `c` tests the likely failures first. */
 static bool repair_values(struct orderer *o, struct planned_change *c, bool may_grow,
                           struct load *load)
 {

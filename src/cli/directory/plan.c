@@ -281,7 +281,7 @@ struct checker {
     struct directory_command *run;
     bool as_draft;
     size_t deleting_steps;
-    struct reaches deleted; /* the environments and guards that the plan's deletions affect */
+    struct reaches deleted; /* environments and guards that the plan's deletions affect */
     struct dependent_configs dependents;
 };
 
@@ -365,7 +365,8 @@ static int check_guards(const struct checker *k, struct plan_step step, const st
             SPAN_ARG(jdoc_get_text(guarded, "key")), SPAN_ARG(jdoc_get_text(guarded, "detail")));
     }
     /* If the response has "more", the server's error list filled up and it stopped before checking
-     * the guards. Dry-run each half of the step then, which gives fewer errors per request. */
+     * the guards. In that case, dry-run each half of the step separately, so that each request has
+     * fewer errors. */
     if (!has_guards || !jdoc_get_bool(refusal, "more") || step.n < 2)
         return EXIT_DONE;
     const struct plan_step halves[] = { { step.changes, step.n / 2 },

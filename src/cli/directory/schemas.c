@@ -63,8 +63,8 @@ uint32_t directory_get_violated_schemas_bitmask(struct directory_command *r, str
 
 /* ---- the undo ---- */
 
-/* True if an undo could restore this old value. It is checked against the cluster's old schemas,
- * because an undo restores those first. */
+/* True if undoing a failed apply could write the old value `x` back. The value is validated against
+ * the schemas from before the apply, because an undo restores those first. */
 static bool can_restore(struct directory_command *r, const struct managed_object *x)
 {
     struct span environment, key = directory_split_env_and_name(x->kind, x->name, &environment);
@@ -102,8 +102,8 @@ static bool stays_as_stored(const struct directory_command *r, const struct mana
 }
 
 /* Reads the stored configs that the schema `name` covers. Returns false if some could not be read.
- * `survey` is the server's result for a dry run of the schema. If the user cannot list
- * environments, only the environments that its errors name are read. */
+ * `survey` is the server's response to a dry run of writing the schema. If the user cannot list
+ * environments, this reads only the environments that the errors in `survey` name. */
 static bool read_covered(struct directory_command *r, struct span name, const struct jdoc *survey,
                          struct directory_objects *out)
 {

@@ -196,7 +196,7 @@ static struct span plan_role(struct acls *x, struct span label, struct span perm
     return span_text(name);
 }
 
-/* Reports each Consul ACL rule for writing a node that is not imported because it would have no
+/* Reports the Consul ACL rules for writing a node that are not imported because they would have no
  * effect. confman maps some node names, such as a cluster member's name, to an IP address. It
  * stores such a node under that address, or under NAME-agent if the node runs an agent. A rule for
  * NAME would match neither. */

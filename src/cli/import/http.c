@@ -344,8 +344,9 @@ static void list_clusters(struct apollo_import *a, const char *app)
 }
 
 /* Imports an application's Apollo clusters in one Apollo environment. Apollo's clients fall back to
- * the cluster "default" if their own cluster does not exist. So for each cluster that only other
- * applications have, this application's "default" cluster is imported in its place.
+ * the cluster "default" if their own cluster does not exist. To keep that behavior, this
+ * application's "default" cluster is also imported under the name of each cluster that only other
+ * applications have.
  *
  * confman's inheritance cannot provide that fallback, because it works key by key, whereas an
  * Apollo cluster replaces the default cluster as a whole. */

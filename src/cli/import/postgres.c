@@ -9,7 +9,8 @@ static const char newest_configs[] =
     "SELECT DISTINCT ON (key, environment) key, value, environment, value_type "
     "FROM configurations ORDER BY key, environment, version DESC";
 
-/* The definition is read as text, because PostgreSQL's JSON operators reject "\u0000". */
+/* The flag's definition column is read as text, because PostgreSQL's JSON operators reject the
+ * escape "\u0000". */
 #define NEWEST_FLAGS(definition)                                                                   \
     "SELECT DISTINCT ON (flag_name, environment) flag_name, "                                      \
     "coalesce(nullif(" definition "::text, 'null'), json_strip_nulls(json_build_object("           \

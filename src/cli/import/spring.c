@@ -51,7 +51,8 @@ struct repository {
      * "spring.config.activate.on-profile". The form is conditional[application or ANY][name], where
      * `name` ends before the first list index: "hosts" for "hosts[0].port". */
     json_t *conditional;
-    /* Keyed like `values`: the number of the document that set each property. See record_number. */
+    /* For each property, the number of the Spring document that set it (record_number). It is keyed
+     * by profile and application, like `values`. */
     json_t *numbers;
     json_t *counts; /* keyed by application: how many documents have been read */
     size_t bytes; /* total size of the documents; each counts once per profile that it applies to */
@@ -207,11 +208,11 @@ static int by_rank(const void *a, const void *b)
 
 /* ---- precedence ---- */
 
-/* Documents are added in Spring's order, lowest precedence first. confman's /spring routes use a
- * fixed order instead. From highest precedence to lowest, it is: an application's configs for a
- * profile, the configs that all applications share for that profile, and the configs without a
- * profile. Adding a document therefore also removes any earlier value that /spring would wrongly
- * rank above it. */
+/* The importer adds documents in Spring's order of precedence, lowest first. But confman's /spring
+ * routes rank configs in a fixed order. From highest to lowest, that order is: an application's
+ * configs for a profile, the configs that all applications share for that profile, and the configs
+ * without a profile. Because the two orders can differ, adding a document also removes any earlier
+ * value that /spring would wrongly rank above it. */
 
 /* Returns the length of a property name before its first list index: 5 for both "hosts[0].port" and
  * "hosts". */

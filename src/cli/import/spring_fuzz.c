@@ -13,7 +13,9 @@ int cli_error(int status, const char *format, ...)
     return status;
 }
 
-enum { FUZZ_BYTES_MAX = 64 << 10 }; /* small, so that inputs reach it quickly */
+/* The size limit for parsed documents. It is small, so that the fuzzer's inputs reach it
+ * quickly. */
+enum { FUZZ_BYTES_MAX = 64 << 10 };
 
 static void check_document(json_t *document, struct arena *arena)
 {
