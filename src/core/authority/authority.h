@@ -123,8 +123,8 @@ enum {
 };
 
 struct ca_regional_issuer {
-    /* Each regional intermediate CA is paired with one that all regions share, and is trusted and
-     * removed together with it. This is the hash of that shared CA's certificate. */
+    /* The certificate hash of this issuer's counterpart among the intermediate CAs that all regions
+     * share. A regional issuer is trusted and removed together with its shared counterpart. */
     int64_t parent;
     struct span certificate, key, revocations;
     /* The time from which this issuer may sign. It is 0 until all regions distribute this issuer's

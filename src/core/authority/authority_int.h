@@ -7,7 +7,7 @@ enum { AUTHORITY_FORMAT = 1, AUTHORITY_TEXT_MAX = 1 << 20 };
 /* Lets one layout function both encode and decode a record. */
 struct codec {
     struct span in;
-    struct buf *out; /* NULL when decoding */
+    struct buf *out; /* the buffer to encode into; NULL when decoding */
     bool bad;
 };
 

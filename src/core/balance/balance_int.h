@@ -1,4 +1,4 @@
-/* balance_int: the internal layout of a table. */
+/* balance_int: the internal layout of a load-balancing table. */
 #pragma once
 #include "base/arena.h"
 #include "core/balance/balance.h"

@@ -1,4 +1,5 @@
-/* Builds a table: the shares by weight and zone, and the lookup structures of each policy. */
+/* Builds a load-balancing table: each target's share of the traffic, by weight and zone, and the
+ * lookup structures of each balancing policy. */
 #include "base/check.h"
 #include "core/balance/balance_int.h"
 
@@ -11,8 +12,8 @@ enum {
      * the ring to its target. */
     POINTS_CACHED = 1 << 15,
     SHARE_ONE = 1 << 16,
-    /* The caller's zone gets all calls while at least 1 / 1.4 (71%) of its instances are
-     * healthy. */
+    /* The caller's zone gets all calls while at least 10 / SPILL_TENTHS (71%) of its instances are
+     * healthy. Below that, some calls go to other zones. */
     SPILL_TENTHS = 14,
 };
 
@@ -54,7 +55,8 @@ static void make_alias(struct balance_table *t, struct alloc *alloc)
      * of the original weights. */
     uint64_t *left = mem_alloc(alloc, t->n * sizeof(*left));
     uint32_t *work = mem_alloc(alloc, t->n * sizeof(*work));
-    /* `work` holds two stacks: small shares from the front, large ones from the back. */
+    /* `work` holds two stacks of slot indexes. Slots whose share of the traffic is below average
+     * are pushed from the front, and the others from the back. */
     uint32_t small = 0, large = t->n;
     for (uint32_t i = 0; i < t->n; i++) {
         left[i] = (uint64_t)t->slots[i].share * t->n;
@@ -70,8 +72,8 @@ static void make_alias(struct balance_table *t, struct alloc *alloc)
             work[small++] = high;
         }
     }
-    /* Rounding can leave slots without an alias (`other`). Give them the highest threshold, so that
-     * a pick that lands on such a slot always stays there. */
+    /* In the alias method, rounding can leave some slots without an alternative slot (`other`).
+     * Give those the highest threshold, so that a pick that lands on one always stays there. */
     while (small)
         t->slots[work[--small]].threshold = UINT32_MAX;
     for (; large < t->n; large++)

@@ -292,8 +292,9 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
 }
 
 /* Raises the revision of the service `s` to at least that of `node`, a host that runs one of its
- * instances. Normally a change to a host raises the revisions of all its services (touch_all). That
- * is not enough while the index is rebuilt, because a host may be loaded before its services. */
+ * instances. Normally a change to a host raises the revisions of all its services (touch_all). But
+ * while the index is rebuilt, a host may be loaded before its services, which would then miss its
+ * revision. */
 static void inherit_node_revisions(struct catalog *c, struct catalog_service *s,
                                    const struct catalog_instance *node)
 {

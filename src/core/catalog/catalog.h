@@ -396,10 +396,12 @@ static inline enum catalog_status catalog_get_check_status(const struct catalog_
 
 /* ---- heartbeats: tracked locally by each member, not replicated ---- */
 
-/* Times are milliseconds on the caller's monotonic clock, set by catalog_set_monotonic_clock.
- * Writing a record counts as a heartbeat for all its checks. The field `via` says how the last
- * heartbeat arrived. The caller defines its values, except for 0, which means that no heartbeat has
- * arrived apart from the write of the record. */
+/* The timer of one health check. Its times are milliseconds on the caller's monotonic clock, set by
+ * catalog_set_monotonic_clock. Writing an instance's record counts as a heartbeat for all its
+ * checks.
+ *
+ * The field `via` says how the last heartbeat arrived. 0 means that there has been none since the
+ * record was written; the caller defines all other values. */
 
 struct catalog_check_timer {
     struct catalog_check_timer *next;
@@ -591,9 +593,9 @@ typedef void catalog_uncommitted_visit(void *context, const struct catalog_key_p
                                        const struct kv_version *record);
 void catalog_visit_recent_uncommitted_values(const struct catalog *c,
                                              catalog_uncommitted_visit *visit, void *context);
-/* Ages the values that catalog_visit_recent_uncommitted_values still reports after they were
- * replaced, merged or dropped. Call this periodically. Each such value is forgotten after `periods`
- * calls. */
+/* Expires old uncommitted values; call it periodically. After such a value is replaced, merged or
+ * dropped, catalog_visit_recent_uncommitted_values keeps reporting it until this function has been
+ * called `periods` times. */
 void catalog_expire_recent_uncommitted_values(struct catalog *c, unsigned periods);
 size_t catalog_recent_uncommitted_bytes(const struct catalog *c);
 
@@ -672,9 +674,10 @@ enum err catalog_build_register_txn(const struct catalog_write_context *context,
 enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context *context,
                                               struct span id, const struct catalog_record *r,
                                               struct txn *out) MUST_CHECK;
-/* Registers on behalf of another host, as Consul's catalog API does. Stores r, or keeps the current
- * record if r is NULL. Existing checks stay, and the given checks are added or replaced with their
- * given status. An empty id means the agent itself. */
+/* Builds the transaction that registers an instance on behalf of another host, as Consul's catalog
+ * API does. It stores the record `r`, or keeps the current record if `r` is NULL. Existing checks
+ * stay; the given checks are added or replaced, with their given status. An empty id means the
+ * host's own record. */
 enum err catalog_build_register_external_txn(const struct catalog_write_context *context,
                                              struct span id, const struct catalog_record *r,
                                              const struct catalog_check *checks, size_t n,
@@ -770,12 +773,12 @@ struct catalog_write {
      * empty if it is allowed to replace an instance of another service that has the same instance
      * ID. */
     struct span service;
-    /* For CATALOG_REGISTER with `anew`: if set, the host from which the instance is moving. This
-     * write was derived from the instance's registration on that host, so the transaction fails if
-     * the record or the maintenance mode there has changed. */
+    /* For CATALOG_DEREGISTER: if set, the host to which the instance has moved. The transaction
+     * fails if the instance's record on that host is missing or has changed. */
     struct span moved_to;
-    /* For CATALOG_REGISTER with `anew`: if set, the host from whose copy of the instance this write
-     * was derived. The transaction fails if that copy's record or maintenance mode has changed. */
+    /* For CATALOG_REGISTER with `anew`: the host that the instance is moving from, or empty. The
+     * new registration is based on the one from that host, so the transaction fails if the record
+     * or the maintenance mode there has changed. */
     struct span moved_from;
     /* True if the write must fail without a quorum instead of being accepted provisionally. */
     bool strict;
@@ -820,7 +823,7 @@ enum {
     CATALOG_POSTPONE_MS = 24 * 3600 * 1000,
     CATALOG_PROBE_INTERVAL_MS_MIN = 100, /* shorter check intervals are raised to this */
 };
-/* Time after which a hidden instance is deregistered. */
+/* Time after which an instance that was hidden for failing its health checks is deregistered. */
 #define CATALOG_FORGET_MS (INT64_C(7) * 24 * 3600 * 1000)
 #define CATALOG_TOMBSTONE_MS (INT64_C(3600) * 1000) /* minimum lifetime of a tombstone */
 
@@ -839,7 +842,7 @@ void catalog_build_purge_tombstones_txn(const struct catalog_write_context *cont
 /* Each namespace stores a hash of its list of services. Adds a write to the transaction for each
  * stored hash that is outdated. */
 void catalog_add_service_list_hash_updates(struct catalog *c, struct txn *out);
-/* Adds writes to the empty transaction `out` that make X-Consul-Index equal on all members again.
- * Registry writes that this member accepted without a quorum can leave its index higher than
- * theirs. Call it periodically. */
+/* Adds writes to the empty transaction `out` so that all members report the same X-Consul-Index
+ * again. This member's index can be higher than the others' after it has accepted registry writes
+ * without a quorum. Call this periodically. */
 void catalog_build_txn_to_sync_consul_indexes(struct catalog *c, struct txn *out);

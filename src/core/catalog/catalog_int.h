@@ -18,12 +18,12 @@ enum catalog_key_kind {
 extern const char *const catalog_prefixes[CATALOG_KEY_KINDS];
 enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_parts *out);
 
-/* The JSON prefix of a value that was accepted without a quorum and committed later. The field
- * holds the milliseconds from the client's request to the commit. */
+/* The start of the stored JSON of a registry value that was accepted without a quorum and committed
+ * later. "late_ms" is the time from the client's request to the commit. */
 #define CATALOG_LATE "{\"late_ms\":"
 /* The JSON prefix of a health check edit that was accepted without a quorum and committed later. As
- * in CATALOG_LATE, the field holds the delay in milliseconds. Its name differs, so that conflict
- * resolution does not mistake the edit for a newer registration. */
+ * in CATALOG_LATE, the field holds the delay in milliseconds. The field has a different name so
+ * that conflict resolution does not mistake the edit for a newer registration. */
 #define CATALOG_CHECK_LATE "{\"check_late_ms\":"
 #define CATALOG_AGE_MS_MAX (INT64_C(1) << 48)
 /* Returns the time from a client's request to its commit, for a value that was accepted without a
@@ -130,8 +130,8 @@ struct catalog_overlay {
     /* Uncommitted values that have been replaced. They are freed only once the catalog's index no
      * longer points at them. */
     VEC(struct kv_version *) retired;
-    /* For each key, the last uncommitted value that left the overlay. It is kept for
-     * catalog_visit_recent_uncommitted_values. */
+    /* For each key, the last uncommitted value that was replaced, merged or dropped. It is kept so
+     * that catalog_visit_recent_uncommitted_values can still report the change. */
     struct tree history;
     size_t history_bytes;
     uint64_t index; /* the highest blocking-query index given to an uncommitted change */
@@ -151,7 +151,8 @@ struct catalog {
     /* Maps the hash of a namespace, agent and ID to its newest tombstone. */
     struct map last_tombstones;
     struct catalog_heap dues[2]; /* [0]: TTL timers; [1]: probe timers */
-    /* The caller's monotonic time, and the heartbeat time assumed for checks that have had none. */
+    /* `now_ms` is the monotonic time that the caller last set. `floor_ms` is the time of the last
+     * heartbeat that is assumed for checks that have had none. */
     int64_t now_ms, floor_ms;
     int64_t expiring_ms; /* when this member began to expire checks as the leader */
     /* Token bucket that limits, for the whole cluster, writes which change only a check's output.
@@ -161,7 +162,8 @@ struct catalog {
      * catalog_named. */
     struct map named;
     struct map addressed; /* maps an instance's pointer to its entry in the address index */
-    /* Services changed since the list hashes were last computed. */
+    /* Services that have changed since the hash of each namespace's service list was last
+     * computed. */
     VEC(struct catalog_service *) stale;
     /* Sequence number of the current scan of a service's tags. A scan marks each shared tag set
      * with this number, so that it visits the set only once. */

@@ -69,8 +69,9 @@ static bool is_hidden_too_long(const struct catalog_instance *i, int64_t now, in
 /* True if the check has been critical for long enough to deregister its instance.
  *
  * Two kinds of check never deregister an instance: a check without a type, whose status is set by
- * hand, and a flapping check (CATALOG_DAMPED), whose probes already pass. A new leader first waits
- * for fresh results, because none could be stored while there was no leader. */
+ * hand, and a flapping check (CATALOG_DAMPED), whose probes already pass. The result is also false
+ * for a while after an election. No check results could be stored without a leader, so the new
+ * leader waits for fresh ones. */
 static bool should_deregister(const struct catalog_write_context *x,
                               const struct catalog_instance *i, const struct catalog_check *c,
                               int64_t postponed_ms)

@@ -72,9 +72,9 @@ static bool failed_since(const struct catalog_instance *i, int64_t since_ms, str
     return false;
 }
 
-/* Initializes `b`, which counts the instances of service `s` that fail during a series of health
- * check timeouts. Failures stored in the last BURST_MS are included, because a new leader does not
- * have the old leader's counts. */
+/* Initializes `b`, which tracks how many instances of service `s` fail during a burst of health
+ * check timeouts. The count starts with the failures that were stored in the last BURST_MS, because
+ * a new leader does not have the old leader's counts. */
 static void count_recent_failures(struct catalog_mass_failure_guard *g,
                                   const struct catalog_service *s, int64_t wall_ms, struct burst *b)
 {

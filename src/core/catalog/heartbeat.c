@@ -127,9 +127,9 @@ static void probe_soon(struct catalog *c, struct catalog_check_timer *t)
     schedule(c, t, c->now_ms + jitter_ms(t, t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS));
 }
 
-/* Updates a check's probe timer. It is called for every check of an instance when any one of them
- * is written. So a scheduled retry is cancelled only if this check's own stored result has
- * changed. */
+/* Updates a check's probe timer. Writing one check of an instance calls this for all of its checks.
+ * To keep that from cancelling the other checks' scheduled retries, a retry is cancelled only if
+ * this check's own stored result has changed. */
 static void set_probe_timer(struct catalog *c, struct catalog_check_timer *t,
                             const struct catalog_check *check)
 {
@@ -163,11 +163,11 @@ struct catalog_check_timer *catalog_next_due_probe(struct catalog *c)
     return catalog_next_probe_ms(c) <= c->now_ms ? c->dues[true].v.items[0] : NULL;
 }
 
-/* ---- new output with an unchanged status ---- */
+/* ---- storing a check's new output when its status is unchanged ---- */
 
 /* A check's output often contains a time or a counter, so storing each change would cost one write
- * per result. Such writes are therefore rate limited. Every member deducts from its token buckets
- * when it applies one. */
+ * per result. Writes that change only the output are therefore rate limited by token buckets. Each
+ * member deducts from its own buckets when it applies such a write. */
 
 /* Hashes a check's output so that the reported and the stored form get the same hash. As in the
  * stored form, each invalid UTF-8 byte becomes U+FFFD. Only the start of a long output is hashed,

@@ -177,9 +177,9 @@ static uint64_t mark_key(struct span ns, struct span service)
  * uncommitted writes, which were accepted without a quorum.
  *
  * A revision R normally has index(R) = R << INDEX_SHIFT. If R was committed after the last
- * uncommitted write, the result lies between index(R-1) and index(R). It must exceed index(R-1),
- * which another member may have given the client for older data. It stays below index(R), so that
- * the index rises again once no uncommitted write remains. */
+ * uncommitted write, the result lies between index(R-1) and index(R). It must be above index(R-1),
+ * because another member may have given the client that index with older data. It must be below
+ * index(R), so that the index rises once more when no uncommitted write remains. */
 static uint64_t mark_index(const struct mark *m, int64_t revision)
 {
     if (revision <= m->revision)
@@ -229,10 +229,9 @@ static void mark(struct catalog *c, struct span key, int more)
     if (more >= 0 && c->overlay.index < lowest)
         c->overlay.index = lowest;
     c->overlay.index++;
-    /* Update the X-Consul-Index of the namespace (i = 0), and then that of the service. While a
-     * host's own checks or maintenance mode are uncommitted, service queries return the namespace's
-     * index. So save that index in `highest`: those queries must not return a lower one
-     * afterwards. */
+    /* Update the X-Consul-Index of the namespace (i = 0), and then that of the service. `highest`
+     * saves the namespace's index, because service queries return it while a host's own checks or
+     * maintenance mode are uncommitted, and must not return a lower index afterwards. */
     uint64_t highest = 0;
     for (int i = 0; i < 2; i++) {
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
@@ -271,8 +270,8 @@ static uint64_t index_of_uncommitted_writes(const struct catalog *c, struct span
     const struct catalog_ns *in = c->overlay.marks.n ? catalog_find_namespace(c, ns) : NULL;
     if (!in || service.len > CATALOG_NAME_MAX)
         return 0;
-    /* Use the namespace's index if a host's own checks or maintenance are uncommitted, because they
-     * can affect any service. */
+    /* If a host's own checks or maintenance mode are uncommitted, use the X-Consul-Index of the
+     * whole namespace instead of the service's, because they can affect any service. */
     bool whole = map_get(&c->overlay.marks, mark_key(in->name, SPAN_NONE));
     const struct mark *m = map_get(&c->overlay.marks, query_key(in, whole ? SPAN_NONE : service));
     if (!m)
@@ -285,8 +284,8 @@ static uint64_t index_of_uncommitted_writes(const struct catalog *c, struct span
  *
  * The index is normally the revision times 256, and each write accepted without a quorum raises it
  * further. After more than 255 such writes, f->index is above the normal index of the next
- * revisions. Without the added 1, their commits would not change the reported index, and blocking
- * queries would not wake. */
+ * revisions. Without the increment per revision, those commits would not change the reported index,
+ * and blocking queries would not wake. */
 static uint64_t floor_index(const struct index_floor *f, int64_t revision)
 {
     return f->index + (uint64_t)(revision > f->revision ? revision - f->revision : 0);
@@ -311,7 +310,7 @@ uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, s
     return index;
 }
 
-/* ---- raising other members' blocking-query indexes above this member's minimums ---- */
+/* ---- raising other members' blocking-query indexes to catch up with this member's ---- */
 
 static bool floor_is_ahead(const struct index_floor *f, int64_t revision)
 {

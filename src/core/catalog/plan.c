@@ -102,8 +102,9 @@ static bool stored_equals(const struct kv_version *was, struct span now)
     return was && catalog_values_equal_ignoring_commit_delay(kv_value(was), now);
 }
 
-/* Adds puts of the instance's record and health key to the transaction, if they have changed. Both
- * keys are compared even if only one is written, because each new value was computed from both. */
+/* Adds puts of the instance's record and health key to the transaction, if they have changed. The
+ * transaction requires both keys to be unchanged even if it writes only one, because each new value
+ * was computed from both old values. */
 static enum err save(const struct catalog_write_context *x, const struct draft *d, struct txn *p)
 {
     struct span record = encode_draft(x, d, RECORD), health = encode_draft(x, d, HEALTH);
@@ -164,7 +165,9 @@ static bool has_content(const struct catalog_record *r)
     return r->n_checks || r->address.len || r->n_meta || r->n_more;
 }
 
-/* Writes the changed instance. A host's own record is deleted once it has no content. */
+/* Adds the writes that store the changed instance to the transaction `p`. If `i` stands for a host
+ * instead of a service, its record is deleted once it has no checks, address or metadata and is not
+ * in maintenance. */
 static enum err save_instance(const struct catalog_write_context *x,
                               const struct catalog_instance *i, const struct draft *d,
                               struct txn *p)
@@ -194,8 +197,8 @@ struct previous_owners {
     size_t n;
 };
 
-/* If another instance owns a check with this ID, copies that check's results into c and adds the
- * instance to the list `others`. */
+/* If another instance owns a check with the same ID as `c`, copies that check's results into `c`.
+ * Also adds that instance to `others`, the list of instances from which a check must be removed. */
 static void adopt_check(const struct catalog_write_context *x, struct span id,
                         struct catalog_check *c, struct previous_owners *others)
 {
@@ -555,7 +558,8 @@ enum err catalog_build_remove_check_txn(const struct catalog_write_context *cont
     return save_instance(context, i, &d, out);
 }
 
-/* Truncates at a UTF-8 character boundary and appends a note, as Consul does. */
+/* Truncates a health check's output at a UTF-8 character boundary and appends a note that says so,
+ * as Consul does. */
 struct span catalog_truncate_check_output(const struct catalog_write_context *context,
                                           struct span output)
 {

@@ -137,7 +137,7 @@ bool catalog_has_registrations(const struct catalog *c)
     return false;
 }
 
-/* ---- confirmation by a second member ---- */
+/* ---- having a second member confirm a probe timeout ---- */
 
 uint64_t catalog_pick_prober_to_confirm_timeout(const struct catalog *c,
                                                 const struct catalog_instance *i,

@@ -106,7 +106,8 @@ TEST(catalog_probers_share)
     EXPECT(teardown(&w));
 }
 
-/* Passing checks run at fixed times, whichever member probes them. Other checks start at once. */
+/* A passing check is probed at fixed times that do not depend on which member probes it. For any
+ * other check, probing starts at once. */
 TEST(catalog_asks_at_fixed_times)
 {
     enum { N = 1000 };
@@ -197,7 +198,8 @@ TEST(catalog_guard_lets_a_fifth_go)
     for (uint32_t i = 0; i < 20; i++)
         out += catalog_admit_unconfirmed_failure(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
-    /* This instance was already counted against the limit above, so it is still allowed to fail. */
+    /* Instance 0 is among the four that the guard has allowed to fail above, so it may fail again
+     * although the limit is reached. */
     EXPECT(catalog_admit_unconfirmed_failure(g, s->instances.items[0], 50000, 9000000));
     catalog_mass_failure_guard_tick(g, 110000);
     EXPECT(!catalog_admit_unconfirmed_failure(g, s->instances.items[10], 110000, 9000000));
@@ -205,7 +207,7 @@ TEST(catalog_guard_lets_a_fifth_go)
     EXPECT(catalog_admit_unconfirmed_failure(g, s->instances.items[10], 170001, 9000000));
     catalog_mass_failure_guard_close(g);
     EXPECT(teardown(&w));
-    for (int n = 1; n < 4; n++) { /* one instance may fail, but never the last */
+    for (int n = 1; n < 4; n++) { /* one instance may be marked failed, unless it is the only one */
         setup(&w, n, "passing");
         s = catalog_find_service(w.c, SPAN("default"), SPAN("web"));
         g = catalog_mass_failure_guard_open(&w.heap);

@@ -106,8 +106,8 @@ void provisional_writes_remove_write(struct provisional *p,
 static uint64_t slot_of(const struct catalog_write *w)
 {
     uint64_t kind = (uint64_t)w->op * 2 + w->replace;
-    /* Two registrations with different effects on checks or maintenance must get different hashes,
-     * so that one does not replace the other. */
+    /* A pending write replaces an earlier one with the same hash. So two registrations that affect
+     * checks or maintenance differently must get different hashes. */
     if (w->op == CATALOG_REGISTER)
         kind += (uint64_t)(w->anew ? 2 + (w->text.len > 0) : w->replace && w->on) << 8;
     uint64_t slot =
@@ -210,13 +210,13 @@ static bool may_replace(const struct provisional *p, const struct provisional_en
            !(e->op == CATALOG_REGISTER && e->names_service && !old->names_service);
 }
 
-/* Removes an instance's older uncommitted writes that the write at index `at` makes unnecessary.
- * The same client's first registration is kept, because its later writes need the instance to
- * exist.
+/* Removes those older provisional writes of an instance that the write at index `at` makes
+ * unnecessary. The same client's first registration is kept, because its later writes need the
+ * instance to exist.
  *
- * If the write is a deregistration that names a service, the last registration that names none is
- * kept too. That registration may have moved the instance ID from service A to B. Without it,
- * deregistering from B would leave A's instance in place. */
+ * If the write is a deregistration whose request included the service name, one more write is kept:
+ * the last registration whose request did not. That registration may have moved the instance ID
+ * from service A to B. Without it, deregistering from B would leave A's instance in place. */
 static void supersede(struct provisional *p, struct provisional_instance_writes *g, size_t at)
 {
     const struct provisional_entry *e = g->entries.items[at];
@@ -330,9 +330,9 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     if (w->op == CATALOG_CHECK_UPDATE) /* truncate the output to save journal space */
         b.write.text = utf8_truncate(w->text, CATALOG_OUTPUT_MAX);
-    /* A registration reuses the field `on` to say that merging it later may change the instance's
-     * maintenance mode. That is possible if the instance is in maintenance now, or if the
-     * registration itself turns maintenance on. */
+    /* In a pending registration, the field `on` means that committing the registration later may
+     * change the instance's maintenance mode. That is possible if the instance is in maintenance
+     * now, or if the registration itself turns maintenance on. */
     if (w->op == CATALOG_REGISTER)
         b.write.on |= (i && i->own == CATALOG_MAINTENANCE) || (w->anew && w->text.len);
     struct provisional_entry head = { .accepted_ms = o->accepted_ms,
@@ -416,7 +416,8 @@ void provisional_writes_record_probe_result(struct provisional *p, const struct 
     const struct provisional_entry *old = find_verdict(g, slot_of(&b.write), &at);
     struct provisional_entry head = { .verdict = true, .accepted_ms = p->now.clock_ms };
     /* report->look means that the instance's port was probed only because its heartbeat is overdue.
-     * An open port then does not make the check pass. It only clears the earlier probe result. */
+     * In that case an open port does not make the check pass, but only clears the result of the
+     * earlier probe. */
     bool open_port = report->look && report->status != CATALOG_CRITICAL;
     if (open_port || report->status == c->status) {
         if (old && (open_port || old->failures))

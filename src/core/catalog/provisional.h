@@ -58,9 +58,9 @@ struct provisional_origin {
      * then the wall clock time in that proposal, which identifies the write if the proposal
      * commits. It is 0 if there was no proposal. */
     int64_t stamp;
-    /* True to store two more facts with the pending write: `credential`, and whether the client's
-     * request included the service name. Set this only from cluster version MACHINE_LEVEL_CALLERS
-     * on, because older members cannot decode these fields. */
+    /* True to store two additional fields with the pending write: `credential`, and whether the
+     * client's request included the service name. Older members cannot decode these fields, so set
+     * this only if the cluster version is at least MACHINE_LEVEL_CALLERS. */
     bool extended;
     struct span credential; /* identifies the author's credential; empty if there is none */
 };
@@ -69,8 +69,9 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
                                       const struct provisional_origin *o) MUST_CHECK;
 /* True if the instance that this write refers to already has provisional writes pending. */
 bool provisional_writes_exist_for_instance(struct provisional *p, const struct catalog_write *w);
-/* Records that a new client write is waiting until the instance's pending writes are committed.
- * This counts as a sign that the instance is alive, so the commit does not wait for a heartbeat. */
+/* Records that a client's new write is waiting for the instance's earlier provisional writes to be
+ * committed. The new write shows that the instance is alive, so those writes can be committed
+ * without waiting for its heartbeat. */
 void provisional_writes_mark_client_waiting(struct provisional *p,
                                             const struct catalog_key_parts *key_parts);
 /* Records that the instance sent a heartbeat or passed a check. Does not update the catalog's
@@ -109,13 +110,13 @@ void provisional_writes_show_in_catalog(struct provisional *p, bool has_leader);
 uint64_t provisional_writes_encode_pending(const struct provisional *p, uint64_t after_sequence,
                                            size_t max_bytes, struct buf *out);
 /* Decodes a list of writes that were accepted without a quorum, and adds those that this member
- * lacks. Each write stores its age, to which `since_ms`, the time since the list was encoded, is
- * added. Set `estimated` if `since_ms` was measured with a wall clock. On ERR_CORRUPT or
- * ERR_JOURNAL_FULL, the writes before the error are kept. */
+ * lacks. Each encoded write carries its age. `since_ms` is the time since the list was encoded, and
+ * is added to that age. Set `estimated` if `since_ms` was measured with a wall clock. On
+ * ERR_CORRUPT or ERR_JOURNAL_FULL, the writes before the error are kept. */
 enum err provisional_writes_load_entries(struct provisional *p, struct span in, int64_t since_ms,
                                          bool estimated) MUST_CHECK;
 
-/* ---- ages of committed versions: how long ago the client write behind each was accepted ---- */
+/* ---- when each committed client write was accepted ---- */
 
 /* Records when a client's registry write was accepted, so that it can be ordered against writes
  * accepted without a quorum. Call it once the write has committed or turned out to change nothing.
@@ -160,9 +161,9 @@ struct provisional_merge {
     size_t losers;
     struct txn txn; /* has no operations if nothing needs to be written */
 };
-/* The input for checking permissions again before committing a write that was accepted without a
- * quorum. `author` is the user who sent the write, and `key` is a store key that it would
- * change. */
+/* Describes a registry write that was accepted without a quorum, so that its permissions can be
+ * checked again before it is committed. `author` is the user who sent the write, and `key` is a
+ * store key that it would change. */
 struct provisional_access {
     struct span author, credential, key;
     int64_t accepted_wall_ms;

@@ -47,8 +47,8 @@ struct provisional_write_time provisional_writes_get_write_accept_time(const str
 /* ---- merged entries ---- */
 
 /* Records when the pending check update `e` was accepted. Does nothing if the check no longer
- * belongs to the instance, because the recorded time would never be freed, and the check's ID may
- * now belong to another service. */
+ * belongs to the instance. In that case the recorded time would never be freed, and the check's ID
+ * may belong to another service. */
 static void record_update_time(struct provisional *p, const struct provisional_entry *e)
 {
     struct provisional_write b = provisional_write_decode_pending_entry(p, e);
@@ -72,10 +72,10 @@ void provisional_write_mark_merged(struct provisional *p, const struct provision
     }
     VEC_PUSH(&p->merged, p->alloc, e->id);
     note_arrival(p, e->id, (struct provisional_write_time){ p->now.clock_ms, false });
-    /* A check update that repeats the committed status writes nothing, so record its time to make
-     * it win against older pending updates. The time could not be recorded earlier, because the
-     * merge might have refused the update. Only the member that accepted the update records it,
-     * because the other members' times are not exact enough. */
+    /* A check update that repeats the committed status writes nothing to the store, so record its
+     * time here to make it win against older pending updates. This has to wait until after the
+     * merge, which might have refused the update. Only the member that accepted the update records
+     * it, because the other members know its time only approximately. */
     if (e->op == CATALOG_CHECK_UPDATE && e->accepted_here)
         record_update_time(p, e);
 }
@@ -85,12 +85,13 @@ bool provisional_write_is_merged(const struct provisional *p, const struct provi
     return get_arrival(p, e->id).at_ms != PROVISIONAL_NEVER;
 }
 
-/* ---- times of client actions, which write nothing if they repeat the committed state ---- */
+/* ---- the times of client requests, including those that change nothing and so leave no write
+ * ---- */
 
 /* The kinds of client action whose time is recorded, to resolve conflicts with writes that were
- * accepted without a quorum. An action can define one check, replace all checks of an instance, or
- * replace its maintenance setting. The lower numbers, up to CATALOG_CRITICAL, are values of enum
- * catalog_status, and mean that a client reported that status for a check. */
+ * accepted without a quorum. The three constants here stand for defining one check, replacing all
+ * checks of an instance, and replacing its maintenance setting. They continue after the values of
+ * enum catalog_status, each of which stands for a client reporting that status for a check. */
 enum { CHECK_DEFINED = CATALOG_CRITICAL + 1, CHECKS_REPLACED, MAINTENANCE_REPLACED };
 
 static uint64_t event_id(const struct catalog_key_parts *at, struct span id, int event)
@@ -136,9 +137,10 @@ void provisional_writes_record_check_edit_time(struct provisional *p, const stru
  * example, defining a check again cancels its pending removal. Stores the actions' IDs in `out` and
  * returns their number.
  *
- * Set `registered` if a pending registration of the instance will be committed before `b`. If `b`
- * adds a check, a later definition of that check then does not cancel `b`. The registration may
- * remove the later definition, and without `b` the check would be lost entirely. */
+ * Set `registered` if a pending registration of the instance will be committed before `b`. In that
+ * case, a pending addition of a check is not cancelled by a later definition of the same check.
+ * Committing the registration may remove that later definition, and without `b` the check would be
+ * lost entirely. */
 static size_t list_overrides(const struct provisional_write *b, bool registered, uint64_t out[2])
 {
     const struct catalog_write *w = &b->write;
@@ -308,10 +310,10 @@ bool provisional_writes_only_health_checks_changed(struct provisional *p,
     return same;
 }
 
-/* A registry write whose Raft proposal got no quorum in time is kept as a pending write, but the
- * proposal may still commit. If the key version `v` is such a commit, this removes the pending
- * write. Later pending writes to the same key are marked as having seen `v`, so that they do not
- * conflict with it. */
+/* Removes the pending write that the committed key version `v` came from, if there is one. This
+ * happens if a registry write was kept as pending because its Raft proposal got no quorum in time,
+ * and the proposal then committed after all. Later pending writes to the same key are marked as
+ * having seen `v`, so that they do not conflict with it. */
 static void match_own_proposal(struct provisional *p, struct provisional_instance_writes *g,
                                const struct kv_version *v, struct provisional_write_time *a)
 {
@@ -336,11 +338,11 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
 }
 
 /* If a registry write's Raft proposal takes too long, the member accepts the write locally, without
- * a quorum. The proposal can still commit later, and `v` is the version that it then wrote.
+ * a quorum. The proposal can still commit later; `v` is the version that it wrote.
  *
- * Check updates that were accepted locally in the meantime come after that write. But if the commit
- * changed the instance's stored health, they would seem to conflict with it. To prevent that, this
- * records that they are based on `v`. */
+ * Check updates that were accepted locally in the meantime are newer than that write. But if the
+ * late commit changed the instance's stored health, they would seem to conflict with it. To prevent
+ * that, this function records the revision of `v` as the one that those updates are based on. */
 static void rebase_check_updates(struct provisional *p, struct provisional_instance_writes *g,
                                  const struct kv_version *v, const struct catalog_key_parts *at)
 {

@@ -95,9 +95,10 @@ static void note_edits(struct provisional *p, const struct catalog_record *a,
     }
 }
 
-/* Compares two versions of an instance's registration, and adds to h->removals each check of `old`
- * that `next` lacks. A check also counts as removed if it had a type and `next` replaces it with a
- * check that has none, because the registration itself sets such a check's status. */
+/* Compares two versions of an instance's registration, and adds to h->removals each health check of
+ * `old` that `next` lacks. A check also counts as removed if it has a type in `old` but none in
+ * `next`. The status of a check without a type comes from the registration itself, so the old
+ * check's status no longer applies. */
 static void note_removals(struct provisional *p, const struct catalog_record *old,
                           const struct catalog_record *next, struct provisional_history *h)
 {
@@ -137,10 +138,10 @@ provisional_writes_get_committed_key_parts(struct provisional *p,
     return key_parts;
 }
 
-/* True if the deletion of the catalog record `before` was a real deregistration. That cancels `e`,
- * a write that was accepted without a quorum. For a service instance, every deletion counts. But a
- * node's record is also deleted when its last check or its maintenance mode is removed, and that
- * must not cancel unrelated writes. */
+/* True if the deletion of the catalog record `before` was a real deregistration, which cancels the
+ * provisional write `e`. For a service instance, every deletion is one. A node's record, however,
+ * is also deleted when its last check or its maintenance mode is removed, and such a deletion must
+ * not cancel unrelated writes. */
 static bool is_deregistration(const struct provisional_entry *e, const struct catalog_key_parts *at,
                               const struct catalog_record *before)
 {
@@ -162,8 +163,8 @@ provisional_writes_read_instance_history(struct provisional *p, const struct pro
     h.health_changed = health && health->mod_revision != e->seen;
     for (int n = 0; n < HISTORY_MAX && v && v->mod_revision > e->seen; n++, v = before) {
         /* Find the version of the registration before `v`. The service name is part of the key, so
-         * an instance that moved from "web" to "api" has history under both keys. `own` is then the
-         * last version under "web", a tombstone.
+         * an instance that was renamed from "web" to "api" has history under both keys. `own` is
+         * then the tombstone that ends the history under "web".
          *
          * If `v` has the same revision as that tombstone, `v` was the rename, so continue with the
          * version before the tombstone. If `v` is the first version under "api" and the tombstone
@@ -171,10 +172,11 @@ provisional_writes_read_instance_history(struct provisional *p, const struct pro
         before = previous_version(p, own && own->mod_revision == v->mod_revision ? own : v);
         if (!before && own && own->mod_revision < v->mod_revision)
             before = own;
-        /* This loop goes from the newest committed version to the oldest, looking for changes made
-         * after the uncommitted write `e`. If `e` is a registration, stop at the first version that
-         * changed more than health checks. `e` has already won its conflict with that version, so
-         * the version counts as older whatever its timestamp says. */
+        /* This loop looks for changes that were committed after the provisional write `e` was
+         * accepted, going from the newest version to the oldest. If `e` is a registration, stop at
+         * the first version that changed more than health checks. Conflict resolution has already
+         * chosen `e` over that version, so the version counts as older than `e` whatever its
+         * timestamp says. */
         if (e->op == CATALOG_REGISTER &&
             !provisional_writes_only_health_checks_changed(p, before, v))
             break;

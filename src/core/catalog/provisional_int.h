@@ -46,8 +46,8 @@ struct provisional_write {
     struct catalog_write write;
     struct catalog_key_parts place;
     struct span author, credential;
-    /* True if the client named the service, so that the write must not change an instance that has
-     * the same ID under another service. */
+    /* True if the client's request included the service name. The write must then not change an
+     * instance that has the same ID under another service. */
     bool names_service;
 };
 
@@ -56,9 +56,9 @@ struct provisional_instance_writes {
     VEC(struct provisional_entry *) entries; /* oldest first */
     struct catalog_overlay_entry *shadows;
     int64_t alive_ms; /* time of the last heartbeat or passed check */
-    /* A registration that was accepted without a quorum may need a heartbeat before it is
-     * committed, to prove that the instance is still alive. This is when that wait began, or
-     * PROVISIONAL_NEVER. */
+    /* When this member began to wait for a heartbeat from the instance, or PROVISIONAL_NEVER. A
+     * registration that was accepted without a quorum may need such a heartbeat before it is
+     * committed, as proof that the instance is still alive. */
     int64_t waiting_ms;
     /* Wall clock time and monotonic time at which the last merge transaction was built. */
     int64_t merge_stamp, merged_ms;
@@ -68,7 +68,8 @@ struct provisional_instance_writes {
     /* True if a commit has changed the instance since the current batch of merges began. */
     bool changed;
     bool postponed; /* true if the previous batch skipped the instance because of `changed` */
-    /* False if the last merge dropped a write that another member may still commit. That member may
+    /* False if the last merge of this instance's provisional writes dropped a write, but another
+     * member may still commit that write because it has better information. For example, it may
      * know exactly when the write was accepted, or may have received a heartbeat from the
      * instance. */
     bool conclusive;
@@ -88,7 +89,9 @@ struct provisional {
      * reported each status. */
     struct map arrivals;
     VEC(uint64_t) merged; /* IDs of merged entries, which are also keys of `arrivals` */
-    struct buf round; /* names of the groups (one per instance) in the current batch of merges */
+    /* The service instances in the current batch of merges, as the names of their groups of pending
+     * writes. */
+    struct buf round;
     size_t round_at;
     /* Sequence number of the newest pending write in the batch that is being committed. */
     uint64_t round_newest;
@@ -150,8 +153,9 @@ struct provisional_write_time {
 struct provisional_write_time provisional_writes_get_write_accept_time(const struct provisional *p,
                                                                        struct span key,
                                                                        int64_t revision);
-/* Remembers that the pending write `e` is committed. Other members that have a copy of `e` learn
- * this when they ask us how long ago conflicting writes were accepted. */
+/* Remembers that the pending write `e` is committed. Other members may still have a copy of `e`.
+ * Before merging it, they ask us how long ago conflicting writes were accepted, and our reply then
+ * reports that `e` is committed. */
 void provisional_write_mark_merged(struct provisional *p, const struct provisional_entry *e);
 bool provisional_write_is_merged(const struct provisional *p, const struct provisional_entry *e);
 /* True if a client has updated the check since the pending update `e` was accepted, and the newest
@@ -178,13 +182,13 @@ struct provisional_edit {
 /* The committed changes to an instance that are newer, by timestamp, than one of its pending
  * writes. */
 struct provisional_history {
-    struct catalog_record record; /* as committed now, with statuses; empty if there is none */
+    /* The instance's current committed record, including check statuses; empty if there is none. */
+    struct catalog_record record;
     const struct provisional_edit *edits;
     const struct provisional_edit *removals; /* checks that were removed, even if added again */
     bool deregistered;
-    /* True if the instance's stored check statuses were written after a member accepted the
-     * uncommitted write that is being examined. Meaningful only if that write updates a check's
-     * status. */
+    /* Used when the examined write, which was accepted without a quorum, updates a check's status.
+     * True if the instance's stored check statuses were written after that write was accepted. */
     bool health_changed;
 };
 struct provisional_history
@@ -200,16 +204,17 @@ bool provisional_writes_history_has_health_check_edit(const struct provisional_h
                                                       struct span check_id);
 bool provisional_writes_history_has_check_removal(const struct provisional_history *h,
                                                   struct span check_id);
-/* Goes back from version `v` of an instance's record, past the versions that only edited health
- * checks. Returns the first version that changed anything else, which can be `v` itself. */
+/* Searches the history of an instance's record backward from version `v`, skipping the versions
+ * that only edited health checks. Returns the newest version that changed anything else, which can
+ * be `v` itself. */
 const struct kv_version *
 provisional_writes_find_last_registration_version(struct provisional *p,
                                                   const struct kv_version *v);
 int64_t provisional_write_accepted_at_unix_ms(const struct provisional *p,
                                               const struct provisional_entry *e);
-/* True if the committed version `v` has a later timestamp than the pending write `e`. This compares
- * the wall clocks of two members. So use it only if it is unknown how long ago the write of `v` was
- * accepted. */
+/* True if the committed version `v` has a later timestamp than the pending write `e`. The
+ * timestamps come from the wall clocks of two members, so clock skew can make the result wrong. Use
+ * this only as a fallback, when it is unknown how long ago the write of `v` was accepted. */
 bool provisional_writes_is_stored_version_newer(const struct provisional *p,
                                                 const struct kv_version *v,
                                                 const struct provisional_entry *e);

@@ -3,8 +3,9 @@
 #include "base/check.h"
 #include "core/catalog/provisional_int.h"
 
-/* If the instance of a pending registration may have died, the registration is committed only after
- * a heartbeat. It waits for two health check periods plus this margin. */
+/* A registration that was accepted without a quorum may be for an instance that has died since. It
+ * is then committed only after a new heartbeat, and is dropped if none arrives within two health
+ * check periods plus this margin. */
 enum { GRACE_MS = 5000 };
 
 /* ---- conflict resolution ---- */
@@ -22,9 +23,9 @@ static bool was_written_later(const struct provisional *p, struct span key,
                                       : at_ms > e->accepted_ms;
 }
 
-/* True if `e` is an uncommitted registration, and the writes to `key` that were committed since
- * then only edited health checks. Such edits make the stored registration look newer than `e`, but
- * must not cause `e` to be dropped. */
+/* True if `e` is an uncommitted registration, and all writes to `key` that were committed after `e`
+ * only edited health checks. Such edits make the stored registration look newer than `e`, but must
+ * not cause `e` to be dropped. */
 static bool has_only_later_check_edits(struct provisional *p, struct span key,
                                        const struct provisional_entry *e)
 {
@@ -45,10 +46,10 @@ static int64_t last_activity_ms(const struct provisional_instance_writes *g)
     return last;
 }
 
-/* Decides whether to commit a registration that was accepted without a quorum, given that its
- * instance may have died since. It is committed if the instance was active recently. Otherwise it
- * waits for a heartbeat, and is dropped if none comes. A new write from the client also counts as
- * activity, so the wait never delays such a write. */
+/* Decides whether to commit a registration that was accepted without a quorum, since its instance
+ * may have died in the meantime. The registration is committed if the instance was active recently.
+ * Otherwise it waits for a heartbeat, and is dropped if none comes. A new write from the client
+ * also counts as activity, so that write is never held up by this wait. */
 static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
                                                const struct provisional_instance_writes *g,
                                                const struct provisional_entry *e)
@@ -97,8 +98,9 @@ static bool is_check_edit(const struct provisional_entry *e)
     return e->op == CATALOG_CHECK_ADD || e->op == CATALOG_CHECK_REMOVE;
 }
 
-/* `g` lists one instance's uncommitted writes. Returns true if a registration or an added health
- * check precedes `e` there, and is being dropped because it lost to a committed write. */
+/* True if the uncommitted write `e` comes after a registration or an added health check that is
+ * being dropped, because that earlier write lost a conflict with a committed write. `g` lists the
+ * uncommitted writes of the instance, in order. */
 static bool follows_lost_definition(const struct provisional_instance_writes *g,
                                     const struct provisional_entry *e)
 {
@@ -131,9 +133,9 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
     if (is_check_edit(e))
         return h.deregistered || provisional_writes_history_has_health_check_edit(&h, id);
     /* Drop an uncommitted status update if its health check has since been removed or redefined.
-     * Look for that in the past versions of the instance's registration. The key that stores the
-     * check results would not show it, because redefining a check resets its status without writing
-     * that key. */
+     * This is detected from the past versions of the instance's registration. The key that stores
+     * the check results cannot be used, because redefining a check resets its status without
+     * writing that key. */
     bool removed = h.deregistered || provisional_writes_history_has_check_removal(&h, id);
     if ((removed && !registered) ||
         (provisional_writes_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
@@ -142,8 +144,8 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
     return h.health_changed && c && c->since_ms > provisional_write_accepted_at_unix_ms(p, e);
 }
 
-/* True if a pending check update is younger than both its check's TTL and one hour. After the TTL,
- * either a heartbeat has replaced the update or the check has expired. */
+/* True if a pending check update is younger than both its check's TTL and one hour. An update older
+ * than the TTL is obsolete, because either a heartbeat has replaced it or the check has expired. */
 static bool is_within_ttl(struct provisional *p, const struct provisional_instance_writes *g,
                           const struct provisional_entry *e, const struct provisional_write *b)
 {
@@ -172,11 +174,11 @@ static bool survives_registration(struct provisional *p, const struct provisiona
     return c && (b->write.status == c->initial || b->write.status == CATALOG_CRITICAL);
 }
 
-/* True if `e` is an uncommitted update of a health check's status that must be dropped. That is the
- * case if a later update reported another status, or if `e` is too old. It is also the case if the
- * instance was registered again after `e` and its stored statuses have changed, because the
- * registration may have reset the status (but see survives_registration). is_outdated handles the
- * other conflicts. */
+/* True if `e` is a provisional update of a health check's status that must be dropped. That is the
+ * case if a later update reported another status, or if `e` is too old. `e` is also dropped if the
+ * instance was registered again after `e` and its stored statuses have changed, because that
+ * registration may have reset the status (survives_registration defines the exceptions). Other
+ * conflicts are handled by is_outdated. */
 static bool is_stale_update(struct provisional *p, const struct provisional_instance_writes *g,
                             const struct provisional_entry *e, const struct provisional_write *b,
                             bool registered)
@@ -213,11 +215,11 @@ static void drop_undone_check_writes(struct provisional_instance_writes *g, size
 }
 
 /* Decides which of an instance's writes that were accepted without a quorum win against the
- * committed state. Returns true if committing them must wait for a heartbeat that shows that the
+ * committed state. Returns true if they cannot be committed until a heartbeat shows that the
  * instance is still alive.
  *
- * If `merging` is false, the decision only selects what the catalog shows for now, so a write stays
- * visible unless it is certain to lose. */
+ * If `merging` is false, nothing is being committed, and the decision only selects what the catalog
+ * shows in the meantime. A write then stays visible unless it is certain to lose. */
 static bool decide(struct provisional *p, struct provisional_instance_writes *g, bool merging)
 {
     bool registered = false, waits = false, sure;
@@ -262,9 +264,9 @@ bool provisional_writes_are_ready_to_merge(const struct provisional *p,
 
 /* ---- authorizing ---- */
 
-/* Checks that the author of the pending write `e` is still allowed to write `key`. The first
- * refusal is recorded in p->refused. The merge then drops that entry and replays the others
- * again. */
+/* Checks that the author of the uncommitted write `e` is still allowed to write `key`. Only the
+ * first refusal is recorded, in p->refused. The caller then drops the refused write and replays the
+ * remaining ones from the start. */
 static void authorize(struct provisional *p, const struct provisional_entry *e,
                       const struct provisional_write *b, struct span key)
 {
@@ -341,9 +343,9 @@ static void apply_to_overlay(struct provisional *p, struct provisional_instance_
     }
 }
 
-/* Writes `key` on behalf of `e`, a registry write that was accepted without a quorum and has won
- * against the committed writes. The key is written even if its value stays the same. Other members
- * may hold older uncommitted writes to it, and those must find a newer write and lose. */
+/* Writes `key` for the provisional write `e`, which has won its conflicts with committed writes.
+ * The key is written even if its value stays the same. Other members may hold older provisional
+ * writes to it, and those are dropped only if their merge finds a newer committed write. */
 static void rewrite_winner(struct provisional *p, struct provisional_instance_writes *g,
                            const struct catalog_write_context *x, const struct provisional_entry *e,
                            struct span key)
@@ -494,10 +496,10 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
     }
 }
 
-/* Keeps `e`, a write that was accepted without a quorum, from undoing a newer change of maintenance
- * mode when the instance moves to another service name. The mode is stored under the old name
- * (`committed`), where the conflict check did not look. If it was set after `e`, it is applied
- * again under the new name. */
+/* Keeps `e`, a write that was accepted without a quorum and moves the instance to another service
+ * name, from undoing a newer change of maintenance mode. The earlier conflict check cannot see that
+ * change, because the mode is stored under the old service name (`committed`). If the mode was set
+ * after `e`, this applies it again under the new name. */
 static void restore_later_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                       const struct provisional_entry *e, struct provisional_write b,
                                       const struct catalog_key_parts *committed)
@@ -512,10 +514,9 @@ static void restore_later_maintenance(struct provisional *p, struct provisional_
     apply(p, g, &step, &b, true);
 }
 
-/* Ends the instance's maintenance mode on behalf of `e`, an uncommitted write that has lost to a
- * newer one. This applies if `e` is a deregistration, or a registration with `replace`. Either
- * would have ended maintenance mode had it committed in time. Maintenance that began after `e` is
- * kept. */
+/* The uncommitted write `e` has lost to a newer write. If `e` is a deregistration, or a
+ * registration with `replace`, it would have ended the instance's maintenance mode had it committed
+ * in time, so this function ends that mode. Maintenance that began after `e` is kept. */
 static void end_earlier_maintenance(struct provisional *p, struct provisional_instance_writes *g,
                                     const struct provisional_entry *e, struct provisional_write b)
 {
@@ -644,9 +645,10 @@ static bool write_shadow(const struct provisional *p, const struct catalog_overl
     return true;
 }
 
-/* True if another member may commit its copy of the pending write `e`, although this member drops
- * `e`. For a check update, that is so if this member has restarted and `e` is at least an hour old.
- * A member that has not restarted does not drop an update for its age alone. */
+/* This member is dropping the provisional write `e` instead of committing it. Returns true if
+ * another member may still commit its own copy of `e`. For a check update, that is possible only if
+ * this member has restarted and `e` is at least an hour old. Only a restarted member drops an
+ * update because of its age alone, so the other members may have kept it. */
 static bool may_win_elsewhere(const struct provisional *p, const struct provisional_entry *e)
 {
     if (e->op == CATALOG_CHECK_UPDATE)
@@ -725,10 +727,12 @@ static void drop_refused_entry(struct provisional *p, struct provisional_instanc
 
 enum merge_step { MERGE_PLANNED, MERGE_POSTPONED, MERGE_DROPPED_ENTRY };
 
-/* Removes the instance's oldest pending writes, which another member has reported as committed.
- * Merging them again would compare our inexact times for them with the result of their own commit,
- * and could apply only some of them. The first call only marks them. They are removed in the next
- * batch of merges, when a new read index guarantees that this member has applied that commit. */
+/* Removes the instance's oldest pending writes if another member has reported that it committed
+ * them. They must not be merged again. Our times for them are inexact, so comparing them with their
+ * own committed result could apply some of them and skip others.
+ *
+ * The first call only marks the writes. They are removed in the next batch of merges, whose new
+ * read index guarantees that this member has applied the other member's commit. */
 static enum merge_step drop_merged_copies(struct provisional *p,
                                           struct provisional_instance_writes *g)
 {
@@ -757,17 +761,17 @@ static enum merge_step plan_batch_entries(struct provisional *p,
         return MERGE_POSTPONED;
     if (provisional_write_is_merged(p, g->entries.items[0]))
         return drop_merged_copies(p, g);
-    /* If a commit changed the instance during this batch, another member may have merged the same
-     * writes. Postpone the instance to the next batch, which again asks the other members when
-     * their writes were accepted. Never postpone twice in a row, or a busy instance would never be
-     * merged. */
+    /* If a committed write changed the instance during this merge batch, another member may have
+     * merged the same provisional writes. Postpone the instance to the next batch, which starts by
+     * asking the other members again when their writes were accepted. Never postpone it twice in a
+     * row, or a busy instance would never be merged. */
     g->postponed = g->changed && !g->postponed;
     if (g->postponed)
         return MERGE_POSTPONED;
     g->changed = false;
-    /* This transaction commits only the instance's first `covered` writes, so hide the rest while
-     * it is built. The hidden writes still prove that the instance is alive, so first save the time
-     * of its last activity. */
+    /* This transaction commits only the instance's first `covered` writes, so remove the rest from
+     * the list while it is built. Those later writes still prove that the instance is alive, so
+     * first save the time of its last activity. */
     if (covered < all)
         g->alive_ms = last_activity_ms(g);
     g->entries.n = covered;

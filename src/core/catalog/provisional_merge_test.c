@@ -225,9 +225,9 @@ TEST(provisional_copy_is_not_merged_again)
     }
 }
 
-/* Member b loads the writes as after a restart and merges first. It drops the status update,
- * because no earlier write defines the update's check. Member a must not commit its own copy of
- * that update afterwards. */
+/* Member b loads the pending writes, as after a restart, and merges them before member a does. It
+ * drops the health status update, because no earlier write defines that check. Member a must not
+ * commit its own copy of the update afterwards. */
 TEST(provisional_dropped_update_is_not_merged_from_a_copy)
 {
     struct member a, b;
@@ -287,16 +287,16 @@ TEST(provisional_lost_registration_still_undoes_check_edits)
     close_member(&b);
 }
 
-/* The time of a check update must not be recorded if the check has left its instance. Such a time
- * would never be freed, or would override the updates of another service that reuses the check
- * ID. */
+/* The time of a health check update must not be recorded if the check has been removed from its
+ * instance. The recorded time would never be freed. It could also override the updates of another
+ * service that reuses the check ID. */
 TEST(provisional_update_of_a_vanished_check_leaves_no_time)
 {
     struct catalog_check c = check_of(false, CATALOG_PASSING);
     struct catalog_record other = {
         .name = SPAN("other"), .passing = 1, .warning = 1, .checks = &c, .n_checks = 1
     };
-    /* The only change that keeps the check. */
+    /* Of these four changes, only the first (maintenance mode) keeps the health check `c`. */
     const struct catalog_write changes[] = { { .op = CATALOG_MAINTAIN },
                                              { .op = CATALOG_DEREGISTER },
                                              { .op = CATALOG_CHECK_REMOVE, .check_id = c.id },

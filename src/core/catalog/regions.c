@@ -123,8 +123,9 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
             if (i->record && !nodes) {
                 write_instance(i, &scratch, &pieces[at]);
             } else if (i->record && last[at] != i->agent) {
-                /* Write each node only once per published key (pieces[at]). Comparing with the last
-                 * node written is enough, because the instances are sorted by node. */
+                /* Write each node only once into each of the published store keys (`pieces`).
+                 * Comparing with the last node written to that key is enough, because the instances
+                 * are sorted by node. */
                 write_node(i->agent, &scratch, &pieces[at]);
                 last[at] = i->agent;
             }
@@ -270,8 +271,8 @@ static bool node_is_used(const struct catalog_mirror *m, struct span ns, struct 
 }
 
 /* Updates the nodes in our copy of another region's catalog, after a key that the region publishes
- * has changed from `before` to `now`. Nodes that have no instances left are deleted. So call this
- * after updating the key's instances, in the same transaction. */
+ * has changed from `before` to `now`. Call this after updating the key's instances, in the same
+ * transaction, because it deletes the nodes that have no instances left. */
 static void update_nodes(struct catalog_mirror *m, const struct catalog_chunk_id *p,
                          struct span before, struct span now, int64_t revision, struct arena *arena)
 {

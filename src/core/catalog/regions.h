@@ -21,8 +21,8 @@ enum {
     /* A service is published to other regions in several keys, called pieces. This is the limit on
      * the average number of instances in a piece. */
     CATALOG_PIECE_INSTANCES = 64,
-    /* Limit on the average size of the keys (pieces) in which a service is published to other
-     * regions. */
+    /* A service's instances are published to other regions in several store keys (pieces). This is
+     * the limit on the average size of a piece. */
     CATALOG_PIECE_BYTES = 64 << 10,
     /* A service's instances are published to other regions in chunks, one per store key. This is
      * the most chunks per service. */
@@ -114,9 +114,10 @@ enum catalog_fit {
 struct catalog_region_query {
     const struct catalog *here;
     const struct catalog_regions *regions;
-    /* `service` is looked up in the default namespace. If `tag` is not empty, only instances with
-     * that tag count. If `service` is empty, instances are ignored: a region ranks lower only if it
-     * is degraded or should receive no traffic. */
+    /* The service by whose instances the regions are ranked; it is looked up in the default
+     * namespace. If `tag` is not empty, only instances with that tag count. If `service` is empty,
+     * instances are ignored: a region ranks lower only if it is degraded or should receive no
+     * traffic. */
     struct span service, tag;
 };
 struct catalog_region_choice {

@@ -109,7 +109,8 @@ TEST(catalog_judge_damps_the_way_up)
         EXPECT(PASS(&o) == CATALOG_CRITICAL);
     EXPECT(PASS(&o) == CATALOG_PASSING);
     EXPECT(o.h.n_changes <= CATALOG_CHANGES_MAX);
-    /* After ten quiet minutes, a failure is no longer damped. */
+    /* After ten minutes without failures, the check again recovers at its first pass, without a
+     * delay. */
     o.now_ms += 600000;
     EXPECT(FAIL(&o) == CATALOG_CRITICAL && PASS(&o) == CATALOG_PASSING);
     arena_close(&o.arena);

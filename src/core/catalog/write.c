@@ -1,4 +1,5 @@
-/* Plans a client's write, independent of the API that received it. */
+/* Builds the transaction for a client's write to the service registry, whichever API received
+ * it. */
 #include "base/check.h"
 #include "core/catalog/catalog_int.h"
 

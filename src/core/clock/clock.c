@@ -1,4 +1,5 @@
-/* The majority vote on a member's clock. */
+/* Decides whether a member's wall clock can be trusted, by a majority vote among the voters'
+ * clocks. */
 #include "core/clock/clock.h"
 #include "base/check.h"
 

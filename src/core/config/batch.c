@@ -146,8 +146,8 @@ int64_t batch_find_id_with_overlapping_keys(const struct change_set *c, const st
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);
     size_t n = c->dry_run ? 0 : batch_list(kv, 0, 2 * BATCHES_KEPT, arena, all);
     for (const struct batch *b = all; b < all + n; b++) {
-        /* A running batch does not count if `c` is a request to undo that batch. Undoing a running
-         * batch is refused anyway, so there is no point in making `c` wait for it. */
+        /* The change set `c` need not wait for a running batch that it asks to undo, because
+         * undoing a running batch is refused anyway. */
         bool runs = b->state == BATCH_RUNNING && b->id != c->undoes;
         bool ended = b->state >= BATCH_DONE && b->head->mod_revision > since_revision;
         if ((runs || ended) && (span_starts(scope, b->scope) || span_starts(b->scope, scope)))
@@ -497,7 +497,8 @@ static const struct step_node *find_step(const struct pending_writes *index, str
                                          struct span key, struct change *x)
 {
     struct step_node **link = &tree->root, *step = NULL;
-    /* Every step has at least one change, so step numbers are below the number of changes. */
+    /* Binary search over the batch's step numbers. Every step has at least one change, so the
+     * number of changes is an upper bound. */
     for (int64_t low = 0, high = index->batch->changes; low < high;) {
         int64_t middle = low + (high - low) / 2;
         struct step_node *node = *link = *link ? *link : load_step_node(index, tree, middle);
@@ -549,8 +550,9 @@ bool batch_key_value_is_same_as_at_revision(const struct kv *kv, struct span key
 int64_t batch_base_revision(const struct batch *b)
 {
     int64_t created = kv_create_revision(b->head);
-    /* If the home region has moved, validated_revision is a revision of the old home region, and
-     * can be higher than `created`. */
+    /* Fall back to the batch's creation revision if validated_revision is unset or higher. It can
+     * be higher after the home region has moved, because it is then a revision of the old home
+     * region. */
     return !b->validated_revision || b->validated_revision > created ? created
                                                                      : b->validated_revision;
 }
@@ -610,9 +612,10 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
     *q = (struct batch_quota_check){ .limits = limit_copy_prefixes(m->limit, arena->alloc),
                                      .revision = kv_revision(m->kv),
                                      .id = b->id };
-    /* Add the batch's metadata key and the key "confman/fence" to the predicted quota usage. Do not
-     * check the quotas yet. Usage only grows while the batch is being stored, so the check for the
-     * batch's first transaction covers these two keys as well. */
+    /* Add the batch's metadata key and the key "confman/fence" to the predicted quota usage,
+     * without checking the quotas yet. The later check for the batch's first transaction will
+     * include these two keys, and is sufficient because usage only grows while the batch is being
+     * stored. */
     batch_build_txn_to_store_metadata(b, arena, &txn);
     if (m->level >= MACHINE_LEVEL_GUARDS)
         config_txn_invalidate_concurrent_writes(&txn, arena);

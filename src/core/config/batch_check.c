@@ -3,9 +3,9 @@
  * written. Each step is therefore validated against the batch's final state. */
 #include "core/config/check_int.h"
 
-/* The most referenced keys that get a compare in one step of a batch. Further keys get none. A
- * range compare could cover them, but steady writes in that range would keep the step from ever
- * being applied. */
+/* Each step of a batch gets a compare for every key that its values refer to, up to this many.
+ * Further keys are not checked. A range compare could cover them, but steady writes in that range
+ * would keep the step from ever being applied. */
 enum { TARGET_COMPARES_MAX = 80 };
 
 /* Adds compares to a batch's step, so that it fails if a concurrent write changes a key that its
@@ -92,7 +92,7 @@ bool batch_value_was_changed_by_others(const struct impact *m, const struct impa
            c.changed;
 }
 
-/* ---- detecting an undo ---- */
+/* ---- detecting that a completed step's writes have been undone ---- */
 
 struct completed_step {
     const struct kv *kv;
@@ -108,15 +108,15 @@ static void count_key(void *context, struct span key, bool deleted)
                     ? !now
                     : now && batch_key_value_is_same_as_at_revision(step->kv, key, step->revision);
     step->lost += !kept;
-    /* Do not count a key as kept if the step did not change its value. An undo skips such a key, so
-     * it does not show whether the step was undone. */
+    /* Count a key as kept only if this step of the batch really changed its value. An undo skips
+     * unchanged keys, so they cannot show whether the step was undone. */
     step->kept +=
         kept && !batch_key_value_is_same_as_at_revision(step->kv, key, step->revision - 1);
 }
 
-/* An undo that fits in one transaction leaves no batch record, so this function also looks for the
- * effect of such an undo on the keys. Checking the batch's first step is enough, because every undo
- * begins with the first keys. */
+/* A large undo is found by its batch record. An undo that fits in one transaction leaves no such
+ * record, so this function also checks whether the batch's keys have been reverted. Checking the
+ * keys of the batch's first step is enough, because every undo begins with those keys. */
 bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *arena)
 {
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);

@@ -9,7 +9,8 @@
 #include "base/format.h"
 #include "core/config/impact.h"
 
-/* Work is counted in the units of IMPACT_WORK_MAX. One call examines at most 128 configs. */
+/* CALL_WORK is the work budget of one call, in the same units as IMPACT_WORK_MAX. Each config costs
+ * at least ITEM_COST, so one call examines at most 128 configs. */
 enum { CALL_WORK = 512 << 10, ITEM_COST = 4096, SCHEMA_STEP_COST = 32 };
 
 struct verifier {
@@ -17,7 +18,7 @@ struct verifier {
     const struct kv *kv;
     struct arena *arena;
     struct pending_writes *writes;
-    struct impact impact; /* holds the author's permissions, and counts the work */
+    struct impact impact; /* checks the batch author's permissions, and counts the work done */
     const char *why;
 };
 
@@ -147,9 +148,9 @@ static struct span next_referrer(const struct verifier *v, struct span prefix, s
     return span_starts(key, prefix) ? key : SPAN_NONE;
 }
 
-/* Returns false if the key is a config that has no references and that nothing refers to. Returns
- * true for a deleted config, because its deletion can expose an inherited config that has
- * references. */
+/* True if a write to `key` may change how references between configs resolve. False only for an
+ * existing config that contains no reference and that nothing refers to. A deleted config always
+ * counts, because its deletion can expose an inherited config that has references. */
 static bool may_affect_references(struct verifier *v, struct span key)
 {
     const struct kv_version *now = kv_get(v->kv, key, 0);
@@ -162,9 +163,9 @@ static bool may_affect_references(struct verifier *v, struct span key)
            links_refer_to_config_name(v->impact.world->links, name, v->arena, &v->impact.work);
 }
 
-/* Examines the next change in the store's history. If it is another client's write that may affect
- * references, moves on to verifying the configs. If the history has no such write, nothing needs to
- * be verified. */
+/* Examines the next change in the store's history. If another client made it and it may affect
+ * references, the verification advances to the phase that checks the configs. If the history ends
+ * without such a change, the verification is finished. */
 static void find_other_write(struct verifier *v, struct batch_verification *at)
 {
     const struct kv_version *change;

@@ -7,9 +7,9 @@
 struct batch_verification {
     enum { VERIFY_NOT_STARTED, VERIFY_HISTORY, VERIFY_CONFIGS, VERIFY_FINISHED } phase;
     struct kv_cursor history;
-    int64_t last_revision; /* where the search of the history ends */
+    int64_t last_revision; /* the last revision that the scan of the history examines */
     struct buf heir; /* the environment whose inherited configs are being verified, or empty */
-    size_t level;    /* index in the ancestry of `heir` of the ancestor being scanned */
+    size_t level;    /* position of the ancestor being scanned in the inheritance chain of `heir` */
     struct buf key;        /* the last config visited */
 };
 

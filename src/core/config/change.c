@@ -163,7 +163,8 @@ void change_set_count_unchanged_key(struct change_set *c, struct span key)
         c->unchanged_key_rollout = r->id;
 }
 
-/* True if a rollback or a replacing import determines whether this key exists. */
+/* True if the change set decides whether this key exists, because the key is within the scope of a
+ * rollback, or of an import that replaces existing keys. */
 static bool covers_key(const struct change_set *c, struct span key, struct arena *arena)
 {
     for (size_t i = 0; i < c->n_keys; i++)
@@ -189,9 +190,10 @@ int64_t change_set_find_rollout_of_unchanged_key(const struct change_set *c, str
     for (size_t i = 0; i < active->n; i++) {
         const struct rollout *r = active->items[i];
         bool found = r->id == c->unchanged_key_rollout;
-        /* Planning finds only the rollouts of keys that it has examined, so check the other keys
-         * here. It never sees a key that the rollout creates, because that key is not stored yet. A
-         * rollback that is planned as a draft also skips the stored keys that are unchanged. */
+        /* Planning has found only the rollouts of keys that it examined, so check the remaining
+         * keys here. Planning never examines a key that the rollout creates, because that key is
+         * not stored yet. For a rollback that is planned as a draft, it also skips stored keys that
+         * are unchanged. */
         for (size_t k = 0; k < r->plan.n_changes && !found; k++)
             found = (!r->plan.changes[k].version || c->consent->as_draft) &&
                     covers_key(c, r->plan.changes[k].key, arena);

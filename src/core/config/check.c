@@ -316,9 +316,9 @@ static bool violates(struct validator *c, const struct schema *schema, enum impa
 
 /* True if the config `v` already violated the schema before the transaction.
  *
- * The transaction may give v's environment a new parent, from which it inherits the config for the
- * first time. There is then no old value in that environment. Instead, the stored config is
- * validated as two other environments saw it: the one that defines it, and the new parent. A
+ * If the transaction gives v's environment a new parent, the environment may inherit the config for
+ * the first time, and so has no old value to validate. In that case the stored config is validated
+ * twice: as it resolved in the environment that defines it, and as it resolved in the new parent. A
  * violation in either one counts. */
 static bool was_invalid(struct validator *c, const struct impact_value *v,
                         const struct schema *schema)
@@ -355,8 +355,8 @@ static void enforce_schema(struct validator *c, const struct impact_value *v, st
                   v->stored[IMPACT_AFTER]) ||
         c->impact.over)
         return;
-    /* A value that was already invalid may stay invalid. That does not apply to a step of a batch,
-     * because the batch's earlier steps may be what broke the value. */
+    /* Allow the write if the value was already invalid before it. Do not allow this for a step of a
+     * batch, because an earlier step of the same batch may have made the value invalid. */
     if (!c->impact.txn->pending && was_invalid(c, v, schema))
         return;
     struct config_error f = fault_about(c, v);
@@ -459,9 +459,9 @@ static bool find_review_guard(struct guard_iterator *w)
     return false;
 }
 
-/* Called if the write would change the value `v` for the clients that get the new values of rollout
- * `r`. Refuses the write if a guard requires approvals or a rollout for `v`. The error names no
- * key, because the caller may lack permission to view the rollout. */
+/* Called if a write would change the value `v` as seen by the clients that the running rollout `r`
+ * has reached. Refuses the write if a guard requires approvals or a rollout for `v`. The error
+ * names no key, because the caller may lack permission to view the rollout. */
 static void on_staged_reader(void *context, const struct rollout *r, struct impact *staged,
                              const struct impact_value *v)
 {
@@ -673,7 +673,9 @@ static bool check_change(struct validator *c, struct span key, struct span value
     struct config config = { .full = key, .value = value, .type = type };
     config_split_key(key, &config.environment, &config.key);
     if (deletes && !c->consent->forced)
-        (void)check_cycles(c, &config); /* deleting exposes the parent environment's config */
+        /* Deleting this config makes the parent environment's config apply, which may form a
+         * reference cycle. */
+        (void)check_cycles(c, &config);
     return deletes || c->consent->batch_step || check_config(c, &config);
 }
 
@@ -704,10 +706,11 @@ static void check_environment(struct validator *c, struct span key, bool deletes
     const struct kv_txn *txn = c->resolving.txn;
     const char *why;
     c->changes_environments = true;
-    /* Skip the check for a transaction of a large import or rollback, which was validated in
-     * advance, and for a forced deletion. Also skip it when a full rollback deletes an
-     * environment's record, even if other environments inherit from it. An environment can be a
-     * parent without having a record, and may have had none at the target revision. */
+    /* Skip the check of the environment change in three cases. The transaction is part of a large
+     * import or rollback, which was validated in advance. Or it is a forced deletion. Or a full
+     * rollback deletes the environment's record. The last is allowed even if other environments
+     * inherit from it, because a parent needs no record, and may have had none at the target
+     * revision. */
     if (c->consent->batch_step || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
     enum err e = deletes

@@ -33,7 +33,7 @@ static inline void add_error(struct validator *c, enum err e, const struct confi
 void config_validate_schema_definition(struct validator *c, const struct kv_put *put);
 void config_validate_guard_definition(struct validator *c, const struct kv_put *put);
 
-/* For use while a step of a batch is validated. True if another client's write may have changed
- * what the config `v` will resolve to, compared with the result that the planner validated. */
+/* True if another client's write may have changed the resolved value of the config `v` since the
+ * batch planner validated it. Use this only while validating a step of a batch. */
 bool batch_value_was_changed_by_others(const struct impact *m, const struct impact_value *v,
                                        struct arena *arena);

@@ -453,7 +453,7 @@ struct change_outcome {
         OUTCOME_LARGE,         /* too large for one transaction; must be written as a batch */
         OUTCOME_PLANNED,       /* nothing to write: a dry run, or no change has an effect */
         OUTCOME_INVALID,       /* the set has errors, listed in set->faults */
-        OUTCOME_RULE_VIOLATED, /* a schema, guard or reference is violated; see faults */
+        OUTCOME_RULE_VIOLATED, /* violates a schema, guard or reference; `faults` has the details */
         OUTCOME_REFUSED,       /* rejected; see err and detail */
     } kind;
     enum err err;
@@ -488,8 +488,9 @@ enum err change_set_plan_rollback(struct change_set *c, const struct kv *kv,
 /* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an
  * error for a version mismatch and for a duplicate key. */
 void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct arena *arena);
-/* Returns the ID of an active rollout that changes a key which the request covers but has left as
- * it is stored, or 0. Call it after the write, which may have ended the rollout. */
+/* A request can cover a key without writing it, for example because the stored value is already the
+ * requested one. Returns the ID of an active rollout that is changing such a key, or 0. Call this
+ * after the write, because the write may have ended the rollout. */
 int64_t change_set_find_rollout_of_unchanged_key(const struct change_set *c, struct arena *arena);
 /* True if the changes are too many or too large for one transaction. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
@@ -511,9 +512,9 @@ struct change_walk {
     size_t n;
     int64_t revision; /* 0 for the current revision */
 };
-/* Calls `each` for every key that `a` or `b` selects. Keys that are equal after their prefixes are
- * passed together. Returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_SCAN_MAX keys, or an error of
- * kv_page. */
+/* Calls `each` for every key that `a` or `b` selects. If a key from `a` and a key from `b` differ
+ * only in their prefixes, both are passed in one call. Returns ERR_HISTORY_WIDE if there are more
+ * than CHANGE_KEYS_SCAN_MAX keys, or an error of kv_page. */
 enum err config_merge_join_key_ranges(const struct kv *kv, const struct change_walk *a,
                                       const struct change_walk *b, struct arena *arena,
                                       void (*each)(void *context, struct span rest,
@@ -650,9 +651,10 @@ struct span batch_state_name(enum batch_state state);
  * metadata is still b->head, or is absent if b->head is NULL. */
 void batch_build_txn_to_store_metadata(const struct batch *b, struct arena *arena,
                                        struct kv_txn *out);
-/* Like batch_build_txn_to_store_metadata, but the transaction also fails if another batch starts
- * or changes its state first. The caller's check with batch_find_id_with_overlapping_keys would
- * then be outdated. */
+/* Builds the transaction that stores a new batch's metadata, like
+ * batch_build_txn_to_store_metadata. It also fails if another batch starts or changes its state
+ * first, because that would invalidate the caller's check for overlapping batches
+ * (batch_find_id_with_overlapping_keys). */
 void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct arena *arena,
                               struct kv_txn *out);
 /* Builds the transaction that stores the leading items as the batch's next step, and returns how
@@ -671,8 +673,8 @@ bool batch_build_txn_to_apply_staged_changes(const struct batch *b, const struct
                                              const struct kv *kv, struct arena *arena,
                                              struct kv_txn *out);
 /* Validates the changes in `step` against the state that the batch will leave: the current store
- * plus all pending steps. Returns the errors of config_validate_txn.
- * Adds compares for the targets of references to `step`. */
+ * plus all pending steps. Returns the errors of config_validate_txn. Also adds compares to `step`,
+ * so that it fails if a key that its values refer to is changed concurrently. */
 enum err batch_validate_step(const struct config_callbacks *author, const struct batch *b,
                              const struct kv *kv, struct kv_txn *step, struct arena *arena,
                              struct config_errors *errors) MUST_CHECK;
@@ -701,7 +703,7 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
 enum err batch_quota_check_next_txn(struct batch_quota_check *q, const struct change_set *c,
                                     const struct kv *kv, struct arena *scratch,
                                     bool *more) MUST_CHECK;
-/* Also accepts a zeroed struct. */
+/* Frees the quota check's resources. It is safe to call on a zeroed struct. */
 void batch_quota_check_close(struct batch_quota_check *q);
 
 /* An incremental planner for a change set of any size. The change set's arena and callbacks must
@@ -709,9 +711,10 @@ void batch_quota_check_close(struct batch_quota_check *q);
  * arena and never point into the store. */
 struct batch_planner;
 struct batch_planner *batch_planner_open(struct change_set *c, struct arena *arena);
-/* Plans about `budget` more keys and sets *more if work remains. Errors: those of change_set.plan;
- * ERR_CHANGES beyond BATCH_CHANGES_MAX changes; ERR_CONFLICT if a key to undo was changed since and
- * the undo is not forced. The details are in the change set's faults. */
+/* Plans the changes for about `budget` more keys, and sets *more if keys remain. Returns
+ * ERR_CHANGES if there are more than BATCH_CHANGES_MAX changes, ERR_CONFLICT if an undo without
+ * "force" finds a key that has changed again, or any error of change_set.plan. The details are in
+ * the change set's `faults`. */
 enum err batch_planner_plan_next_keys(struct batch_planner *planner, const struct kv *kv,
                                       size_t budget, bool *more) MUST_CHECK;
 /* Sorts the items. This is slow but does not read the store, so it can run on another thread. */
@@ -786,7 +789,8 @@ bool raw_kv_write_touches_configs_flags_or_envs(const struct kv *kv, const struc
  */
 bool guards_must_check_raw_kv_write(const struct links *references, const struct kv *kv,
                                     const struct request *r);
-/* Returns the names of the guards that lack "refuse_raw". The names point into the store. */
+/* Returns the names of the guards that do not set "refuse_raw", and so allow writes through the
+ * key-value API. The names point into the store. */
 const struct span *guard_list_allowing_raw(const struct kv *kv, struct arena *arena, size_t *n);
 enum guard_raw_verdict { GUARD_RAW_ALLOWED, GUARD_RAW_OVERRIDDEN, GUARD_RAW_REFUSED };
 /* Checks a raw (key-value API) write against the guards that have "refuse_raw" set. If the
@@ -818,7 +822,7 @@ enum err flag_prerequisites_authorize_raw_kv_write(const struct config_callbacks
  * draft also has a key under "confman/draft-due/", sorted by time, which the leader polls. */
 
 enum {
-    DRAFT_KEYS_MAX = 10000, /* total over all drafts: records, states and comments */
+    DRAFT_KEYS_MAX = 10000, /* store keys of all drafts: records, states and comments */
     DRAFT_EVENTS_MAX = 200, /* comments and reviews per draft */
     DRAFT_TEXT_MAX = 4000,  /* bytes per comment */
     DRAFT_TITLE_MAX = 200,
@@ -885,7 +889,8 @@ struct draft {
     const struct jdoc *earlier_authors; /* the authors of its earlier edits; may be NULL */
     enum draft_state state;
     int64_t at_ms; /* scheduled publication time */
-    /* The draft's edit number when it was scheduled or rolled out; 0 if an older release did so. */
+    /* The draft's edit number at the time when it was scheduled or its rollout began. It is 0 if an
+     * older release performed that action. */
     int64_t scheduled_edit;
     int64_t rollout;            /* the ID of the rollout named in the draft's "/state" key, or 0 */
     struct draft_event *events; /* filled in by draft_load_events */

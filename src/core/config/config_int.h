@@ -43,9 +43,10 @@ struct kv_compare config_build_compare_for_unchanged_prefix(const struct kv *kv,
  * Compares for referenced keys are not included. */
 enum { CONFIG_RULE_COMPARES = 2 };
 
-/* Some writes put the empty key "confman/fence", so that concurrent writes can detect them
- * (fence.c). An import, rollback or undo puts that key with this value type, and other writes use
- * KV_BYTES. The key's history therefore shows which revisions were imports, rollbacks or undos. */
+/* The value type that marks a write as an import, rollback or undo. Some writes also put an empty
+ * value at the key "confman/fence", so that concurrent writes can detect them (fence.c). Imports,
+ * rollbacks and undos use this type for that value, and other writes use KV_BYTES. The key's
+ * history therefore shows which revisions were imports, rollbacks or undos. */
 #define FENCE_IMPORT_TYPE KV_STRING
 
 /* Iterates over the names of the schemas or guards that can apply to a config key: the key itself,
@@ -251,7 +252,7 @@ struct dangling_refs_search {
     void *context;
     struct parsed_flagset *flagsets; /* parsed shared flag rules, cached in flagsets_arena */
     struct arena *flagsets_arena;
-    size_t looked; /* referrers examined so far */
+    size_t looked; /* number of referring keys examined so far */
     /* The config, flag or shared rule that is being deleted. The search looks for references to
      * it. */
     struct span environment, name;
@@ -283,13 +284,13 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
                                      struct arena *arena);
 /* Counts a key that is not written because it is already stored as requested. */
 void change_set_count_unchanged_key(struct change_set *c, struct span key);
-/* Returns the keys of the flags that a scheduled draft will delete or write in the enabled state,
- * even if they are enabled already. If an operator switches such a flag off in an emergency, the
- * draft could later undo that. Defined in draft.c. */
+/* Returns the keys of the flags that a scheduled draft will delete, or will write as enabled (even
+ * if they are enabled already). These flags matter because publishing the draft could undo an
+ * operator's emergency switch-off. Defined in draft.c. */
 struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);
-/* Removes the changes that would write a key's current value again, like change_set_drop_noops.
- * Such a change is kept if it ends a running rollout, as a direct write to one of the rollout's
- * keys does. */
+/* Removes the changes that would only write a key's current value again, like
+ * change_set_drop_noops. It keeps such a change if a running rollout is changing the key, because a
+ * direct write to that key ends the rollout. */
 void change_set_drop_noops_unless_rollout_ends(struct change_set *c, const struct kv *kv,
                                                struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.
@@ -320,8 +321,8 @@ bool draft_may_approve_key(const struct config_callbacks *callbacks, struct span
 /* Checks that as_user (empty for the caller) can read every key that the change set changes. */
 enum err draft_authorize_read_of_all_keys(const struct change_set *c, struct span as_user,
                                           struct arena *arena) MUST_CHECK;
-/* Checks that, for every key, the caller can both put and delete it or has the "publish"
- * permission. */
+/* Checks that the caller may publish the changes. For every key, that needs either the "publish"
+ * permission, or both put and delete. */
 enum err draft_authorize_publish(const struct change_set *c) MUST_CHECK;
 /* Returns a message that names the permission which the caller lacks to publish the changes.
  * Returns NULL if the caller cannot read all of them, because the message would reveal a key. */
@@ -389,7 +390,7 @@ bool batch_find_pending_write(struct pending_writes *index, struct span key, boo
 int64_t batch_base_revision(const struct batch *b);
 /* Returns the revision of the completed step that wrote the key, or 0. */
 int64_t batch_revision_of_write(struct pending_writes *index, struct span key);
-/* True if a completed step wrote the key, and nobody has changed it since. */
+/* True if a completed step of the batch wrote the key, and the key has not changed since. */
 bool batch_wrote_current_value(struct pending_writes *index, struct span key);
 /* True if the key has the same value now as at `revision`, or is absent at both times. False if the
  * history no longer shows that. */
@@ -403,8 +404,9 @@ bool batch_key_was_changed_by_others(struct pending_writes *index, struct span k
 /* An incremental validator that checks a large transaction against schemas, guards and references.
  * The transaction must be sorted by key and contain only puts and deletes.
  *
- * `reads` may be NULL. Otherwise it receives the targets of references, unless schemas or guards
- * exist: writes are then ordered by the key "confman/fence" instead (fence.c). */
+ * If `reads` is not NULL, it receives the keys that the transaction's references point to, so that
+ * concurrent writes to them can be detected. If any schema or guard exists, it does not receive
+ * them, because concurrent writes are then detected through the key "confman/fence" (fence.c). */
 struct config_validator;
 struct config_validator *config_validator_open(const struct config_callbacks *cb,
                                                const struct config_write_options *options,

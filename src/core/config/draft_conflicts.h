@@ -6,10 +6,10 @@ struct rollout;
 
 struct draft_conflicts {
     const char **why; /* for each change, the reason for its conflict, or NULL */
-    /* A key range that covers the flag definitions which the draft takes out of use, such as a
-     * parent environment's flag that the draft overrides. Empty if there are none. Publishing
-     * requires this range to be unchanged, so that it fails if someone switches one of those flags
-     * off meanwhile. */
+    /* A draft can take a flag definition out of use, for example by overriding a parent
+     * environment's flag. This key range covers all such definitions, and is empty if there are
+     * none. Publishing requires the range to be unchanged, so that it fails if someone switches one
+     * of those flags off meanwhile. */
     struct span first_replaced, last_replaced;
 };
 
@@ -20,8 +20,8 @@ struct draft_conflicts draft_find_conflicts(const struct change_set *c, const st
 /* Sets d->rollout if the stored state is "rolling". If a direct write has ended that rollout, also
  * marks `d` as failed, as the leader is about to do in the store. */
 void draft_load_rollout(const struct kv *kv, struct draft *d, struct arena *arena);
-/* True if the state of the draft `d` must be updated now that its rollout `r` has ended. That is
- * not always so: once a direct write has ended the rollout, users can change the draft before the
- * end is recorded. */
+/* True if the result of the ended rollout `r` must be recorded in the state of its draft `d`. It
+ * can be false because a direct write ends a rollout before the end is recorded, and users can
+ * change the draft in between. */
 bool draft_state_depends_on_rollout_result(const struct kv *kv, const struct draft *d,
                                            const struct rollout *r, bool done, struct arena *arena);

@@ -19,7 +19,7 @@
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
 
-/* A config, flag or shared rule as one environment reads it. */
+/* A config, flag or shared rule that a guarded value depends on, as seen from one environment. */
 struct dependency {
     enum reference_kind kind;
     struct span environment, name;
@@ -94,10 +94,10 @@ static void on_reference(void *context, const struct reference *r)
     add_target(c, LINK_CONFIG, r->environment, r->key);
     if (!(reader->spring || c->current->uncovered) || r->environment.len)
         return;
-    /* For a Spring client, the reference can resolve in other environments too, so add the config
-     * in those environments as a dependency. References in an application's root config, such as
-     * "shop/", resolve in the client's own environment. If that environment has no parent, every
-     * reference resolves either there or in "default". */
+    /* For a Spring client, the reference can resolve in other environments too, so add the
+     * referenced config in each of them as a dependency. A reference in an application's root
+     * config, such as "shop/", resolves in the client's own environment. If the client's
+     * environment has no parent, any reference can resolve in that environment or in "default". */
     bool alone = reader->environment->levels[c->side] == 1;
     if (alone || impact_key_holds_spring_app_properties(reader->name))
         add_target(c, LINK_CONFIG, reader->environment->name, r->key);
@@ -223,9 +223,10 @@ static bool is_new(const struct closure *before, const struct dependency *d)
 
 /* ---- approvals ---- */
 
-/* Returns a digest of the dependencies that the change adds, or that it makes come from a different
- * store key. Values that the change itself writes are left out. The dependencies are sorted by name
- * first, because members may find them in different orders. */
+/* Returns a digest of the dependencies that are new after the change. A dependency also counts as
+ * new if its value comes from a different store key than before. Values that the change itself
+ * writes are left out. The dependencies are sorted by name first, because members may find them in
+ * different orders. */
 static uint64_t digest_of_new(const struct closure *before, const struct closure *after)
 {
     struct arena *arena = after->impact->arena;
@@ -296,8 +297,9 @@ struct span draft_hash_new_dependencies(const struct change_set *c, const struct
     return text;
 }
 
-/* An approval lists up to this many affected values. With more, it stores only one digest of the
- * values that need approvals, and any change to that set makes the approval outdated. */
+/* A draft's approval lists the values that the draft affects, up to this many. If there are more,
+ * it stores only one digest of all the values that need approvals. Any change to that set of values
+ * then makes the approval outdated. */
 enum { REACHED_LISTED_MAX = 1000 };
 
 struct reached {
@@ -319,7 +321,8 @@ static struct span format_id(uint64_t id, struct arena *arena)
     return arena_format_span(arena, "%016llx", (unsigned long long)id);
 }
 
-/* Collects the values that need approvals, and everything that they will depend on. */
+/* Adds to `out` the configs and flags whose changes need approvals, and everything that they will
+ * depend on once the draft is published. */
 static void index_guarded(struct impact *m, struct map *out)
 {
     struct closure after = { .impact = m, .side = IMPACT_AFTER };
@@ -368,10 +371,10 @@ static struct reached find_reached(const struct change_set *c, const struct kv *
     return out;
 }
 
-/* Writes the JSON field "groups", which is stored with a draft's approval. For each environment, it
- * lists the IDs of the guarded values that the draft affects there. If the reviewer approved
- * changing A and B together, and the draft would later change only A, approval_is_split detects
- * that from this list. */
+/* Writes the JSON field "groups", which is stored with a draft's approval. For each environment,
+ * the field lists the IDs of the guarded values that the draft affects there. approval_is_split
+ * uses it to detect that a reviewer approved changing A and B together, but the draft would now
+ * change only A. */
 static void write_groups(struct jsonw *w, const struct reached *guarded, struct arena *arena)
 {
     jsonw_put_array(w, "groups");
@@ -448,10 +451,10 @@ static bool approval_covers(const struct jdoc *reached, const struct reached *gu
     return covers;
 }
 
-/* True if the draft would now change only some of the guarded values that a reviewer approved
- * together for one environment, for example because a new override hides the others. Nobody has
- * reviewed that combination. `reached` is the list stored with the approval, and `all` is what the
- * draft affects now. */
+/* A reviewer approves a draft's changes to the guarded values of one environment as a whole.
+ * Returns true if the draft would change only some of those values, for example because a new
+ * override hides the others. Nobody has reviewed that partial change. `reached` lists what the
+ * draft affected when it was approved, and `all` is what it affects at present. */
 static bool approval_is_split(const struct jdoc *reached, const struct reached *all,
                               struct arena *arena)
 {
@@ -544,9 +547,10 @@ static void on_staged_reference(void *context, const struct reference *r)
     s->named = s->named || map_get(&s->names, hash_bytes(r->key, 0));
 }
 
-/* Returns false if the rollout's values (`staged`) certainly do not depend on the write. This quick
- * test looks only at their direct references. That is enough, because the write's impact analysis
- * already lists every config that depends on a written key. */
+/* Returns false if a rollout's new values (`staged`) certainly do not depend on the write that is
+ * being checked. This quick test looks only at the values' direct references. It misses no indirect
+ * dependency, because it compares them with all configs that the write affects, directly or through
+ * references. */
 static bool may_depend_on_write(struct staged_search *s, const struct kv_txn *staged,
                                 struct arena *arena)
 {

@@ -3,7 +3,8 @@
 #pragma once
 #include "core/config/config.h"
 
-/* Builds a dummy value for an environment's shared flag rules, to test whether guards would allow
- * writing them directly. It defines every rule that some flag refers to. That is the worst case: a
- * guard that could refuse any such write also refuses this value. `links` may be NULL. */
+/* Builds a dummy value for an environment's shared flag rules, to test whether guards would allow a
+ * direct write of those rules. The value defines every rule that some flag refers to, and so is the
+ * worst case: if a guard could refuse any write of the rules, it refuses this one. `links` may be
+ * NULL. */
 struct span links_define_referenced_rules(const struct links *links, struct arena *arena);

@@ -344,10 +344,11 @@ void batch_planner_sort_changes(struct batch_planner *planner)
     planner->at = 0;
 }
 
-/* Authorizes the next `budget` operations. This runs before schema validation, so that an
- * unauthorized caller learns nothing about schemas. A flag import also needs read permission,
- * because its response reveals the old flags. The request parser does not check that permission, so
- * it is checked here. */
+/* Authorizes the batch's next `budget` operations. This runs before schema validation, so that an
+ * unauthorized caller learns nothing about schemas.
+ *
+ * For a flag import it also checks read permission, because the response reveals the old flags and
+ * the request parser does not check that permission. */
 static enum err authorize_step(const struct batch_planner *g, size_t budget)
 {
     const struct config_callbacks *world = g->c->world;

@@ -56,10 +56,10 @@ struct plan_list {
 
 /* The guards on one config or flag that require its changes to go through a rollout. */
 struct value_guards {
-    /* The guards' rollout plans, in two groups. The first group is from guards on other configs,
-     * which apply because clients read those configs merged with this value (see guard_covers). The
-     * second is from guards on the value's own name or a prefix of it. Within each group, the guard
-     * with the longest prefix is first. */
+    /* The rollout plans that the guards require. First come the plans of guards on other configs,
+     * which apply because clients read those configs merged with this value (see guard_covers).
+     * Then come the plans of guards on the value's own name or a prefix of it. Within each group,
+     * the guard with the longest prefix is first. */
     struct plan_list *plans;
     struct setting innermost; /* rollout plan of the guard with the longest matching prefix */
     /* One of the guards that require a rollout but prescribe no plan ("rollout": true), if there
@@ -195,11 +195,12 @@ static bool selects_by_label(const struct jdoc *waves)
     return false;
 }
 
-/* True if a rollout with the waves `a` also satisfies a guard that requires the waves `b`.
+/* True if a rollout with the waves `a` satisfies a guard that requires the waves `b`.
  *
- * Waves that select clients by label cannot be compared by size: if none of the guarded value's
- * clients had the label, all of them would change together in the last wave. So lists with such
- * waves must be equal, unless `b` allows all clients at once. */
+ * Normally `a` only has to be at least as gradual as `b`. That cannot be decided for waves that
+ * select clients by label: if no client of the guarded value had the label, all clients would
+ * change together in the last wave. So if either list selects by label, the lists must be equal,
+ * unless `b` allows all clients at once. */
 static bool can_replace(const struct jdoc *a, struct setting b)
 {
     return is_equal(a, b.json) || (b.json && covers_all(b.json->items)) ||
@@ -361,12 +362,13 @@ static void list_environment(struct merged_plan *all, const struct impact_value 
 /* Merges into `all` the rollout plans that guards require for the value `v`. Returns an error
  * message, or NULL.
  *
- * If guards on "shop/" and "shop/db/" both have plans, the second can only tighten the first. All
- * plans are combined in that way if at least one comes from a guard that matches the name of `v`.
+ * If guards on "shop/" and "shop/db/" both have plans, the more specific plan can only make the
+ * other one stricter. All plans are combined in that way if at least one of the guards matches the
+ * name of `v`.
  *
- * A guard can also apply only because clients read `v` merged with the guarded configs
- * (guard_covers). If all plans come from such guards, they may belong to unrelated applications.
- * One plan then tightens another only if one guard's name is a prefix of the other's. */
+ * A guard can also apply indirectly, because clients read `v` merged with the guarded configs
+ * (guard_covers). If all the guards apply indirectly, they may belong to unrelated applications.
+ * Two plans are then combined in that way only if one guard's name is a prefix of the other's. */
 static const char *merge_value(struct merged_plan *all, const struct impact_value *v)
 {
     struct value_guards found = find_guards(all, v);
@@ -405,10 +407,10 @@ bool guard_wave_is_small_enough_for_canary(const struct rollout_wave *w)
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
 }
 
-/* Merges in the default rollout settings if some value's guards require a rollout but prescribe no
- * plan ("rollout": true). The user would normally choose the settings for that value, but cannot
- * when another value's guard prescribes the plan. So the defaults take the place of the user's
- * choice.
+/* Handles a change in which one value's guard prescribes a rollout plan, while another value's
+ * guard only requires some rollout ("rollout": true). The user would normally choose the settings
+ * for the second value, but cannot override the prescribed plan. So this merges the default rollout
+ * settings into the plan in place of the user's choice.
  *
  * The wait after each wave (bake time) is not merged, because apply_minimum enforces its
  * minimum. */

@@ -14,8 +14,8 @@ enum { GUARDED_PREFIXES = sizeof(guarded_prefixes) / sizeof(guarded_prefixes[0])
 
 struct raw_write {
     const struct kv *kv;
-    /* Holds the collected changes. If it is NULL, nothing is collected, and only `touches` is set:
-     * whether the write touches a key that guards can cover. */
+    /* The arena for the collected changes. If it is NULL, no changes are collected, and the only
+     * result is `touches`, which says whether the write touches a key that guards can cover. */
     struct arena *arena;
     struct change_set *changes;
     struct span scanned; /* the prefix being scanned for keys that have a lease */
@@ -126,10 +126,11 @@ bool guards_must_check_raw_kv_write(const struct links *references, const struct
 /* Combines the writes from all branches of an etcd transaction into one list for checking guards.
  * The list is sorted by key, with one operation per key.
  *
- * Sets w->over (too complex to analyze) if one list cannot represent all outcomes. That is so if an
- * environment's definition or shared flag rules are written twice. It is also so if a transaction
- * with branches changes an environment's parent and another key. In the list, that key could mask a
- * newly inherited value, although its branch may never run. */
+ * Sets w->over (too complex to analyze) in two cases where one list cannot represent all outcomes.
+ * The first is that an environment's definition or shared flag rules are written twice. The second
+ * is that a transaction with branches changes an environment's parent and also writes another key.
+ * In the list, that key could override a value inherited from the new parent, and so hide that
+ * change from the guards, although the key's branch may never run. */
 static struct kv_txn flatten(struct raw_write *w)
 {
     const struct change_set *c = w->changes;

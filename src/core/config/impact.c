@@ -366,7 +366,7 @@ static void follow(struct impact *m, struct impact_value *v)
     arena_reset(&m->scratch);
 }
 
-/* ---- the written keys ---- */
+/* ---- finding the values that the transaction's written keys affect ---- */
 
 static void visit_rules(struct impact *m, struct impact_environment *e,
                         struct impact_environment *level, struct span cause)
@@ -458,8 +458,8 @@ static void visit_written(struct impact *m, struct impact_value *v, struct span 
         return;
     if (m->ignore_values)
         raise_change(m, v, IMPACT_CHANGED, key);
-    /* A write is exempt from guards if it only switches a flag off or changes nothing. We decided
-     * that by comparing the write with stored values, which another write could change before this
+    /* A write is exempt from guards if it only switches a flag off or changes nothing. That
+     * exemption is based on the stored values, which a concurrent write could change before this
      * one commits. Set `structural`, so that the later of the two writes is validated again
      * (fence.c). */
     if (v->change == IMPACT_KILL || (!v->change && (!direct || v->kind == LINK_FLAG)))

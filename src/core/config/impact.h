@@ -58,7 +58,7 @@ struct impact_dependency {
     const struct impact_dependency *next;
 };
 
-/* A config, flag or shared rule as one environment reads it. */
+/* A config, flag or shared rule as seen from one environment, which may inherit it. */
 struct impact_value {
     enum reference_kind kind;
     struct impact_environment *environment;
@@ -73,8 +73,8 @@ struct impact_value {
     struct span cause; /* a key written by the transaction that affects this value */
     /* The changed values that this value referred to before the transaction. */
     const struct impact_dependency *dependencies;
-    /* Changed values that this value depends on only because it overrides an ancestor's config that
-     * refers to them. They matter because Spring clients also receive overridden configs. */
+    /* The changed values that are referred to by an ancestor environment's config which this value
+     * overrides. They matter because Spring clients also receive overridden configs. */
     const struct impact_dependency *hidden_dependencies;
     enum impact_change change;
     bool direct;    /* the transaction writes this key in this environment */
@@ -101,10 +101,10 @@ struct impact {
      * transactions, where it is not known which branch will run.
      */
     bool ignore_values;
-    /* The running rollouts, or NULL. Used if `ignore_values` is set and the transaction gives an
-     * environment a new ancestor. If a rollout is changing a key in that ancestor, the environment
-     * will inherit the key. So the key counts as changed there, even if the rollout has yet to
-     * create it. */
+    /* The running rollouts, or NULL. They are used only if `ignore_values` is set and the
+     * transaction gives an environment a new ancestor. The environment will then inherit each key
+     * that a rollout is changing in that ancestor. Such a key therefore counts as changed in the
+     * environment, even if the rollout has not created it yet. */
     const struct rollout_set *rollouts;
     const struct guard *new_guard; /* a guard that is about to be stored, or NULL */
 
@@ -115,10 +115,10 @@ struct impact {
     /* True if the analysis listed all keys of some environment, instead of reading only specific
      * keys. Creating any key there could then change the result. */
     bool scanned;
-    /* True if a concurrent write could invalidate this transaction's validation, or the reverse.
-     * The later of the two is then validated again (fence.c). It is set if the transaction changes
-     * which values depend on which, for example by adding a reference, or if this analysis relied
-     * on the contents of stored values. */
+    /* True if this transaction and a concurrent write could invalidate each other's validation.
+     * Whichever commits later is then validated again (fence.c). The flag is set if the transaction
+     * changes the dependencies between values, for example by adding a reference, or if this
+     * analysis relied on the contents of stored values. */
     bool structural;
 
     struct impact_value *last, *queue;
@@ -195,7 +195,8 @@ struct impact_value *impact_find_or_add_affected_value(struct impact *m, enum re
                                                        struct impact_environment *e,
                                                        struct span name, struct span cause);
 
-/* ---- impact_spring.c: the first and last steps of impact_find_values_affected_by_txn ---- */
+/* ---- impact_spring.c: effects on Spring clients, computed before and after the main analysis
+ * ---- */
 
 void impact_begin_spring_client_analysis(struct impact *m);
 void impact_finish_spring_client_analysis(struct impact *m);
@@ -226,8 +227,8 @@ struct staged_config {
     const struct rollout *rollout;
     enum err err[2];                  /* ERR_NOT_FOUND if the config is missing */
     struct typed_value read[2];
-    /* True if the write affects the config, and resolving it reads a key that the caller may not
-     * read. */
+    /* True if the write affects this config, and resolving the config's references reads a key that
+     * the caller is not allowed to read. */
     bool hidden;
 };
 typedef void staged_config_callback(void *context, const struct staged_config *x);
@@ -280,8 +281,8 @@ struct guard_iterator {
      * example for another value. */
     bool repeated;
     bool invalid; /* true if the stored guard cannot be parsed */
-    /* True if the guard applies only because clients read the value merged with guarded configs
-     * (guard_covers). */
+    /* True if the guard does not name this config, and applies only because clients read the config
+     * merged with guarded ones, as one document or as Spring properties (guard_covers). */
     bool merged;
 };
 bool guard_walk_next(struct guard_iterator *w);
@@ -361,9 +362,9 @@ void impact_collect_dependency_keys(struct impact *m);
  * analysis of that rollout. `v` and `staged` are valid only during the call. */
 typedef void staged_reader_callback(void *context, const struct rollout *r, struct impact *staged,
                                     const struct impact_value *v);
-/* Calls `visit` for each guarded value that a write changes only for clients that get a running
- * rollout's new values. For example, the rollout makes config A refer to config B, and the write
- * changes B. A value may be visited twice.
+/* A write can change a guarded value for only those clients that get a running rollout's new
+ * values. For example, the rollout makes config A refer to config B, and the write changes B. Calls
+ * `visit` for each such value, possibly twice.
  *
  * `write_impact` is the analysis of the write, and must have been computed with its fields
  * `ignore_values` and `rollouts` set. If its field `over` is set afterwards, a limit was exceeded
@@ -401,14 +402,14 @@ bool impact_txn_makes_value_depend_on_leased_key(struct impact *m, const struct 
 const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
                                                             const struct impact_value *v,
                                                             struct arena *arena);
-/* Returns a running rollout that conflicts with a write over the value `v`, or NULL. They conflict
- * if one would mask the other's change. For example, a rollout changes an inherited config, and the
- * write overrides that config with its old value. In the reverse case, the rollout adds such an
- * override, so its clients do not see a write to the inherited config. Switching a flag off is
- * never a conflict.
+/* Returns a running rollout that conflicts with the write on the value `v`, or NULL. A rollout and
+ * a write conflict if one would mask the other's change. For example, a rollout changes an
+ * inherited config, and the write overrides that config with its old value. In the reverse case,
+ * the rollout adds such an override, so its clients do not see a write to the inherited config.
+ * Switching a flag off is never a conflict.
  *
- * `write` lists the values that the write affects. `worst_case` does too, but treats every written
- * key as changed. `worst_case` contains `v`, and must be computed with `ignore_values` and
+ * `write` lists the values that the write affects. `worst_case` is the same analysis, but treats
+ * every written key as changed. It contains `v`, and must be computed with `ignore_values` and
  * `rollouts` set. */
 const struct rollout *impact_find_conflicting_rollout(struct impact *write,
                                                       struct impact *worst_case,
@@ -421,10 +422,10 @@ const struct rollout *impact_find_conflicting_rollout(struct impact *write,
  * requires a wait (bake time) of at least this many seconds per wave. */
 enum { GUARD_BAKE_MIN_S = 10 /* the time that the health gate needs by default */ };
 bool guard_wave_is_small_enough_for_canary(const struct rollout_wave *w);
-/* Merges into *plan the rollout plans that guards prescribe for the affected configs and flags.
- * Sets *is_mandated if there is such a plan. The result must then also meet the minimum
- * requirements of guards that require a rollout without prescribing a plan ("rollout": true). Also
- * adds the guarded environments to plan->environments. Returns an error message, or NULL. */
+/* Merges into *plan the rollout plans that guards prescribe for the affected configs and flags, and
+ * adds the guarded environments to plan->environments. Sets *is_mandated if any guard prescribes a
+ * plan. In that case the merged plan must also meet the minimum requirements of the guards that
+ * demand a rollout but prescribe no plan ("rollout": true). Returns an error message, or NULL. */
 const char *guard_merge_required_rollout_plans(struct impact *m, struct rollout_plan *plan,
                                                bool *is_mandated, struct arena *arena);
 

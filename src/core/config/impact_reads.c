@@ -1,5 +1,5 @@
-/* Finds new dependencies of a value that could later change without a guard check: keys with a
- * lease, and keys that a running rollout changes. */
+/* Finds the dependencies that a write adds to a value and that could later change without a guard
+ * check. Those are keys with a lease, and keys that a running rollout changes. */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
@@ -43,9 +43,9 @@ static void read_flag(struct search *s, struct span name, struct read_set *names
     }
 }
 
-/* Records the config `key`, and the keys that it refers to, in s->read. Only Spring clients get
- * this config: normal inheritance skips it, because it is overridden or is not in an ancestor
- * environment. */
+/* Adds the config `key`, and the keys that it refers to, to the set of keys read (s->read). This is
+ * for a config that only Spring clients receive. Other clients do not inherit it, because it is
+ * overridden or is not in an ancestor environment. */
 static void read_spring_source(struct search *s, struct span key, struct arena *arena)
 {
     struct typed_value value;
@@ -149,8 +149,8 @@ const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
     return NULL;
 }
 
-/* Looks for a key that `v` depends on before the write but not after it, and that is being rolled
- * out. Returns that key's rollout, or NULL. */
+/* Looks for a key that is being rolled out, and that the value `v` depends on before the write but
+ * not after it. Returns that key's rollout, or NULL. */
 static const struct rollout *find_dropped_rollout(struct impact *m, const struct impact_value *v,
                                                   struct arena *arena)
 {
@@ -171,9 +171,10 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
     return NULL;
 }
 
-/* True if the transaction changes the value `v`, or writes that config directly, so that the normal
- * guard checks already cover it. `write` lists the values that the transaction affects. `v` belongs
- * to a separately computed list, so it is matched by environment and name. */
+/* True if the transaction changes the value `v` or writes that config directly. In both cases the
+ * normal guard checks already cover `v`. `write` is the transaction's impact analysis, which lists
+ * the affected values. `v` comes from another analysis, so it is matched by environment and name
+ * instead of by pointer. */
 static bool changes_stored_value(struct impact *write, const struct impact_value *v)
 {
     impact_analysis_consume_cpu_budget(write, write->n);
@@ -206,11 +207,12 @@ static bool replaces_copied_value(struct impact *write, struct span key, struct 
     return false;
 }
 
-/* Returns a running rollout whose clients would not see the write's effect on `v`, or NULL.
+/* Returns a running rollout that would hide the write's effect on `v` from its clients, or NULL if
+ * there is none.
  *
  * For example, "prod" inherits x = 1 from its parent, and a rollout sets x = 1 in "prod" itself.
- * The effective value stayed the same, so guards required no review. If the write now sets x = 2 in
- * the parent, the rollout's clients still get 1. */
+ * That leaves the effective value unchanged, so no guard required a review of the rollout. If the
+ * write now sets x = 2 in the parent, the rollout's clients still get 1. */
 static const struct rollout *find_pinning_rollout(struct impact *write, struct impact *all,
                                                   const struct impact_value *v, struct arena *arena)
 {

@@ -9,7 +9,7 @@
 
 #define BASE SPAN("default")
 
-/* ---- environments without a record ---- */
+/* ---- environments that have no environment record in the store ---- */
 
 static bool is_declared(struct impact *m, enum impact_side side, struct span name,
                         struct arena *arena)
@@ -139,9 +139,9 @@ static bool has_reference(const struct jdoc *a)
  * be an object with fields. An empty object or list is one property, like a scalar. */
 static bool hides(const struct jdoc *override, const struct jdoc *a)
 {
-    /* If the override is an object with fields, Spring gives them names such as "db.port". Those do
-     * not replace `a`, whose name is just "db". An empty object does replace `a`, unless `a`
-     * contains a reference, which could resolve to an object with fields. */
+    /* A non-empty object as the override yields property names such as "db.port", which do not
+     * replace `a`, whose name is just "db". An empty object does replace `a`, unless `a` contains a
+     * reference, because that could resolve to a non-empty object. */
     if (jdoc_is(override, JDOC_OBJECT))
         return !override->n && !has_reference(a);
     return override && (override->type != JDOC_ARRAY || !override->n || a->type == JDOC_ARRAY);
@@ -207,10 +207,10 @@ static const struct jdoc *parse(struct impact *m, const struct impact_value *v,
     return parse_value(m, read_value(m, v, side, reader, &m->scratch), &m->scratch);
 }
 
-/* Spring clients can receive an ancestor environment's config even if their own environment
- * overrides it. Parses `v`, such an overridden config, or returns NULL if the server would not send
- * it to them. A config in "default" is always sent, because clients request that environment
- * separately. For other ancestors, the rules here must match is_left_out in
+/* Parses `v`, an ancestor environment's config that the reader's environment overrides. Spring
+ * clients can receive such a config despite the override; the result is NULL if the server would
+ * not send it to them. A config in "default" is always sent, because clients request that
+ * environment separately. For other ancestors, the rules here must match is_left_out in
  * api/rest/config/spring.c. */
 static const struct jdoc *parse_if_sent(struct impact *m, const struct impact_value *v,
                                         enum impact_side side,
@@ -281,10 +281,10 @@ static void check_override(struct impact *m, const struct impact_environment *e,
 static void visit_overrides(struct impact *m, const struct impact_value *hidden)
 {
     if (!hidden->direct && !span_equal(hidden->environment->name, BASE))
-        /* `hidden` is a config that child environments may override. Handle it here only if the
-         * transaction writes it directly, or if it is in the environment "default". Otherwise it
-         * changes through a reference or a new ancestor environment, which visit_overridden
-         * handles. */
+        /* This function handles a config in a parent environment (`hidden`) only if the transaction
+         * writes it directly, or if it is in the environment "default". Any other config changes
+         * through a reference or a new ancestor environment, and visit_overridden handles those
+         * cases. */
         return;
     for (struct impact_environment *e = m->environments; e && !m->over; e = e->next) {
         if (!has_ancestor(e, IMPACT_AFTER, hidden->environment))
@@ -324,9 +324,9 @@ static void visit_hidden_referrer(struct impact *m, const struct impact_value *v
     for (; d && !m->over && !exposes_reference(object, override, d->value->name); d = d->next)
         impact_analysis_consume_cpu_budget(m, hidden.stored[IMPACT_AFTER].value.len);
     /* If `d` is NULL, the child environment seems to override every field that refers to a changed
-     * value, so its Spring clients would see no change. Check that again with the references
-     * resolved. A reference may resolve to a JSON object, and Spring merges an object with its
-     * override, so some of its fields can still reach the clients. */
+     * value, so its Spring clients would see no change. But a reference may resolve to a JSON
+     * object. Spring merges such an object with its override, so some of the object's fields can
+     * still reach the clients. So check again with the references resolved. */
     if (!d && (m->ignore_values || !shows_through(m, &hidden, own, v->environment)))
         return;
     hidden.dependencies = d ? d : v->hidden_dependencies;
@@ -360,12 +360,13 @@ static bool ancestor_moves(const struct impact_environment *e, enum impact_side 
     return !found;
 }
 
-/* Checks whether Spring clients see a change although `v` itself is unchanged. That is possible
- * because Spring merges `v` with the ancestors' configs that `v` overrides.
+/* Checks whether Spring clients see a change in the config `v` although `v` itself is unchanged.
+ * That is possible because Spring merges `v` with the configs of the same name in ancestor
+ * environments.
  *
- * The transaction can affect such an overridden config in two ways. It can add, remove or move the
- * ancestor environment that holds the config, or it can change a value that the config refers to.
- * `side` selects the ancestors before or after the transaction. */
+ * The transaction can affect such an ancestor's config in two ways. It can add, remove or move the
+ * ancestor in the inheritance chain, or it can change a value that the ancestor's config refers to.
+ * `side` selects the chain before or after the transaction. */
 static void visit_overridden(struct impact *m, const struct impact_value *v, enum impact_side side)
 {
     const struct impact_environment *e = v->environment;
@@ -478,8 +479,8 @@ void impact_finish_spring_client_analysis(struct impact *m)
             visit_overrides(m, v);
     }
     remove_views(m);
-    /* The iteration over guards uses this cache to mark the guards that it has already visited as
-     * `repeated`. Clear the cache, or the caller would treat the guards that this analysis has
-     * visited as duplicates. */
+    /* The guard iterator records in this cache which guards it has visited, and marks them as
+     * `repeated` when it meets them again. Clear the cache, or the caller would treat the guards
+     * that this analysis has visited as duplicates. */
     m->guard_cache = NULL;
 }

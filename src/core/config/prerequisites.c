@@ -491,10 +491,13 @@ size_t flag_prerequisite_acl_build_txn_conditions(const struct prerequisite_chec
         out[n++] =
             config_build_compare_for_no_puts_in_range(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
-    /* So far, out[0] fails if any flag or shared rule is written. The flags that matter now have
-     * their own compares, so narrow out[0] to the shared rules, which sort after the flags. The
-     * range must still start with the flag prefix (plus 0xff), because is_fence_compare looks for
-     * that prefix to exempt the compare from the check of read permission. */
+    /* Until here, the compare out[0] fails if any flag or shared rule is written. The relevant
+     * flags have just been given their own compares, so narrow out[0] to the shared rules, which
+     * sort after the flags.
+     *
+     * The range starts at the flag prefix plus 0xff, and not at the prefix of the shared rules.
+     * That is because is_fence_compare looks for the flag prefix to exempt the compare from the
+     * check of read permission. */
     out[0].key = ARENA_JOIN(arena, flags, SPAN("\xff"));
     return n;
 }

@@ -11,10 +11,10 @@ flag_prerequisite_acl_checker_open(const struct config_callbacks *callbacks, con
  * error is allocated in `arena`. */
 bool flag_prerequisite_acl_denies_put(struct prerequisite_checker *c, const struct kv_put *put,
                                       struct arena *arena, struct config_error *out);
-/* True if the write changes an environment's parent, and thereby connects flags to an ancestor or
- * descendant environment that the caller cannot read. Its transaction must then also put the key
- * "confman/fence". Concurrent writes compare that key, so they fail and are validated again
- * (fence.c). `c` may be NULL. */
+/* True if the write's transaction must also put the key "confman/fence", which makes concurrent
+ * writes fail their compare and be validated again (fence.c). That is necessary if the write
+ * changes an environment's parent, and thereby connects flags to an ancestor or descendant
+ * environment that the caller cannot read. `c` may be NULL. */
 bool flag_acl_must_invalidate_concurrent_writes(const struct prerequisite_checker *c);
 enum { PARENT_COMPARES_MAX = 32 };
 /* Builds the transaction compares that keep the permission check on a flag's prerequisites valid
@@ -26,9 +26,10 @@ enum { PARENT_COMPARES_MAX = 32 };
 size_t flag_prerequisite_acl_build_txn_conditions(const struct prerequisite_checker *c,
                                                   struct kv_compare *out, size_t used,
                                                   struct arena *arena);
-/* Adds a compare to `fence` that makes the raw write `r` fail if an environment's parent changes
- * before the write commits. The permission check on the written flags' dependencies holds only for
- * the current parents. Does nothing if `fence` already has compares. */
+/* Adds a compare to `fence` that makes the direct key-value write `r` fail if an environment's
+ * parent changes before the write commits. This is needed because the caller's permissions on the
+ * written flags' dependencies were checked only for the current parents. Does nothing if `fence`
+ * already has compares. */
 void flag_write_require_env_inheritance_unchanged(const struct config_callbacks *callbacks,
                                                   const struct kv *kv, const struct request *r,
                                                   struct request_fence *fence, struct arena *arena);

@@ -209,9 +209,10 @@ static bool refuse(struct change_outcome *out, enum err e, const char *why)
     return false;
 }
 
-/* True if the draft's previous rollout was ended by a direct write, and that end must be recorded
- * before another rollout of the draft starts. Otherwise a leader that runs an older release would
- * mark the draft as failed although its new rollout is running. */
+/* True if a new rollout of the draft must wait. That is the case if a direct write has ended the
+ * draft's previous rollout, and that end is not recorded yet. Otherwise a leader that runs an older
+ * release would record it later, and mark the draft as failed although its new rollout is
+ * running. */
 static bool awaits_previous_rollout(const struct rollout_start *s)
 {
     const struct rollout_set *active = rollout_active_set(s->set->world->rollouts);
@@ -323,8 +324,9 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
      * wave selects clients by a range of hashes, so even a small wave could include all the
      * uncounted clients at once.
      *
-     * An upgraded cluster prevents that by limiting the number of clients per wave (`wave_limits`).
-     * On an older cluster, the first wave must select clients by label instead. */
+     * A fully upgraded cluster prevents that by limiting the number of clients per wave
+     * (`wave_limits`). An older cluster cannot, so it requires that the first wave select clients
+     * by label. */
     if (!wave_limits && p->reporters && rollout_plan_changes_flags_or_configs(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
@@ -424,11 +426,11 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
         check_free_slot(c->world, out);
 }
 
-/* Returns an error message if a rollout changes the prerequisites of a guarded flag, or NULL.
+/* Returns an error message if a rollout gives a guarded flag new prerequisite flags, or NULL.
  *
- * A guard protects a flag's prerequisites only once they are stored, at the end of the rollout. A
- * plan with a single wave serves the new definition before that, so the guarded flag would
- * meanwhile depend on an unprotected one. */
+ * A flag's guard also protects the flag's prerequisites, but only once the new definition is
+ * stored, at the end of the rollout. A plan with a single wave serves the new definition before
+ * that. The guarded flag would meanwhile depend on a flag that no guard protects. */
 static const char *check_prerequisites(const struct rollout_start *s, const struct kv *kv,
                                        struct arena *arena)
 {
@@ -556,9 +558,10 @@ static const char *check_mixes(const struct rollout_start *s, const struct kv *k
     return why ? why : check_shared_rules(p, mixes, kv, arena);
 }
 
-/* Adds compares to the transaction that starts a rollout, so that it fails and is planned again if
- * one of the rollout's keys is written first. Keys that exceed the limit on compares can safely go
- * without one, because a write to such a key ends the rollout instead. */
+/* Adds a compare for each of the rollout's keys to the transaction that starts the rollout. If one
+ * of the keys is written first, the transaction fails and is planned again. Once the limit on
+ * compares is reached, the remaining keys get none. That is safe, because a write to such a key
+ * ends the rollout instead. */
 static void compare_keys(const struct rollout_plan *p, const struct kv *kv, struct arena *arena,
                          struct kv_txn *txn)
 {
@@ -796,7 +799,7 @@ const char *rollout_build_state_transition_txn(const struct rollout *r,
         if (why)
             return why;
         /* Fail the transaction if a guard or schema changes before it commits. The rollout's final
-         * write (`done`) gets such compares when it is validated. */
+         * write (`done`) is skipped here, because its validation adds the same kind of compares. */
         if (!done) {
             c->guards[c->n_guards++] = config_build_compare_for_unchanged_prefix(kv, KEYS_GUARD);
             c->guards[c->n_guards++] = config_build_compare_for_unchanged_prefix(kv, KEYS_SCHEMA);
@@ -858,9 +861,9 @@ static bool reads_directly(const struct rollout_change *c, const struct rollout_
     return false;
 }
 
-/* True if the config `v` refers, directly or indirectly, to a key that the rollout changes. *work
- * adds up the cost over all configs of one environment. Once it exceeds the limit, the answer is
- * always true, to be safe. */
+/* True if the config `v` refers, directly or indirectly, to a key that the rollout changes. The
+ * cost of the search is added to *work, which is shared by all configs of one environment. Once
+ * *work exceeds its limit, this always returns true, which is the safe answer. */
 static bool refers_to_plan(const struct rollout_plan *p, const struct kv_version *v,
                            struct span environment, const struct kv *kv, struct arena *arena,
                            size_t *work)

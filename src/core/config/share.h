@@ -9,8 +9,9 @@ struct span user_name_for_fair_share_limit(const struct config_callbacks *callba
  * items, such as rollouts, that the user has. `total_count` is the number that all users have, and
  * `cluster_limit` its maximum. */
 bool user_has_reached_fair_share(size_t user_count, size_t total_count, size_t cluster_limit);
-/* Applies user_has_reached_fair_share to the caller's keys below a prefix, where `cluster_limit` is
- * the number of keys allowed for all users. A key belongs to the user who wrote it last. */
+/* True if the caller owns its fair share of the keys below a prefix, as defined by
+ * user_has_reached_fair_share. `cluster_limit` is the number of keys allowed for all users. A key
+ * belongs to the user who wrote it last. */
 bool user_has_reached_fair_share_of_key_quota(const struct config_callbacks *callbacks,
                                               const struct kv *kv, struct span prefix,
                                               size_t cluster_limit, struct arena *arena);

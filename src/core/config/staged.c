@@ -12,7 +12,7 @@ struct search {
     staged_config_callback *visit;
     void *context;
     struct arena scratch;
-    uint64_t touched; /* the rollouts whose keys were looked up, one bit each */
+    uint64_t touched; /* bit mask of the rollouts whose keys were looked up */
     /* These describe the keys that were read to resolve the config's references. `written` is true
      * if the transaction writes any of them, and `unreadable` if the caller may not read one of
      * them. */
@@ -73,9 +73,9 @@ static enum err read_config(struct search *s, const struct impact_value *v, enum
     return ERR_NOT_FOUND;
 }
 
-/* Visits the config `v` for each combination of rollouts that can affect its value. `in` is the bit
- * set of the rollouts whose new values the client gets. `decided` has the rollouts that the
- * recursion has already included or excluded. */
+/* Visits the config `v` once for each combination of rollouts that can affect its value, by
+ * recursion. Both parameters are bit sets of rollouts: `in` has those whose new values the client
+ * gets, and `decided` has those that the recursion has already included or excluded. */
 static void visit_subsets(struct search *s, const struct impact_value *v, uint64_t in,
                           uint64_t decided)
 {
@@ -87,9 +87,9 @@ static void visit_subsets(struct search *s, const struct impact_value *v, uint64
     if (in) {
         x.rollout = s->rollouts->items[__builtin_ctzll(in)];
         x.err[IMPACT_BEFORE] = read_config(s, v, IMPACT_BEFORE, in, &x.read[IMPACT_BEFORE]);
-        /* This check has read other keys to resolve the config's references. Make the transaction
-         * also write "confman/fence", so that concurrent writes must be validated again
-         * (fence.c). */
+        /* This validation has read other keys to resolve the config's references. Mark the write as
+         * structural: its transaction then also writes "confman/fence", which makes concurrent
+         * config writes fail their compare and be validated again (fence.c). */
         s->write->structural = true;
         x.hidden = s->unreadable && (s->written || s->write->scanned);
         s->visit(s->context, &x);
@@ -219,9 +219,9 @@ static bool compiles(struct flag_scope *s, struct span definition)
     return flag_compile(SPAN("flag"), definition, s->rules, s->arena, &flag, why) == ERR_OK;
 }
 
-/* True if the rollout's merged (old plus new) definition `mix` of the flag `key` does not compile
- * in this environment, although the stored definition does. False if the environment overrides the
- * flag. */
+/* During a rollout, the old and new definitions of the flag `key` are served as one merged
+ * definition, `mix`. Returns true if `mix` does not compile in this environment although the stored
+ * definition does. Returns false if the environment overrides the flag. */
 static bool mix_breaks_flag(struct flag_scope *s, struct span key, struct span mix)
 {
     const struct kv_txn *txn = s->side == IMPACT_AFTER ? s->impact->txn : NULL;

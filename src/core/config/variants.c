@@ -7,7 +7,8 @@
 
 enum { PAGE_KEYS = 500 };
 
-/* The shared rules that one environment sees, parsed when a rule first needs them. */
+/* The shared flag rules that one environment defines or inherits. They are parsed when a flag's
+ * rule first refers to one of them. */
 struct rule_scope {
     const struct kv_txn *txn; /* NULL: the state before the write */
     struct arena arena;
@@ -34,7 +35,8 @@ struct search {
      * the worst: that every "$ref" returns a variant which the flag does not define. */
     struct rule_scope *scope;
     struct span environment, missing;
-    /* The flag's variants. They are not rules, but struct shared_rules offers lookup by name. */
+    /* The flag's variants. They are kept in a struct shared_rules only because that type offers
+     * lookup by name. */
     const struct shared_rules *variants;
 };
 
@@ -82,8 +84,9 @@ static void scope_load(struct variant_checker *c, struct rule_scope *s, struct s
 /* ---- the results of a rule ---- */
 
 /* Returns true, and sets s->missing, if the rule can return a literal that is not one of the flag's
- * variants. The other search functions have the same result. Set `truthy` for an operand of "or",
- * which never returns a false operand. Literals that count as false are then ignored. */
+ * variants. The other search_* functions report their result in the same way. If `truthy` is set,
+ * literals that count as false are ignored. Set it for an operand of "or", because "or" skips a
+ * false operand instead of returning it. */
 static bool search_rule(struct search *s, const struct fval *rule, bool truthy, int depth);
 
 static bool search_shared(struct search *s, struct span name, bool truthy, int depth)
@@ -108,15 +111,16 @@ static bool search_shared(struct search *s, struct span name, bool truthy, int d
     return false;
 }
 
-/* Returns argument i of an operation if it can become the operation's result, else NULL. */
+/* Returns argument i of a targeting rule's operator if the operator can return that argument, as
+ * "if" returns one of its branches. Otherwise returns NULL. */
 static const struct fval *result_argument(struct span op, const struct fval *args, uint32_t i)
 {
     const struct fval *arg = &args->items[i];
     bool last = i + 1 == args->n;
     if (span_is(op, "if") || span_is(op, "?:"))
         return i % 2 || last ? arg : NULL;
-    /* Each [variant, weight] pair yields its variant. A first argument that is not a list is the
-     * value to hash, and never a result. */
+    /* Each [variant, weight] argument of "fractional" is a possible result. If the first argument
+     * is not a list, it is the value to hash and cannot be a result. */
     if (span_is(op, "fractional")) {
         if (arg->type == FVAL_LIST)
             return arg->n ? &arg->items[0] : NULL;
@@ -210,10 +214,11 @@ static bool becomes_broken(struct variant_checker *c, struct span environment, s
            !fval_same(old.targeting, now.targeting) || !span_equal(old.missing, now.missing);
 }
 
-/* ---- a change of shared rules ---- */
+/* ---- checking the variants of flags when their shared rules change ---- */
 
-/* True if one of the shared rules can return a literal variant name. If none can, the flags that
- * use them need not be checked. That is the usual case, since most shared rules are conditions. */
+/* True if one of the environment's shared targeting rules ("$evaluators") can return a literal
+ * variant name. If none can, the variants of the flags that use those rules need not be checked.
+ * That is the usual case, since most shared rules only return true or false. */
 static bool may_name_variants(struct variant_checker *c, struct span flagset, struct arena *arena)
 {
     struct fval rules = field_of(flagset, "$evaluators", arena);

@@ -46,8 +46,9 @@ struct consul_session {
      * host and to services on that host. */
     const struct span *node_checks, *service_checks;
     size_t n_node_checks, n_service_checks;
-    /* True if the session depends on its node's "serfHealth" check, and that check was really
-     * registered when the session was created, rather than just implied. */
+    /* True if the session depends on its node's "serfHealth" check, and that check existed in the
+     * catalog when the session was created. A node without such a check is only assumed to pass
+     * it. */
     bool has_heartbeat;
     int64_t created, modified; /* the session's create and modify revisions */
 };
@@ -136,8 +137,8 @@ struct consul_kv_plan {
     size_t n_told;
     size_t result_bytes; /* estimated size of the results, as charged to the memory budget */
     const struct coordinate_error *faults;
-    /* The number of failed operations. If it is not 0, the transaction failed, and the writes in
-     * ops only release locks whose session is gone. */
+    /* The number of failed operations. If it is not 0, the transaction has failed. `ops` then holds
+     * only the writes that release locks whose session is gone. */
     size_t n_faults;
 };
 

@@ -570,7 +570,8 @@ static void guard_session(struct plan *p, struct span id)
         guard_key(p, place, kv_get(p->kv, place, 0));
 }
 
-/* Updates the key under COORDINATE_LOCKS that marks the lock for release when the session ends. */
+/* Updates the index of each session's locks (the keys under COORDINATE_LOCKS), which is used to
+ * release a lock when its session ends. */
 static bool write_lock(struct plan *p, const struct slot *s)
 {
     struct consul_session session;
@@ -603,8 +604,9 @@ static bool write_meta(struct plan *p, const struct slot *s)
     return put(p, place, value, s->outlives ? 0 : s->lease);
 }
 
-/* Builds the transaction's writes. Deletions come before puts, because a key that exists at the end
- * was written after any deletion of it. */
+/* Builds the transaction's writes, with all deletions before the puts. That order is correct
+ * because a key that still exists after all operations was put after any operation that deleted
+ * it. */
 static bool write_all(struct plan *p)
 {
     for (size_t i = 0; i < p->n_trees; i++) {

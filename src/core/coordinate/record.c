@@ -160,12 +160,14 @@ bool consul_kv_key_has_orphaned_metadata(const struct kv *kv, struct span key, s
     consul_kv_meta_get(kv, key, arena, &about);
     if (consul_kv_meta_is_empty(&about) || kv_get(kv, consul_kv_build_store_key(key, arena), 0))
         return false;
-    /* The deleted key was locked. Its metadata is orphaned only if the session still exists. If the
-     * session has ended, the metadata is still needed to start the lock delay. */
+    /* The key was deleted while a session had it locked. If that session has ended, the metadata is
+     * still needed to start the lock delay. The metadata is therefore orphaned only if the session
+     * still exists. */
     if (about.session.len)
         return kv_get(kv, consul_session_store_key(about.session, arena), 0) != NULL;
-    /* Flags and a lock index are useless without their key. A lock delay is still needed, but
-     * counts as orphaned if it has no lease, because nothing would ever delete it. */
+    /* The key is gone, so its flags and lock index are orphaned. A lock delay is still needed and
+     * is normally kept. Without a lease it counts as orphaned too, because nothing would ever
+     * delete it. */
     struct span place = consul_kv_concat_key(COORDINATE_ABOUT, key, SPAN_NONE, arena);
     return about.flags || about.lock_index || !kv_lease(kv_get(kv, place, 0));
 }

@@ -88,7 +88,9 @@ struct enroll_pending_join {
     uint64_t replaces;        /* ID of the member that the machine replaces, or 0 */
     int64_t until_s;          /* expiry time; set to 0 when a new region's join token is revoked */
     uint64_t cluster;         /* the id of the cluster that admitted the machine */
-    struct span region, founder; /* copied from the token if the machine starts a new region */
+    /* If the machine starts a new region: that region's name, and the region name to give this
+     * cluster if it has none. Both are copied from the join token. */
+    struct span region, founder;
 };
 void enroll_encode_pending_join(const struct enroll_pending_join *a, struct buf *out);
 bool enroll_decode_pending_join(struct span in, struct enroll_pending_join *out);
@@ -106,8 +108,8 @@ struct enroll_region_report {
     /* The id under which the region writes its replication records. It distinguishes the region
      * from an earlier region of the same name. */
     uint64_t origin;
-    /* Fingerprint of the CA that the region's members use. Empty while any member or admitted
-     * machine does not use that CA yet. */
+    /* Fingerprint of the CA that the region's members use. It is empty until all members, and all
+     * machines that are admitted to join, use that CA. */
     struct span ca_fingerprint;
 };
 void enroll_encode_region_cert_report(const struct enroll_region_report *r, struct buf *out);

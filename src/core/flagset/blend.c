@@ -188,9 +188,9 @@ bool flagset_change_only_switches_off(struct span before, struct span after, str
         return false;
     if (only_switches_off(before, after, arena))
         return true;
-    /* The change is also allowed to drop repeated fields. It is not allowed to add a value by
-     * repeating a field's name, because clients receive the text as it is, and some JSON parsers
-     * use the first of the repeated fields. */
+    /* The change still only switches the flag off if it also drops duplicate JSON fields. It must
+     * not add a duplicate field, because clients receive the text unchanged, and some JSON parsers
+     * use the first of the duplicates. */
     struct span plain = flagset_drop_repeated_fields(before, arena);
     return plain.len != before.len && only_switches_off(plain, after, arena);
 }
@@ -341,12 +341,13 @@ static void exclude_foreign_variants(struct side *s, const struct side *other, s
     buf_close(&b);
 }
 
-/* During a rollout, a flag's old and new definitions are served as one merged flag. This writes the
- * targeting rule for one of the two, `s`.
+/* During a rollout, a flag's old and new definitions are served as one merged flag, whose default
+ * variant is `common`. This writes the targeting rule for `s`, one of the two definitions.
  *
- * The merged flag's default variant is `common`. If `s` has another default, its rule becomes
- * {"or": [rule, default]}. That fails if a variant is named "false": a rule may select it with the
- * boolean false, which "or" would skip. An explicit test for null is used in that case. */
+ * If `s` has a different default variant, its rule is written as {"or": [rule, default]}. That form
+ * is wrong if the flag has a variant named "false": the rule can select that variant with the
+ * boolean false, which "or" would skip. For such a flag, the rule's result is compared with null
+ * instead. */
 static void side_write(const struct side *s, struct span common, struct buf *out)
 {
     int rule_len = (int)s->rule.len, first_len = (int)s->first.len;

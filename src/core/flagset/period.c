@@ -17,10 +17,11 @@ static bool is_timestamp(const struct fval *v)
     return name && span_is(fval_span(name), "$flagd.timestamp");
 }
 
-/* Finds the times at which the targeting rule `v` may change its result, and adds them to `p`.
- * These are the numbers that appear in the same argument list as the current timestamp. During a
- * rollout, a flag's schedule is also served as such a rule. Depending on its operator, a comparison
- * changes its result in the given second or in the next, so both are added. */
+/* Finds the times at which the targeting rule `v` may change its result, and adds them to `p`. Any
+ * number in the same argument list as the current timestamp counts as such a time. Depending on its
+ * operator, a comparison changes its result in that second or in the next, so both are added. This
+ * also covers a flag's schedule during a rollout, when the schedule is served as a targeting
+ * rule. */
 static void add_rule_bounds(struct flagset_period *p, const struct fval *v, int64_t now_ms)
 {
     bool timed = false;

@@ -296,9 +296,9 @@ static bool network_read(struct span text, struct geo_network *out)
     return true;
 }
 
-/* Makes the rule that was added last apply to `word`, the network, country or continent at the
- * start of a geo map line. Sets *before to the rule that an earlier line gave `word`, or to the new
- * rule if there was none. */
+/* Assigns the most recently added rule to `word`, which is the network, country or continent at the
+ * start of a geo map line. Sets *before to the rule that an earlier line assigned to `word`, or to
+ * the new rule if no line did. */
 static bool assign_subject(struct geo *g, struct span word, struct map *seen, uint32_t *before)
 {
     struct listed l = { .rule = (uint32_t)g->rules.n - 1 };

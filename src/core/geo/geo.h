@@ -14,7 +14,7 @@
 enum {
     GEO_REGIONS_MAX = 32,
     GEO_LINES_MAX = 1 << 20,
-    GEO_NODES_MAX = 1 << 25, /* trie nodes before merging, 8 bytes each */
+    GEO_NODES_MAX = 1 << 25, /* most trie nodes before equal siblings are merged; 8 bytes each */
     GEO_WHY_MAX = 200,
     GEO_IPV4_BITS = 96, /* length of the prefix before a mapped IPv4 address */
 };

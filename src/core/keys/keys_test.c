@@ -60,7 +60,8 @@ TEST(keys_walk_with_history)
     EXPECT(span_is(keys_seek_next_prefix_with_history(SPAN("confman/env/eu")), "confman/env/eu"));
 }
 
-/* Each row is found by its own prefix, so no prefix hides another. */
+/* Looking up each row's prefix must return that same row, which proves that no prefix hides
+ * another. */
 TEST(keys_rows_are_in_order_and_apart)
 {
     for (int i = 0; i < KEYS_COUNT; i++) {

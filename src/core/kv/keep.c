@@ -117,9 +117,9 @@ static void add_count_limit(struct kv_keeping *k, int64_t revision, int64_t vers
         gone++;
     r->n_cuts -= gone;
     memmove(r->cuts, r->cuts + gone, r->n_cuts * sizeof(*r->cuts));
-    /* Record the new retention limit, under which each key keeps only its newest `versions`
-     * versions up to `revision`. If the array of limits is full, extend the last limit to
-     * `revision` instead. The array fills up only if the limit is raised many times in a row. */
+    /* Record the new retention limit: of each key's versions up to `revision`, only the newest
+     * `versions` are kept. If the array of limits is full, extend the last limit to `revision`
+     * instead. The array fills up only if the limit is raised many times in a row. */
     if (r->n_cuts == KV_CUTS_MAX)
         r->cuts[KV_CUTS_MAX - 1].revision = revision;
     else

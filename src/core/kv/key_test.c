@@ -16,7 +16,8 @@ static bool version_matches(const struct kv_version *v, struct span key, const s
            (!f->stamp || (stamp.hlc == f->stamp->hlc && stamp.dot == f->stamp->dot));
 }
 
-/* True if a first version reads the same before and after later versions are added. */
+/* True if the first version of a key keeps its contents when later versions of the key are
+ * added. */
 static bool first_version_is_stable(struct span name, struct kv_facts f, bool embedded)
 {
     struct alloc heap;

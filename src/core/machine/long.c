@@ -20,7 +20,7 @@ struct machine_long {
     struct lease_path *path;
     struct kv_trail *trail;
 
-    bool began;    /* a store transaction was begun */
+    bool began;    /* the command has begun a store transaction */
     size_t looked; /* number of changes that classify_changes has processed */
     /* The command's changes by kind: puts, changes to confman's own keys, and deletions of keys
      * that had a lease. */
@@ -78,7 +78,7 @@ static size_t count_keys(const struct machine *m, const struct request *r)
     return 0;
 }
 
-/* ---- planning and writing ---- */
+/* ---- planning and applying a large delete ---- */
 
 bool machine_bulk_delete_begin(struct machine *m, uint64_t index, uint64_t term,
                                struct span command, const struct request *r)

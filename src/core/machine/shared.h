@@ -1,4 +1,4 @@
-/* shared: the part of applying a command that concerns keys, users and roles shared by regions. */
+/* shared: handles the keys, users and roles that regions share, while a command is applied. */
 #pragma once
 #include "core/machine/command.h"
 #include "core/region/state.h"

@@ -20,7 +20,8 @@
 #define MOUNT_STORES "confman/vault/store/"
 /* The key that serializes changes to the mount table. */
 #define MOUNT_TABLE_VERSION "confman/vault/mounts"
-/* prefix of the listed name of a mount that a conflict has made inactive */
+/* A mount that loses a conflict with another mount becomes inactive, and is listed with this prefix
+ * in its name. */
 #define MOUNT_DISPLACED_PREFIX "displaced:"
 
 enum mount_state { MOUNT_LIVE, MOUNT_DISPLACED, MOUNT_DUPLICATE };

@@ -222,7 +222,8 @@ static const char *as_text(struct arena *arena, json_t *value)
     return arena_take_text(arena, &b);
 }
 
-/* In a parameter value, "*" is a wildcard only at the start or end of a longer text. */
+/* True if `text` matches the pattern `part`, a parameter value from a policy. "*" is a wildcard
+ * only at the start or end of the pattern, and not if it is the whole pattern. */
 static bool value_matches(struct span part, struct span text)
 {
     bool any_start = part.len > 1 && part.data[0] == '*', any_end = part.len > 1 && is_prefix(part);

@@ -45,7 +45,7 @@ struct prepared_query {
 };
 
 struct span prepared_query_key(struct span name, struct arena *arena);
-bool prepared_query_text_is_uuid(struct span text); /* true for a UUID */
+bool prepared_query_text_is_uuid(struct span text);
 /* Lists the records of all queries, in the order of their names. */
 void prepared_query_list(const struct kv *kv, struct arena *arena, struct kv_range_result *out);
 /* The spans of *out point into the record or the arena. */

@@ -156,9 +156,9 @@ bool sync_peer_log_checksum_differs_from_local(const struct region_sync *sync, u
            chain != tail.chain;
 }
 
-/* True if we cannot check that a peer's copy of record `number` of the writer `origin` equals ours.
- * We can check it if we still have the cumulative hash up to that record. A record that all regions
- * have confirmed needs no check. */
+/* True if a peer's copy of replication record `number` from the writer `origin` needs to be
+ * compared with ours, but we no longer have the cumulative hash up to that record. A record that
+ * all regions have confirmed needs no comparison. */
 static bool record_is_unverified(const struct region_sync *y, uint32_t group, uint64_t origin,
                                  uint64_t number)
 {
@@ -172,9 +172,9 @@ static bool record_is_unverified(const struct region_sync *y, uint32_t group, ui
  * numbers of the writer `origin`. `tail` is the peer's last sequence number, with a cumulative hash
  * of the transactions up to it. Normally this function compares that hash with ours.
  *
- * If this region is the writer and no longer has the hash to compare, the function assumes a
- * difference. Our disk may have been rolled back, and no other region can detect that
- * (BRANCH_UNKNOWN in renew.c). */
+ * If this region is the writer and no longer has its own hash for that position, the function
+ * assumes that they differ. The reason is that our disk may have been rolled back, which no other
+ * region could detect (see BRANCH_UNKNOWN in renew.c). */
 static bool may_have_forked(const struct region_sync *y, uint32_t group, uint64_t origin,
                             struct history_position tail)
 {
@@ -256,10 +256,10 @@ static void receive_group_heads(struct region_sync *y, struct sync_peer *p, stru
     g->forked = fork != 0;
     g->forked_own = fork && fork == (*y->state)->table->origin;
     track_written(y, p, group);
-    /* Forget which replication records the peer has reported as applied if its disk may have been
-     * rolled back, because it may no longer have them. The signs of a rollback are that the peer is
-     * running anti-entropy, that its records differ from ours, or that it reports fewer records
-     * than before. */
+    /* If the peer's disk may have been rolled back, the peer may have lost replication records that
+     * it reported as applied, so forget those reports. There are three signs of a rollback: the
+     * peer is running anti-entropy, its records differ from ours, or it reports fewer records than
+     * before. */
     if (g->comparing || g->forked || !version_vector_dominates(&g->heads.applied, &g->counted)) {
         g->counted_epoch = g->counted.n = 0;
         buf_reset(&g->waiting);
@@ -430,10 +430,10 @@ static void lower_to(struct version_vector *v, struct alloc *alloc, const struct
     }
 }
 
-/* Updates g->counted, the peer region's replication progress that decides which tombstones we can
- * drop. The progress from a heartbeat waits in g->waiting until we too have applied every write
- * that the peer had. Otherwise one of those writes could arrive after we dropped a tombstone, and
- * bring the deleted key back. */
+/* Updates g->counted, the version vector of a peer region that is used to decide which tombstones
+ * can be dropped. The vector from the peer's heartbeat stays in g->waiting until this region has
+ * applied every write in it too. Otherwise one of those writes could arrive after a tombstone was
+ * dropped, and bring the deleted key back. */
 static void count_pending_heads(struct region_sync *y, struct peer_group *g, uint32_t group)
 {
     const struct region_state *s = *y->state;
@@ -472,10 +472,10 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
         lower_to(v, y->alloc, &g->counted);
     }
     /* After a forced move of the home region, a stored user, role or other entry can still grant
-     * access that was revoked concurrently. Only the home region removes such access. Keep the
-     * tombstone that records the revocation (its marker) until then, because this region may become
-     * the home first and need it. If there is no such marker, do not hold tombstones back, because
-     * there may be no home region to wait for. */
+     * access that was revoked concurrently. Only the home region removes such access. Until it has
+     * done so, keep the tombstone that records the revocation (its marker), because this region may
+     * become the home in the meantime and need it. If no marker is waiting to be enforced, do not
+     * delay dropping tombstones, because there may be no home region to wait for. */
     if (group == AUTH_GROUP && !revocation_is_enforced_here(*y->state) &&
         regions_get_key_version_range_index((*y->state)->table, REGION_OWN_RULE) &&
         !version_vector_dominates(&(*y->state)->groups[group].stable, v) &&

@@ -6,9 +6,9 @@
  * normal replication may deliver the records. Or a better region to copy from may appear: one that
  * has all the records that we have. */
 enum { SOURCE_WAIT_MS = 3000 };
-/* How long to delay catching up if the available region was itself restored from a backup, and
- * another region has newer data. That other region may be briefly unable to serve us, while it
- * changes the id under which it replicates its writes. */
+/* How long to wait for a better region to catch up from, if the only available one was itself
+ * restored from a backup and another region has newer data. The region with newer data may be
+ * unavailable only briefly, while it changes its writer id. */
 enum { NEWER_SOURCE_WAIT_MS = 15000 };
 
 void region_sync_schedule_repair(struct region_sync *sync, struct span region)
@@ -112,14 +112,16 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
         bool outdated = is_outdated_source(y, g, group);
         if (outdated && y->now_ms - y->needy_ms[group] < NEWER_SOURCE_WAIT_MS)
             return 0;
-        /* If we have discarded writes, wait a while for a source that is not lagging. Copying from
-         * a lagging source would turn all our discarded deletions into conflicts. */
+        /* If some writes in this replication group were discarded (`voids`), wait a while for a
+         * source region that is not lagging. Copying from a lagging region would turn all our
+         * discarded deletions into conflicts. */
         if (!waited && s->groups[group].voids &&
             !sync_vector_covers_earlier_table_writes(y, group, &g->heads.applied))
             return 0;
         /* Prefer to copy from a region that has every replicated write that we have. This matters
-         * if we have discarded some writes (`voids`). We must then get back the values that they
-         * overwrote, and any earlier write may have set those. */
+         * if we have discarded some writes (`voids`), because we must then recover the values that
+         * those writes overwrote. Any earlier write may have set such a value, so the source needs
+         * all of them. */
         bool covers = version_vector_dominates(&g->heads.applied, &s->groups[group].applied);
         return covers || waited || !s->groups[group].voids
                    ? 1 + 4 * covers + 2 * !outdated + !g->comparing
@@ -176,8 +178,9 @@ static void compare_if_needed(struct region_sync *y, uint32_t group)
             most = points;
         }
     }
-    /* The peer's stable vector lists the records that all regions, including ours, have confirmed.
-     * If we lack any of them now, count a disk rollback. */
+    /* The peer's `stable` version vector covers the records that every region, including this one,
+     * has confirmed as applied. If this region lacks any of them now, its disk must have been
+     * rolled back, so count a rollback. */
     if (best && !joining &&
         !region_has_applied_version_vector(s, group, &best->groups[group].heads.stable))
         y->status.rollbacks++;

@@ -86,10 +86,10 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
     return c->prefix.len && region_prefix_has_leases(s, c->prefix) ? ERR_REGION_LEASE : ERR_OK;
 }
 
-/* Keeps the change `c` from adding regions to a replication group while a key prefix is moving out
- * of that group. The group's regions still answer reads for that prefix, and an added region would
- * not have its keys. With c->force set, the prefix that `c` shares gets a different group
- * instead. */
+/* While a key prefix is moving out of a replication group, the group's regions still answer reads
+ * for that prefix. A region that is added to the group then would not have the prefix's keys. If
+ * the change `c` would add such a region, this sets c->force, which puts the prefix that `c` shares
+ * into a different group instead. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
     if (region_has_copy_recovery(s) && region_change_only_expands_old_group(state_table(s), c))
@@ -114,9 +114,9 @@ static enum err apply_table_change(struct execution *x, const struct regions_cal
         return ERR_REGION_PENDING; /* the region table changed after the proposal */
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
-    /* REGION_CHANGE_RENEW follows an event such as a restore, so our data may be outdated. If we
-     * are still responsible for sending a prefix's existing keys to the other regions, another
-     * region should do it instead. Setting `force` arranges that. */
+    /* REGION_CHANGE_RENEW follows an event such as a restore, so this region's data may be
+     * outdated. This region may still be responsible for sending a prefix's existing keys to the
+     * other regions. Setting `force` hands that task to another region. */
     if (c.kind == REGION_CHANGE_RENEW)
         c.force = region_has_copy_recovery(x->s);
     protect_previous_groups(x->s, &c);
@@ -149,21 +149,21 @@ static enum err do_table(struct execution *x)
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         region_reconfigure_replication_for_new_table(
             s, s->recovery_rules ? before : (struct state_before_table_change){ 0 });
-    /* A cluster restored from a backup must pause its replicated writes until it has a new id to
-     * number them under (its writer id). Record "restored" as the reason for the pause.
+    /* A cluster that was restored from a backup must pause its replicated writes until it has a new
+     * writer id, under which it numbers them. Record "restored" as the reason for that pause.
      *
-     * The code above may have recorded "diverged history" instead, if the backup predates the
-     * region's current writer id or its last rejoin. That reason is wrong, because the restored
-     * cluster has not written anything. */
+     * If the backup predates the region's current writer id or its last rejoin, the code above may
+     * have recorded "diverged history" instead. That reason is wrong, because the restored cluster
+     * has not written anything. */
     if (s->table->restore_rules && (new_cluster || before.restored) &&
         s->table->renewing != REGION_END_RESTORED &&
         region_self_is_in_replication_group(s, AUTH_GROUP))
         region_pause_writes_to_replicated_keys(s->table, REGION_END_RESTORED, around.now_ms);
     if (cut != state_table(s)->cut) {
-        /* A prefix's sharing rule has changed, which every region must confirm first. If we do not
-         * remember confirming it, our disk was rolled back. The exception is a change that took
-         * effect as soon as we proposed it (REGION_DO_CHANGE). That happens only if we are the only
-         * region, and then nothing is confirmed. */
+        /* A prefix's sharing rule has changed. Every region must confirm such a change first, so if
+         * we do not remember confirming it, our disk was rolled back. Skip this check for a change
+         * that took effect as soon as we proposed it (REGION_DO_CHANGE). That happens only if we
+         * are the only region, and then no confirmation takes place. */
         if (x->c->kind != REGION_DO_CHANGE)
             region_pause_writes_if_disk_rolled_back(s, confirmed, x->now_ms);
         region_move_crdts_to_new_replication_group(s);
@@ -187,7 +187,7 @@ static enum err do_move(struct execution *x)
     if (err)
         return err;
     /* Do not take over as the home region while catching up. Anti-entropy can deliver the handover
-     * before the old home region's last writes. */
+     * before it delivers the old home region's last writes. */
     if (m.kind == REGION_MOVE_TAKE && region_is_catching_up(s, group))
         return ERR_REGION_JOINING;
     const struct region_prefix_rule *rule = region_get_prefix_rule(state_table(s), m.prefix);
@@ -216,8 +216,9 @@ static enum err do_move(struct execution *x)
 static enum err do_drain(struct execution *x)
 {
     struct regions *r = x->s->table;
-    /* If a change to the region table is pending, keep refusing all writes to shared keys. The
-     * change may be this region's removal, after which it must write nothing. */
+    /* If this region is drained for all shared keys and a change to the region table is pending, do
+     * not relax that to a partial drain. The change may be this region's removal, after which it
+     * must write nothing. */
     bool may_be_leaving = r->drained == REGION_DRAIN_ALL && regions_proposed_table(r);
     if (!x->c->flag)
         r->drained = REGION_DRAIN_NONE;

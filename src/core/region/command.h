@@ -38,9 +38,10 @@ enum region_command_kind {
      * with corrected timestamps. */
     REGION_DO_RESTAMP,
     /* The leader's replication loop (sync.h) proposes the kinds from here on. */
-    /* Advances the version vector of the records that all regions of `group` have. `bytes` is the
-     * new vector. `number` is the value of regions_get_gossip_sequence_number when the vector was
-     * computed, to detect a change of the region table since. */
+    /* Records which replication records all regions of `group` have received. `bytes` is the
+     * version vector of those records. `number` is the region table's change counter
+     * (regions_get_gossip_sequence_number) at the time the vector was computed; the command is
+     * refused if the counter has changed since. */
     REGION_DO_STABLE,
     /* Replicates an existing key again, in a new replication record. `bytes` is the key, and
      * `number` is its kind (enum region_space). If timestamps from a wrong clock are being
@@ -65,18 +66,19 @@ enum region_command_kind {
      * If `flag` is set, the command changes nothing. It only requests that the leader run a repair
      * against the region named in `bytes`. */
     REGION_DO_REPAIR,
-    /* Reports that a peer region has different records from the writer `origin` in `group`.
-     * `number` is the last such record that the peer has. `flag` is true if the peer's cumulative
-     * hash of those records differs from ours. */
+    /* Reports that a peer region's replication records from the writer `origin` in `group` differ
+     * from ours. `number` is the sequence number of the last such record that the peer has. `flag`
+     * is true if the peer's cumulative hash of those records differs from ours. */
     REGION_DO_FORKED,
-    /* Switches this region to a new id for its replication records, for example after a restore.
-     * `number` is the value of regions_get_gossip_sequence_number. For each replication group,
-     * `bytes` names the last record under the old id, and the discarded records that other regions
-     * may nevertheless have.
+    /* Switches this region to a new writer id for its replication records, for example after a
+     * restore. `number` is the change count of the region table state
+     * (regions_get_gossip_sequence_number) for which the command was built. For each replication
+     * group, `bytes` names the last record under the old id, and the discarded records that other
+     * regions may nevertheless have.
      *
-     * When timestamps from a wrong clock are being corrected (restamp.c), two more fields hold
-     * timestamps, despite their names. `chain` is the highest one that remains valid. The corrected
-     * ones start above `origin`, which may be 0. */
+     * If the switch corrects timestamps from a wrong clock (restamp.c), the fields `chain` and
+     * `origin` hold timestamps, despite their names. `chain` is the highest timestamp that remains
+     * valid. The corrected timestamps start above `origin`, which may be 0. */
     REGION_DO_ORIGIN,
     /* Resumes replicated writes, which were paused while this region changed the id under which it
      * numbers them, for example after a restore. `origin` is the new id. */
@@ -86,12 +88,14 @@ enum region_command_kind {
      * mask in which bit (id - 1) stands for a group. */
     REGION_DO_AUTH_GROUPS,
     /* Deletes an entry that was not replicated again after its prefix's sharing rule changed
-     * (reshare.c). `bytes` is its key, and `number` its enum region_space. `flag` is true if the
-     * value is an outdated one from a backup, whose loss is not a conflict. */
+     * (reshare.c). `bytes` is the entry's key, and `number` is its enum region_space. `flag` is
+     * true if the entry is an outdated value from a backup, in which case its deletion does not
+     * count as a conflict. */
     REGION_DO_LEFTOVER,
     /* Cancels the correction of timestamps from a wrong clock (REGION_DO_RESTAMP), and resumes
      * writes. This is possible only before the region switches to a new writer id. `number` is the
-     * value of regions_get_gossip_sequence_number. Added in cluster version 24. */
+     * change counter of the region table's state (regions_get_gossip_sequence_number). The command
+     * is refused if that counter has changed since it was proposed. Added in cluster version 24. */
     REGION_DO_CANCEL_RESTAMP,
     REGION_DO_KINDS
 };

@@ -47,7 +47,7 @@ struct comparison {
         struct span next; /* the key at which the scan continues */
     } strays;
     VEC(uint64_t) hashes;
-    size_t sent; /* number of hashes processed so far */
+    size_t sent; /* number of items in `hashes` that were sent or skipped */
     unsigned bits;
     struct span differs; /* one byte per bucket, nonzero if it differs */
     struct map received; /* hashes of the keys that the source has sent */
@@ -374,10 +374,13 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
 }
 
 /* If our entry for the key is a deletion whose replication record was discarded, this may save the
- * deletion as a conflict. Call it before `theirs`, the source region's entry, replaces ours.
- * Normally no conflict is needed if the source has no value for the key either. But a lagging
- * source may lack a third region's earlier write. That write would later bring the key back, and no
- * conflict would report the lost deletion. */
+ * deletion as a conflict. Call it before `theirs`, the entry of the region that we copy from,
+ * replaces ours.
+ *
+ * If that region has no value for the key either, nothing is lost and normally no conflict is
+ * needed. But the region may lag, and lack a third region's earlier write of the key. That write
+ * would later bring the key back, and without a saved conflict nothing would report the lost
+ * deletion. */
 static void keep_discarded_deletion(struct region_sync *y, const struct region_entry *theirs)
 {
     const struct region_state *s = *y->state;
@@ -394,9 +397,9 @@ static void keep_discarded_deletion(struct region_sync *y, const struct region_e
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* True if `theirs`, an entry that anti-entropy received from another region, is older than our
- * entry for the same key, although that region has applied the replication record that wrote
- * ours. */
+/* True if the region that anti-entropy copies from has an outdated entry, `theirs`. The entry is
+ * outdated if it is older than ours for the same key, even though that region has applied the
+ * replication record that wrote ours. */
 static bool source_is_outdated(const struct region_state *s, const struct comparison *c,
                                const struct region_entry *theirs)
 {
@@ -473,10 +476,10 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
-    /* If our entry was replicated before the prefix's sharing rule changed, all regions that shared
-     * the prefix once had the entry. So the region that we are copying from lacks it only because
-     * the key was deleted, which is not a conflict. Store a tombstone, so that no conflict is
-     * recorded. reshare.c removes the tombstone later. */
+    /* The region that we are copying from lacks our entry. If the entry was replicated before the
+     * prefix's sharing rule changed, every region that shared the prefix once had it, so the key
+     * must have been deleted there. That is not a conflict. Store a tombstone, so that no conflict
+     * is recorded; reshare.c removes the tombstone later. */
     if (region_entry_replicated_before_sharing_change(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
                                                region_entry_find_prefix_rule(*y->state, &here))) {
@@ -518,11 +521,11 @@ static bool visit_prune(void *context, const struct region_entry *e)
         keep_discarded_deletion(y, &next);
         region_entry_encode(&next, sync_get_scratch_buffer(y));
         c->entries++;
-        /* The region that we are copying from lacks our value. Either it deleted the value, or it
-         * never had it. After a deletion, it would keep a tombstone at least until all regions have
-         * confirmed receiving the value. So if some region has not confirmed that yet, the source
-         * never had the value, and our histories have diverged unnoticed. Save the value as a
-         * conflict in that case. */
+        /* The source region, from which we are copying, lacks our value. Either it deleted the
+         * value, or it never had it. After a deletion, the source would keep a tombstone at least
+         * until all regions have confirmed receiving the value. There is no tombstone, so if some
+         * region has not confirmed the value yet, the source never had it. Our histories have then
+         * diverged unnoticed, and the value is saved as a conflict. */
         bool never_had = !e->fate && !entry_is_in_vector(e, &c->their_stable);
         propose_for(y, e, REGION_DO_ENTRY, never_had, buf_all(&y->bytes));
     }
@@ -604,10 +607,10 @@ static void finish(struct region_sync *y, struct comparison *c)
         return;
     }
     y->status.comparisons++;
-    /* Schedule a repair if this anti-entropy run may have left wrong values behind. There are two
-     * cases. We had writes to undo (`voids`), and the region that we copied from may have lacked
-     * the values that they overwrote. Or we could not verify that its replication records are
-     * identical to ours. */
+    /* Schedule a repair if this anti-entropy run may have left wrong values behind. That is
+     * possible in two cases. First, we had discarded writes to undo (`voids`), and the source
+     * region may have lacked the values that those writes overwrote. Second, we could not verify
+     * that the source's replication records are identical to ours. */
     if (c->voids || c->verification.unverified.n)
         region_sync_schedule_repair(y, SPAN_NONE);
     y->needy_ms[c->group] = 0;

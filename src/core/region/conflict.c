@@ -54,10 +54,10 @@ static bool nothing_lost(const struct region_entry *lost, const struct region_en
            span_equal(lost->value, won->value);
 }
 
-/* `lost` is a deletion that replication has discarded. Returns true if the deleted key may reappear
- * later, which can happen in two ways. If this region has left the replication group, the other
- * regions may still have the key. If anti-entropy is copying from a region that lacks some of our
- * transactions, one of those may write the key again. */
+/* True if a key may reappear later because replication has discarded its deletion, `lost`. That can
+ * happen in two ways. If this region has left the replication group, the other regions may still
+ * have the key. Or anti-entropy may be copying from a region that lacks some of our transactions,
+ * and one of those transactions may write the key again. */
 static bool deletion_may_be_undone(const struct region_state *s, uint32_t group,
                                    const struct region_entry *lost)
 {
@@ -76,10 +76,10 @@ static bool is_bookkeeping(const struct region_state *s, struct span key)
            (s->conflict_rules && span_starts(key, keys_prefix(KEYS_RESOLVED)));
 }
 
-/* True if no conflict needs to be stored for `lost`, because its change survives although `won`
- * replaced it. For example, both wrote the same value, or `lost` is a revocation that is enforced
- * separately (revocation.c). The result depends on the cluster version, because older releases do
- * store these conflicts and all members must agree. */
+/* True if the write `lost` lost to the concurrent write `won`, but its change survives anyway, so
+ * that no conflict record is needed. For example, both wrote the same value, or `lost` is a
+ * revocation that is enforced separately (revocation.c). The result depends on the cluster version,
+ * because older releases do store these conflicts and all members must agree. */
 static bool takes_effect(const struct region_state *s, const struct region_entry *lost,
                          const struct region_entry *won, bool may_be_undone)
 {
@@ -219,8 +219,9 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
     if (archived && won->there == THERE_DELETED)
         why = "revoked";
     bool revoked = why && !strcmp(why, "revoked");
-    /* The encryption keys in a losing write are normally archived, so that they can still decrypt.
-     * Revoked versions of a transit key must not decrypt, so they are kept only in the conflict. */
+    /* If a write that holds encryption keys loses a conflict, the keys are normally archived, so
+     * that data encrypted with them stays readable. Revoked versions of a transit key must no
+     * longer be usable, so they are kept only in the conflict record. */
     bool revoked_key =
         s->failover_rules && revoked && (archived || store_key_holds_vault_transit_key(lost->key));
     bool may_exist = s->failover_rules && !won->there && deletion_may_be_undone(s, group, lost);
@@ -231,9 +232,9 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         takes_effect(s, lost, won, deletion_may_be_undone(s, group, lost)) ||
         (lost->space == REGION_PART && !crdt_convert_loser_to_client_op(s, &write, won, may_exist)))
         return;
-    /* The losing value was written while its key was still local to this region. Other regions may
-     * lose their own local values of the same key. Label the value with this region's id and the
-     * time of the write, so that each region's conflict gets a different id. */
+    /* The losing value was written before its key was shared between regions, and other regions may
+     * lose their own unshared values of the same key. Label the value with this region's writer id
+     * and the time of the write, so that each region's conflict gets a different id. */
     if ((!why || !lost->hlc) && region_key_existed_before_prefix_was_shared(s, lost)) {
         why = "local";
         write.hlc = region_hlc(lost->time_ms);
@@ -241,10 +242,10 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
         write.number = 0;
     }
     arena_open_small(&arena, s->alloc);
-    /* If the losing write is a secret, erase the versions that have been destroyed, so that their
-     * data does not survive in the conflict record. They are looked up in the replicated list of
-     * revocations (revocation.c). Skip this if a revocation itself caused the conflict (`revoked`),
-     * because that list then also names versions that the conflict record must keep. */
+    /* If the losing write is a secret, erase its destroyed versions, so that their data does not
+     * survive in the conflict record. The replicated list of revocations says which versions were
+     * destroyed (revocation.c). Skip this if a revocation itself caused the conflict (`revoked`),
+     * because the list then also names versions that the conflict record must keep. */
     if (!revoked)
         revocation_erase_destroyed_secret_versions(s, &write, &arena);
     struct region_entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);

@@ -154,11 +154,12 @@ int region_entry_compare_write_order(const struct region_state *s, const struct 
                            a->number };
     const uint64_t y[] = { region_get_home_region_generation_of_entry(s, b), b->hlc, b->origin,
                            b->number };
-    /* Element 0 is the number of times that the home region had changed before the write, so a
-     * write by a later home region normally wins regardless of timestamps. Skip that element for
-     * the entries that replicate a revocation, so that the later timestamp wins. A region that was
+    /* Element 0 is the number of times that the home region had moved before the write, so a write
+     * by a later home region normally wins regardless of timestamps.
+     *
+     * For revocation markers, skip element 0, so that the later timestamp wins. A region that was
      * removed from the federation resends its revocations when it is no longer the home. Their
-     * element 0 is then too low, and they could lose to older revocations. */
+     * element 0 is then too low, so they could lose to older revocations. */
     for (size_t i = s->rejoin_rules && entry_is_marker(a) ? 1 : 0; i < 4; i++)
         if (x[i] != y[i])
             return x[i] < y[i] ? -1 : 1;

@@ -9,11 +9,13 @@
 
 enum {
     ERA_RANKS = REGIONS_MAX,
-    /* Each forced move of a prefix's home region makes its key versions jump to a higher range of
-     * numbers (era.h). To skip ranges that are already used, a home region records dummy moves.
-     * This is the most that one command records. */
+    /* Each forced move of a prefix's home region makes the prefix's key versions jump to a higher
+     * range of numbers (era.h). To skip ranges that are already used, a home region records dummy
+     * moves. This is the maximum number of dummy moves that one command records. */
     ERA_TAKEOVERS_MAX = 1000,
-    ERA_MAX = 90000000, /* keeps versions below 2^53, so that they are exact in JavaScript */
+    /* Limit on the number of version ranges. It keeps key versions below 2^53, so that they are
+     * exact in JavaScript. */
+    ERA_MAX = 90000000,
 };
 
 /* Returns `prefix` plus a NUL byte. Forced failovers of the prefix's home region are recorded under
@@ -56,9 +58,10 @@ static uint64_t count_takeovers(const struct regions *r, struct span name)
     return n;
 }
 
-/* Returns the position of `name` in the sorted list of all present and former region names. The
- * index in the region table is unsuitable: if the two sides of a split brain have removed each
- * other, their indexes differ, but they still compute the same position. */
+/* Returns the position of `name` in the sorted list of all present and former region names. All
+ * regions compute the same position, even if the two sides of a split brain have removed each
+ * other. The index in the region table cannot be used, because it would differ between the two
+ * sides. */
 static uint64_t rank_of(const struct region_table *t, struct span name)
 {
     uint64_t rank = 0;
@@ -86,18 +89,18 @@ static const struct region_prefix_rule *rule_with_eras(const struct regions *r, 
     return row < 0 || keys_rows[row].region == KEYS_REGION_HOME ? rule : NULL;
 }
 
-/* Returns the era: the index of the range of version numbers that the key's home region uses
- * (era.h). It is computed from three values.
+/* Returns the key's era, which selects the range of version numbers that its home region uses
+ * (era.h). The era combines three values.
  *
- * The first is the number of home takeovers. It gives a new home a higher era than any earlier home
- * whose writes it has received, because a write always arrives after the takeovers and the region
- * table that its writer knew.
+ * The number of home takeovers gives a new home a higher era than any earlier home whose writes it
+ * has received. That works because a region receives a write only after the takeovers and the
+ * region table that the writer knew of.
  *
- * The second is the region table's version. It keeps the era rising when an expelled region's
- * takeovers are discarded.
+ * The region table's version keeps the era rising when an expelled region's takeovers are
+ * discarded.
  *
- * The third is the rank of the home's name among all region names. It gives different eras to two
- * homes that do not know of each other. */
+ * The rank of the home's name among all region names gives different eras to two homes that do not
+ * know of each other. */
 int64_t regions_get_key_version_range_index(const struct regions *r, struct span key)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -118,9 +121,9 @@ static void write_takeover(struct region_state *s, uint32_t group, struct region
         s, &op, region_write_replication_record(s, group, region_next_hlc(s), &op, 1, &about));
 }
 
-/* Makes each home region of the prefix take key version numbers from a range of its own, so that
- * two regions never assign the same number (era.h). A prefix's first forced failover turns that
- * behavior on, so this records a forced failover unless the prefix already has one. */
+/* Makes each home region of the prefix take key version numbers from a separate range, so that two
+ * regions never assign the same number (era.h). Separate ranges are used only once a prefix has had
+ * a forced failover. So if this prefix has had none, this function records one. */
 static void start_eras(struct region_state *s, const struct region_prefix_rule *rule,
                        int64_t now_ms)
 {
@@ -142,11 +145,12 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
     return false;
 }
 
-/* If the prefix's home region may have lost writes, makes its keys' version numbers jump to an
- * unused range (era.h), so that the lost writes' numbers are not reused. If the numbers have jumped
- * before, start_eras does nothing, and yet they jump again. That is because the range depends on
- * the region table's version, which rose when the table recorded the data loss by retiring that
- * region's writer id. */
+/* If the prefix's home region may have lost writes, moves its keys' version numbers to an unused
+ * range (era.h), so that the lost writes' numbers are not reused.
+ *
+ * If the numbers were moved before, start_eras does nothing, but they still move to a new range.
+ * The range depends on the region table's version, and that version rose when the table recorded
+ * the data loss by retiring the region's writer id. */
 void key_version_range_skip_past_lost_writes(struct region_state *s,
                                              const struct region_prefix_rule *rule,
                                              struct span earlier_home, int64_t now_ms)
@@ -212,11 +216,10 @@ key_version_range_save_before_sharing_change(const struct region_state *s, struc
 }
 
 /* Keeps the version numbers of a prefix's keys rising after a change to how the prefix is shared.
- *
- * Each forced failover of the prefix's home region moves its versions to a higher range (era.h).
- * Changing the sharing resets the count of failovers to 0. To restore it, the region that shares
- * the prefix records `saved.takeovers` dummy failovers before its first write. They look like real
- * ones, so regions on older releases apply them too. */
+ * Each forced failover of the prefix's home region moves its versions to a higher range (era.h),
+ * but changing the sharing resets the count of failovers to 0. To restore the count, the region
+ * that shares the prefix records `saved.takeovers` dummy failovers before its first write. They
+ * look like real failovers, so that regions on older releases apply them too. */
 void key_version_range_restore_after_sharing_change(struct region_state *s,
                                                     struct saved_failover_epoch saved,
                                                     int64_t now_ms)
@@ -247,13 +250,13 @@ static bool note_version(void *context, struct span key, const struct kv_version
     return true;
 }
 
-/* Makes the prefix's future version numbers start above every version that its keys already have.
- * Otherwise, in a split brain, two home regions could increment the same version and produce the
- * same number.
+/* Makes the future version numbers of the prefix's keys start above every version that they already
+ * have. Otherwise, in a split brain, two home regions could increment the same version and produce
+ * the same number.
  *
- * The starting number is derived from how often the prefix's home region has moved (era.h). That
- * count is lost while a prefix has no home region. So this finds the highest stored version, and
- * records dummy moves until the starting number is above it. */
+ * The starting number is derived from the number of times that the prefix's home region has moved
+ * (era.h). That count is lost while a prefix has no home region. This function therefore finds the
+ * highest stored version, and records dummy moves until the starting number exceeds it. */
 void key_version_range_skip_past_used_versions(struct region_state *s,
                                                const struct region_prefix_rule *rule,
                                                int64_t now_ms)
@@ -295,10 +298,10 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
     }
 }
 
-/* `rival` is another region's takeover of a prefix for which this region is the home. Returns true
- * if `rival` is the prefix's latest forced move, and has lost only because this region raised the
- * prefix's generation (its count of home moves) while it was already the home. This region does
- * that to break a tie (region_resolve_concurrent_home_takeovers). */
+/* `rival` is another region's takeover of a prefix whose home is this region. Returns true if
+ * `rival` is the prefix's latest forced move, and lost only because of a tie-break. In a tie-break,
+ * this region raises the prefix's generation (its count of home moves) although it is already the
+ * home; see region_resolve_concurrent_home_takeovers. */
 static bool has_overtaken_forced_move(const struct regions *r, struct home_generation rival)
 {
     uint8_t bytes[REGION_PREFIX_MAX];
@@ -311,10 +314,10 @@ static bool has_overtaken_forced_move(const struct regions *r, struct home_gener
            earlier && earlier + 1 == h->turn;
 }
 
-/* Returns the operation that raises the prefix's generation (its count of home moves), to break a
- * tie with `rival`, another region's takeover. If the rival region was the operator's most recent
- * choice, the operation hands the prefix over to it. Otherwise this region takes the prefix over
- * again. */
+/* This region and another one (`rival`) have both taken over as a prefix's home, with the same
+ * generation (count of home moves). Returns the operation that breaks the tie by raising the
+ * generation. If the rival region was the operator's most recent choice, the operation hands the
+ * prefix over to it. Otherwise this region takes the prefix over again. */
 static struct region_op build_tie_break(struct region_state *s, struct home_generation rival)
 {
     const struct regions *r = s->table;
@@ -332,10 +335,12 @@ static struct region_op build_tie_break(struct region_state *s, struct home_gene
 }
 
 /* Raises a prefix's generation (its count of home moves) if this region and another one both became
- * its home with the same generation. Writes of the same generation are ordered by timestamp. A late
- * write of the losing home could thus replace a write of ours and lower the key's version, and we
- * would then assign a version number twice. Writes of the new generation win against such late
- * writes, and their range of version numbers (era) is above the numbers that we have used. */
+ * its home with the same generation.
+ *
+ * Without this, the two regions' writes would be ordered by timestamp. A late write from the losing
+ * home could replace one of ours and lower the key's version, and we would then assign a version
+ * number twice. Writes of the new generation win against such late writes, and use a range of
+ * version numbers (era) above the numbers that we have used. */
 void region_resolve_concurrent_home_takeovers(struct region_state *s, int64_t now_ms)
 {
     const struct regions *r = s->table;

@@ -13,8 +13,8 @@ enum {
     /* How long tombstones are kept in case a removed region returns. The remaining regions keep
      * trying to reach the removed region for equally long. */
     HOLD_MS = 7 * 24 * 3600 * 1000,
-    /* While a region is removed, tombstones are kept in case it returns, up to this many in each
-     * replication group's list. Tombstones that record a revocation of access (revocation.c) are
+    /* After a region is removed, tombstones are kept in case it returns. This is the maximum number
+     * kept per replication group. Tombstones that record a revocation of access (revocation.c) are
      * counted separately, with the same limit. */
     HOLD_MAX = 50000,
 };

@@ -24,8 +24,8 @@ enum grant_kind {
 
 struct grants {
     VEC(uint64_t) ids;
-    /* For a secret, each version counts as a piece of access that can be revoked. These are the ids
-     * of the versions that are destroyed or deleted. */
+    /* For a secret: the grant ids of its destroyed or deleted versions. Each version of a secret
+     * counts as a grant, so that deleting it is replicated as a revocation. */
     VEC(uint64_t) destroyed;
     uint64_t password_id;    /* 0 if the entry has no password */
     struct span password;    /* the password's hash */
@@ -132,7 +132,7 @@ static void walk_role(struct walk *w, struct span value)
     append_list(w, kept, &permissions);
 }
 
-/* ---- keys; a value that cannot be read has no grants ---- */
+/* ---- grants in store keys; a value that cannot be parsed has no grants ---- */
 
 static void walk_account(struct walk *w, struct span value)
 {
@@ -291,8 +291,9 @@ bool region_key_is_user_role_or_account(uint8_t space, struct span key)
 /* Visits each revocable item (grant) in `e`, such as a user's password or roles. Returns false if
  * `e` itself is revoked and must be deleted.
  *
- * The root user and role are never deleted, because nobody could repair the damage. Nor is a
- * secret, because versions that another region added during a split brain must survive. */
+ * The root user and role are never deleted, because nobody could repair the damage. A secret is
+ * never deleted either, because versions that another region added to it during a split brain must
+ * survive. */
 static bool walk_entry(struct walk *w, const struct region_entry *e)
 {
     int row = row_of(e->space, e->key);
@@ -387,8 +388,8 @@ void grants_for_each_added_or_revoked(const struct region_entry *before,
     index_ids(&old, was.ids.items, was.ids.n, arena);
     index_ids(&kept, is.ids.items, is.ids.n, arena);
     index_ids(&destroyed, is.destroyed.items, is.destroyed.n, arena);
-    /* A secret's oldest versions are also dropped to make room for new ones. That is not a
-     * revocation. */
+    /* A secret's oldest versions can also disappear because they are dropped to make room for new
+     * ones. That does not count as a revocation. */
     bool trims = exists && row_of(after->space, after->key) == KEYS_SECRET;
     for (size_t i = 0; i < was.ids.n; i++) {
         uint64_t id = was.ids.items[i];
@@ -455,9 +456,10 @@ bool region_conflict_is_for_deleted_secret(const struct region_state *s,
     if (!winning_secret_was_removed(s, c, revision))
         return false;
     find_removal(s->kv, c->key, removal);
-    /* Check whether the secret was deleted before the conflict was recorded. Fall back to
-     * c->after_removal if the deletion's time is unknown (0). That happens if anti-entropy learned
-     * of the deletion from a region that had already dropped the tombstone. */
+    /* Check whether the secret was deleted before the conflict was recorded. The time of the
+     * deletion is unknown (0) if anti-entropy learned of it from a region that had already dropped
+     * the tombstone. In that case, use the flag c->after_removal that is stored with the
+     * conflict. */
     int64_t removed_ms = removal[0] ? kv_updated_ms(removal[0]) : 0;
     return removed_ms ? removed_ms < c->recorded_ms : c->after_removal;
 }
@@ -488,10 +490,10 @@ struct span region_conflict_value_to_restore(const struct region_state *s,
         erase_versions(&e, kv_value(now), false, arena);
     if (!s || !winning_secret_was_removed(s, c, revision))
         return e.value;
-    /* The secret has since been removed, and restoring the conflict must not bring removed data
-     * back. If the conflict was recorded before the removal, the user could have seen it, so erase
-     * all versions in the conflict's value. Otherwise erase only those that the secret had when it
-     * was removed. */
+    /* The secret has been removed since the conflicting write, and restoring the conflict must not
+     * bring removed data back. If the conflict was recorded before the removal, the user who
+     * removed the secret could have seen it, so erase all versions in the conflict's value.
+     * Otherwise erase only the versions that the secret had when it was removed. */
     find_removal(s->kv, c->key, removal);
     if (c->recorded_ms && !region_conflict_is_for_deleted_secret(s, c, revision))
         erase_versions(&e, c->value, true, arena);

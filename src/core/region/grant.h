@@ -19,7 +19,9 @@
 #include "core/region/state_int.h"
 
 enum {
-    GRANT_EXISTS = 1,   /* revoking this id deletes the whole entry, such as a user or role */
+    /* The grant id that stands for the existence of an entry, such as a user or role. Revoking it
+     * deletes the entry. */
+    GRANT_EXISTS = 1,
     GRANT_CONTENTS = 2, /* revoking this id deletes all keys of a Vault mount (parent.h) */
 };
 
@@ -30,14 +32,14 @@ bool region_key_can_hold_access_grants(uint8_t space, struct span key);
 bool region_key_is_user_role_or_account(uint8_t space, struct span key);
 uint64_t grant_id_for_role(struct span role); /* Returns the grant id for membership in the role. */
 /* Returns an id for the settings of the secret `e`, such as its version limit and custom metadata.
- * Removing a secret revokes its versions and its settings in all regions, by their ids. This id is
- * a hash of the settings, so they survive if another region changed them concurrently during a
- * split brain. */
+ * When a secret is removed, its versions and its settings are revoked by id in all regions. The id
+ * is a hash of the settings. Settings that another region changed during a split brain thus have a
+ * different id, and survive the removal. */
 uint64_t grant_id_for_secret_settings(const struct region_entry *e, struct arena *arena);
 
 bool region_entry_contains_access_grant(const struct region_entry *e, uint64_t grant_id,
                                         bool track_soft_deletes, struct alloc *alloc);
-/* true if e has any grant */
+/* True if the entry `e` grants any access, for example through a password or a role. */
 bool region_entry_grants_any_access(const struct region_entry *e, struct arena *arena);
 
 /* Reports each grant that a write has revoked or added. `replacement` is the new hash if the grant
@@ -58,7 +60,7 @@ bool grants_remove_revoked_from_entry(struct region_entry *e, const struct map *
  * member whose clock has not reached their deletion time (see secret_deleted). */
 void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena *arena);
 
-/* True if the secret `kept` has the same settings as `loser`, and has every version of `loser` in
- * the same state. */
+/* Compares two concurrent writes of a secret. True if `kept` has the same settings as `loser`, and
+ * contains each of loser's secret versions in the same state. */
 bool secret_is_superset_of_losing_write(const struct region_entry *kept,
                                         const struct region_entry *loser, struct arena *arena);

@@ -1,7 +1,7 @@
-/* When a write that contains encryption keys loses a conflict between regions, saves those keys so
- * that data encrypted with them stays readable (core/secret/keyring.h). They are first stored only
- * in this region, which may be unable to make replicated writes at that moment. The leader
- * replicates them later. */
+/* When a write that contains encryption keys loses a conflict between regions, this file saves
+ * those keys so that data encrypted with them stays readable (core/secret/keyring.h). The saved
+ * keys are first stored only locally, because this region may be unable to make replicated writes
+ * at that moment. The leader replicates them later. */
 #include "core/secret/keyring.h"
 #include "base/format.h"
 #include "core/region/state_int.h"
@@ -44,9 +44,9 @@ static struct entry_list entries_below(struct region_state *s, struct span prefi
 /* True if any version of the Vault transit key in `value` is listed as deleted under
  * KEYRING_DELETED. Saving a copy of such a version would not keep it usable.
  *
- * If another region deletes a transit key and creates it again, the KEYRING_DELETED entry always
- * arrives before the new transit key. Normal replication sends the older write first, and
- * anti-entropy copies store keys in ascending order. */
+ * The list is up to date even if another region has deleted a transit key and created it again,
+ * because the KEYRING_DELETED entry always arrives before the new transit key. Normal replication
+ * sends the older write first, and anti-entropy copies the store's keys in ascending order. */
 static bool has_deleted_version(struct region_state *s, struct span ring_key, struct span value)
 {
     struct secret_keys keys;
@@ -71,10 +71,10 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
         conflict_add(s, AUTH_GROUP, archived, marker, "revoked");
 }
 
-/* Deleting a Vault transit key leaves a marker, which makes the archived copies of its versions
- * unusable. This function saves such copies as a conflict. `key` is the store key of either the
- * archived copy or the marker. A marker's store key consists of KEYRING_DELETED, the transit key's
- * name, two slashes and a hash. */
+/* Deleting a Vault transit key leaves a marker, which makes the archived copies of the key's
+ * versions unusable. This function saves each copy that a marker makes unusable as a conflict
+ * record. `key` is the store key of either an archived copy or a marker. A marker's store key
+ * consists of KEYRING_DELETED, the transit key's name, two slashes and a hash. */
 void keyring_save_deleted_archived_key_as_conflict(struct region_state *s, struct span key)
 {
     enum { HASH_DIGITS = 16 };
@@ -113,9 +113,9 @@ bool keyring_preserve_keys_of_losing_write(struct region_state *s, const struct 
         !regions_all_confirmed_min_cluster_version(s->table))
         return false;
     if (span_starts(loser->key, SPAN(KEYRING_KEPT))) {
-        /* The losing write had saved a backup copy of an encryption key. If `winner` exists,
-         * another region saved the same copy, and nothing is lost. Otherwise the write was
-         * discarded without a replacement, so save the copy again. */
+        /* The losing write had archived an encryption key. If there is a `winner`, another region
+         * archived the same key, and nothing is lost. Otherwise the write was discarded without a
+         * replacement, so archive the key again. */
         struct span rest = span_from(loser->key, strlen(KEYRING_KEPT));
         struct keyring_entry again = { ARENA_JOIN(&s->out, SPAN(KEYRING_NEW), rest), loser->value };
         if (winner->there != THERE_NOTHING)
@@ -163,9 +163,9 @@ int64_t region_parse_transit_key_min_version(struct span value, struct arena *ar
     return version;
 }
 
-/* True if changing a transit key from `before` to `after` destroys some of its versions. A trim can
- * destroy only archived versions and leave the key ring as it was, so a higher
- * min_available_version counts too. */
+/* True if changing a Vault transit key from `before` to `after` destroys some of its versions. A
+ * higher min_available_version counts too, because a trim may destroy only archived versions and
+ * leave the versions in the key ring unchanged. */
 static bool destroys_versions(struct region_state *s, struct span before, struct span after)
 {
     return keyring_update_drops_versions(before, after, &s->out) ||
@@ -173,12 +173,13 @@ static bool destroys_versions(struct region_state *s, struct span before, struct
                                    region_parse_transit_key_min_version(before, &s->out));
 }
 
-/* If the write `incoming` destroys versions of a transit key during a possible split brain, saves
- * our copy `local` as a conflict. The other side of the split may have encrypted data with those
- * versions. We cannot tell, because encryption requests are not replicated.
+/* Saves our copy `local` of a transit key as a conflict record if the replicated write `incoming`
+ * destroys versions of that key during a possible split brain. The other side of the split may have
+ * encrypted data with those versions, and we cannot know, because encryption requests are not
+ * replicated.
  *
- * Archived copies of the key are saved in the same way when they are deleted. Each gets a separate
- * conflict, because each has its own settings. */
+ * An archived copy of the key is saved in the same way when it is deleted. Each archived copy gets
+ * its own conflict record, because each has its own settings. */
 void keyring_back_up_keys_destroyed_in_split_brain(struct region_state *s,
                                                    const struct region_entry *local,
                                                    const struct region_entry *incoming)

@@ -6,7 +6,7 @@
  * key. */
 #include "core/region/reshare.h"
 
-/* ---- heads: how far a region has applied each writer's records in a replication group ---- */
+/* ---- encoding how far a region has applied each writer's records (its "heads") ---- */
 
 /* Encodes how far this region has applied each writer's transactions in a replication group. If
  * `whole` is set, also encodes which transactions each writer had seen, and the home region of each
@@ -80,9 +80,9 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
 
 /* ---- beginning and ending a comparison ---- */
 
-/* True if, in one of this region's replication groups, anti-entropy is still copying data from
- * another region, or keys still hold writes that replication has discarded. Writes may then have to
- * be undone, which needs the keys' old versions in the store
+/* True if writes may still have to be undone in one of this region's replication groups. That is
+ * the case while anti-entropy is copying data from another region, or while keys hold writes that
+ * replication has discarded. Undoing a write needs the key's old versions in the store
  * (anti_entropy_find_value_to_restore). */
 static bool has_unsettled_group(const struct region_state *s)
 {
@@ -161,8 +161,9 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
         row->chain = h->applied.chain;
         version_vector_copy(&row->seen, s->alloc, &h->seen);
     }
-    /* Adopt the source's stable vector (the records that all regions have). The source has already
-     * dropped the tombstones of those records, so the data that we copied lacks them too. */
+    /* Adopt the source region's stable vector, which lists the replication records that all regions
+     * have. The source has already dropped the tombstones that those records created, so the data
+     * that we copied from it lacks them too. */
     region_advance_fully_replicated_positions(s, c->group, &heads.stable);
     anti_entropy_abort_merge(s, c->group);
     regions_mark_local_region_joined(s->table, c->group);
@@ -205,11 +206,12 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
  * the values that anti-entropy saved before overwriting them (hidden.c), and then in the key's MVCC
  * history.
  *
- * The history is used only if its newest version has the time and author of `discarded_write`. The
- * write may be missing there, because deleting an already deleted key stores no version.
+ * The history is used only if its newest version has the time and author of `discarded_write`. This
+ * check is needed because the history may lack that write: deleting an already deleted key stores
+ * no version.
  *
- * An older deletion in the history is assumed to be still valid, because the history does not say
- * which replicated transaction it came from. */
+ * If the overwritten version is a deletion, it is assumed to be still valid, because the history
+ * does not say which replicated transaction it came from. */
 bool anti_entropy_find_value_to_restore(const struct region_state *s,
                                         const struct region_entry *discarded_write,
                                         struct region_entry *overwritten_out)
@@ -232,8 +234,8 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
                     const struct region_entry *theirs, bool conflict)
 {
     /* Record no conflict if our entry `here` was replicated before the prefix's sharing rule last
-     * changed. All regions had that entry at the time of the change, so the other region's entry
-     * `theirs` is the same or newer. */
+     * changed. Every region had `here` when the rule changed, so the other region's entry `theirs`
+     * is either the same write or a later one, and not a concurrent one. */
     bool superseded = theirs->there && region_entry_replicated_before_sharing_change(s, here);
     anti_entropy_back_up_entry_before_overwrite(s, group, here, theirs);
     region_store_replicated_entry(s, group, theirs);
@@ -246,9 +248,10 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
         keyring_back_up_keys_destroyed_in_split_brain(s, here, theirs);
 }
 
-/* True if `theirs` is an old deletion from the key's history in the source region, and the key is
- * already deleted here. `theirs` must then not replace our tombstone. The source sends a newer
- * value next, and if our deletion loses to that value, it must be saved as a conflict. */
+/* True if the source region's entry `theirs` is an old deletion from the key's history, and the key
+ * is already deleted here. Our tombstone must then be kept instead of being replaced by `theirs`.
+ * The source sends a newer value next, and if our deletion loses to that value, our deletion must
+ * be saved as a conflict. */
 static bool is_redundant_past_deletion(const struct region_state *s,
                                        const struct region_entry *here,
                                        const struct region_entry *theirs)
@@ -278,9 +281,10 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
         replace(s, group, &here, theirs, false);
     } else if (!here.there) {
         /* We have neither a value nor a tombstone for the key. If the other region's write is new
-         * to us, store it. If we applied it before, the key must have been deleted since, and
-         * normally stays deleted. But if we have discarded writes because a region's history
-         * diverged (`gave_up`), the deletion may be one of them, so store the write again. */
+         * to us, store it. If we have applied it before, the key must have been deleted since, so
+         * we normally skip the write. The exception (`gave_up`) is that we have discarded writes
+         * because a region's history diverged. The deletion may be one of the discarded writes, so
+         * we store the write again. */
         bool gave_up =
             g->voids && !theirs->past && version_vector_dominates(&g->theirs, &g->applied);
         if (!known_here || gave_up)
@@ -344,9 +348,10 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
 /* True if anti-entropy should repair our copy of a key by replacing it with another region's copy,
  * `remote`.
  *
- * If we have applied the transaction that wrote `remote`, our copy should be at least as new, so an
- * older or missing copy is corrupt. A later deletion would have left a tombstone, because we have
- * dropped none since the other region took its snapshot.
+ * If this region has applied the transaction that wrote `remote`, its copy should be at least as
+ * new, so an older or missing copy is corrupt. A missing copy cannot be explained by a later
+ * deletion: that would have left a tombstone, and this region has dropped no tombstones since the
+ * other region took its snapshot.
  *
  * If the timestamps are equal but the values differ, the greater value wins in all regions, and the
  * other is saved as a conflict. */

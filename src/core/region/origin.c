@@ -45,19 +45,19 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
     s->rewinds++;
 }
 
-/* `e` is an id under which a region used to replicate its writes. Returns true if it was ours, and
- * we may have kept using it without knowing that the other regions no longer accept it. That
- * happens after a disk rollback. It does not happen after a restore from a backup, because a
- * restored region stops writing at once. */
+/* True if the retired writer id `e` was ours, and we may have kept writing under it without knowing
+ * that the other regions no longer accept it. That happens after a disk rollback. It does not
+ * happen after a restore from a backup, because a restored region stops writing at once. */
 static bool wrote_unaware(const struct region_state *s, const struct region_retired_writer *e,
                           struct state_before_table_change before)
 {
     return e->origin == before.origin && e->origin != s->table->origin && !before.restored;
 }
 
-/* Detects a rollback of this region's disk: the other regions have more replication records under
- * our former id, e->origin, than we do. Our writes since the rollback may then have reused sequence
- * numbers. So this discards all our records that not every region has confirmed. */
+/* Detects a rollback of this region's disk, which shows as the other regions having more
+ * replication records under our former writer id, e->origin, than we do. Our writes since the
+ * rollback may have reused sequence numbers. In that case this discards each of our records that
+ * has not been confirmed by all regions. */
 static void rewind_own_if_rolled_back(struct region_state *s, const struct region_retired_writer *e,
                                       uint64_t applied, struct state_before_table_change before)
 {
@@ -72,12 +72,12 @@ static void rewind_own_if_rolled_back(struct region_state *s, const struct regio
         rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
 }
 
-/* A disk rollback can leave two different histories under one region's writer id, `e`. This
- * discards the replication records after the point where they diverge.
+/* Discards the replication records of the retired writer id `e` after the point where its history
+ * forked. A disk rollback can leave two different histories under one writer id.
  *
- * If the id is ours and we did not know that it had been replaced, our disk was rolled back a
- * second time, perhaps to before that point. The recorded point is then unreliable, so we keep only
- * the records that all regions have confirmed.
+ * If the id is ours and we did not know that it had been retired, our disk was rolled back a second
+ * time, perhaps to before the fork. The recorded fork point is then unreliable, so we keep only the
+ * records that all regions have confirmed.
  *
  * If this region was restored from a backup, the discarded writes are not saved as conflicts,
  * because the other regions already have the writes of both histories. */
@@ -96,10 +96,10 @@ static void rewind_to_fork(struct region_state *s, const struct region_retired_w
               wrote_unaware(s, e, before) && stable.number < common.number ? stable : common, fate);
 }
 
-/* `e` describes a closed stream of one region's writes. Discards our records of that stream beyond
- * e->last, where the regions agreed that it ends. Set `unverified` if a disk rollback may have made
- * our earlier records differ from other regions' copies too. Only the records that all regions have
- * confirmed are then kept. */
+/* `e` describes a retired writer id, whose stream of replication records the regions have agreed to
+ * end at e->last. Discards this region's records of that stream beyond e->last. Set `unverified`
+ * if, after a disk rollback, our earlier records may differ from the other regions' copies too. In
+ * that case only the records that all regions have confirmed are kept. */
 static void rewind_to_end(struct region_state *s, const struct region_retired_writer *e,
                           bool unverified)
 {
@@ -157,9 +157,9 @@ void region_reconfigure_replication_for_new_table(struct region_state *s,
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
             reconcile_row_with_table(s, s->rows.items[i], before);
-    /* FATE_REISSUE marks discarded writes that this region planned to replicate again. If the new
-     * region table retires our writer id, that plan is canceled. In that case, save the remaining
-     * writes as conflicts for an operator to review (FATE_REVIEW). */
+    /* FATE_REISSUE marks discarded writes that this region planned to replicate again. That plan is
+     * canceled if the new region table retires our writer id. The writes that remain are then saved
+     * as conflicts for an operator to review (FATE_REVIEW). */
     for (struct writer_state *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate == FATE_REISSUE && !s->table->reissuing) {
             row->fate = FATE_REVIEW;
@@ -173,17 +173,17 @@ void region_pause_or_rewind_on_diverged_history(struct region_state *s,
     const struct group *g = &s->groups[c->group];
     uint64_t applied = version_vector_get(&g->applied, c->origin);
     if (c->origin == s->table->origin) {
-        /* Another region has replication records that we wrote, but ours differ (c->flag) or are
-         * missing. Our disk must have been rolled back, so stop writing. Check again that they are
-         * missing: our leader may simply not have applied them yet when it proposed this
-         * command. */
+        /* Another region has replication records that this region wrote, and our own copies either
+         * differ (c->flag) or are missing. Our disk must have been rolled back, so stop writing.
+         * Check again that the records are missing, because our leader may simply not have applied
+         * them yet when it proposed this command. */
         if (!s->table->renewing && (c->flag || c->number > applied))
             region_pause_writes_to_replicated_keys(s->table, REGION_END_FORKED, now_ms);
         return;
     }
-    /* c->origin is an id under which some region wrote in the past. Our copies of its replication
-     * records differ from those that the regions agreed to keep, and nobody noticed when the id was
-     * replaced. Discard all of our copies. */
+    /* c->origin is a retired writer id. Our copies of that writer's replication records differ from
+     * those that the regions agreed to keep, and the difference was not detected when the id was
+     * retired. Discard all of our copies. */
     if (region_find_retired_writer_id(state_table(s), c->group, c->origin) &&
         c->chain == region_get_checksum_of_applied_log(s, c->group, c->origin) &&
         s->rows.n < ROWS_MAX / 2)
@@ -224,10 +224,11 @@ static bool endings_read(struct span bytes, struct writer_final_position *ending
     return decoder_consumed_all_input(&in);
 }
 
-/* After a disk rollback, this region normally replicates again the writes that other regions lack.
- * For some writes it cannot tell whether they already have them. This function marks those to
- * become conflicts instead. Sending one again could bring back a deleted key: other regions may
- * have applied the write, deleted the key, and dropped the tombstone. */
+/* After a disk rollback, this region normally replicates again those of its writes that other
+ * regions lack. For some writes it cannot tell whether the other regions already have them. This
+ * function marks such writes to be stored as conflicts instead. Resending one could bring back a
+ * deleted key, because other regions may have applied the write, deleted the key, and dropped the
+ * tombstone. */
 static void review_uncertain_records(struct region_state *s, uint64_t origin,
                                      const struct writer_final_position *endings)
 {
@@ -243,10 +244,10 @@ struct first_record {
     size_t n;
 };
 
-/* Builds this region's first replication record after it has changed the id under which it writes,
- * as after a restore. The first operation, REGION_OP_ORIGIN, lists the key prefixes whose home this
- * region was under the old id. The others repeat any changes of home region that were in the old
- * id's discarded records. */
+/* Builds this region's first replication record under a new writer id, which it gets after a
+ * restore, for example. The first operation, REGION_OP_ORIGIN, lists the key prefixes for which
+ * this region was the home under its old id. The remaining operations repeat any changes of home
+ * region that were lost with the old id's discarded records. */
 static struct first_record first_record(struct region_state *s, uint32_t group,
                                         const struct writer_final_position *end,
                                         struct arena *arena)
@@ -312,7 +313,8 @@ enum err region_switch_to_new_writer_id(struct region_state *s, const struct reg
             &(struct region_write_info){ .time_ms = now_ms });
         for (size_t i = 0; i < first[group].n; i++)
             region_apply_home_change_op(s, &first[group].ops[i], mark);
-        /* This region must catch up, as it may have missed deletions whose tombstones are gone. */
+        /* This region must catch up by anti-entropy, because it may have missed deletions whose
+         * tombstones have since been dropped. */
         region_table_mark_group_needs_catch_up(s->table, group);
     }
     return ERR_OK;

@@ -10,7 +10,8 @@
 #define DATA "confman/vault/data/"
 #define BUILT_IN_APPROLE "auth:approle"
 
-/* Where to find the storage name of the Vault mount that a key belongs to. */
+/* Says how to find the Vault mount that a store key belongs to. The mount's storage name is in the
+ * key, in the key's value or in the mount record, or it is a built-in constant. */
 enum naming { IN_KEY, IN_VALUE, IN_RECORD, BUILT_IN };
 
 /* For each key prefix, how to find the Vault mount that a key belongs to. The first matching row

@@ -11,8 +11,8 @@
 #pragma once
 #include "core/region/state_int.h"
 
-/* Identifies a Vault mount or AppRole in the marker that replicates its deletion. That marker
- * revokes the keys that belong to it too. */
+/* Identifies a deleted Vault mount or AppRole in the revocation marker that replicates the
+ * deletion. The marker also revokes all keys that belong to the mount or AppRole. */
 struct revocation_parent {
     struct span key;
     uint64_t grant;

@@ -5,8 +5,10 @@
  * delay this member's heartbeats. A region that is copying from us would then give up on us and
  * never catch up. */
 enum {
-    PIN_STEP = 4096,       /* entries visited per step */
-    PIN_ENTRY_BYTES = 256, /* each PIN_ENTRY_BYTES of data count as one extra entry in a step */
+    PIN_STEP = 4096, /* entries visited per step */
+    /* A large entry uses more of a step's budget (PIN_STEP): it counts as one extra entry for every
+     * this many bytes. */
+    PIN_ENTRY_BYTES = 256,
 };
 
 struct region_snapshot *region_snapshot_open(struct region_state *s, uint32_t group)

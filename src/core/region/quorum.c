@@ -8,10 +8,10 @@
 
 enum {
     SILENT_MS = 3000, /* a region that is silent for longer is not expected to vote */
-    /* How long a request that has a majority of votes still waits for the remaining regions, while
-     * some region may be below cluster version 12. Such a region can run a put on data that is
-     * REGION_FRESH_MS old, so without the wait a later put could miss this request (quorum.h). The
-     * extra 100 ms allow for clock drift. */
+    /* Below cluster version 12, a region can run a GLOBAL_QUORUM put on data that is up to
+     * REGION_FRESH_MS old, and so miss a request that has just completed (quorum.h). While any
+     * region may be below that version, a request that has a majority of votes therefore waits up
+     * to this long for the remaining regions. The extra 100 ms allow for clock drift. */
     LINGER_MAX_MS = REGION_FRESH_MS + 100,
 };
 
@@ -37,9 +37,9 @@ struct global_quorum_state {
     bool has_request, has_run, early;
     uint64_t id, epoch, turns;
     int64_t deadline_ms;
-    /* Another region confirms the request only after it has applied the replication records in
-     * `heads`, which lists the last needed record of each writing region. `reached_ms` is when a
-     * majority of regions had confirmed, or 0. */
+    /* `heads` lists, for each writing region, the last replication record that the request depends
+     * on. Another region confirms the request only after it has applied those records. `reached_ms`
+     * is the time at which a majority of regions had confirmed, or 0. */
     struct span heads;
     int64_t reached_ms;
     /* The vote of each region, by the region's index in version `epoch` of the region table. */
@@ -246,9 +246,9 @@ static struct tally tally(struct global_quorum_state *q, int64_t now_ms)
 
 /* ---- before the request runs ---- */
 
-/* True if the version vector `v` lacks a record in which this region took over as the home of a
- * prefix. A region without that record may still accept or confirm writes from the old home
- * region. */
+/* True if the version vector `v` of some region does not include the replication record in which
+ * this region became the home of a prefix. Until a region has that record, it may still accept or
+ * confirm writes from the old home region. */
 static bool lacks_takeover(const struct region_state *s, uint32_t group,
                            const struct version_vector *v)
 {
@@ -284,8 +284,8 @@ bool region_is_caught_up_after_failover(struct region_sync *sync, uint32_t group
                      !lacks_takeover(s, group, &p->groups[group].heads.applied) &&
                      region_has_applied_version_vector(s, group, &p->groups[group].heads.applied);
     }
-    /* Half of the regions is enough, because every majority includes at least one region of that
-     * half. */
+    /* Confirmation by half of the regions is enough, because any majority of regions must include
+     * at least one of those that confirmed. */
     return 2 * confirmed >= all;
 }
 
@@ -323,13 +323,13 @@ bool region_global_quorum_ran_without_catching_up(const struct global_quorum_sta
 
 /* ---- after the request has run ---- */
 
-/* A GLOBAL_QUORUM read of a single key can be answered once a majority of regions has the
- * replication record that last wrote the key. Appends that record's position to `heads`. Returns
- * false for any other request, or if the record was discarded or the cumulative hash up to it is
- * unknown.
+/* For a GLOBAL_QUORUM read of a single key, appends to `heads` the position of the replication
+ * record that last wrote the key. The read can be answered once a majority of regions has that
+ * record. Returns false for any other request, if the record was discarded, or if the cumulative
+ * hash up to it is unknown.
  *
- * Nothing is appended for a key with neither a value nor a tombstone: it was never written, or all
- * regions already have its deletion. */
+ * Nothing is appended for a key with neither a value nor a tombstone: either it was never written,
+ * or all regions already have its deletion. */
 static bool write_single_key_head(struct global_quorum_state *q, struct buf *heads)
 {
     const struct region_state *s = *q->y->state;
@@ -362,10 +362,10 @@ static void begin_confirm_round(struct global_quorum_state *q, int64_t now_ms)
 /* Called once a GLOBAL_QUORUM request has run locally. Normally the request now waits until a
  * majority of regions confirm that they have the writes that it depends on.
  *
- * If it ran before this member had caught up with a majority of regions (q->early), the member must
- * catch up first. A request that made a replicated write can skip catching up, because the
- * confirmations give the same guarantee: a remote member that has applied the write has also
- * applied everything that its own region committed earlier. */
+ * If the request ran before this member had caught up with a majority of regions (q->early), the
+ * member must catch up first. That is unnecessary if the request made a replicated write, because
+ * the confirmations then give the same guarantee: a remote member that has applied the write has
+ * also applied everything that its own region committed earlier. */
 void region_global_quorum_mark_request_executed(struct global_quorum_state *q, bool whole,
                                                 int64_t now_ms)
 {

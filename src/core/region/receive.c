@@ -4,9 +4,9 @@
 #include "core/region/reshare.h"
 #include "core/region/state_int.h"
 
-/* True if another region's transaction `r` revokes access, and must not be applied now. That is so
- * while this region is the home region and is giving new timestamps to writes that it made with a
- * wrong clock (restamp.c).
+/* True if another region's transaction `r` must not be applied yet. That is the case if `r` revokes
+ * access, this region is the home of users and roles, and it is giving new timestamps to writes
+ * that it made with a wrong clock (restamp.c).
  *
  * The region cannot write during that time, so it could not enforce the revocation. Also, the
  * corrected writes would look as if their author had known of the revocation. Anti-entropy delivers
@@ -45,9 +45,10 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
         return REGION_CHAIN;
     if (r->unknown)
         return REGION_KIND;
-    /* The record can be applied once we have everything that its writer had seen. r->deps lists
-     * only what is new since the writer's previous record. The older dependencies must be checked
-     * too, because anti-entropy may have copied the earlier records without them. */
+    /* The record can be applied once this region has every write that the record's writer had seen.
+     * r->deps lists only the dependencies that are new since the writer's previous record. The
+     * older ones must be checked too: anti-entropy may have copied the writer's earlier records
+     * here without the writes that they depend on. */
     return region_has_applied_version_vector(s, group, &r->deps) &&
                    region_has_applied_version_vector(
                        s, group, region_writer_last_known_version_vector(s, group, writer_id))
@@ -92,10 +93,10 @@ region_may_propose_remote_record(const struct region_state *s,
 /* True if the region that wrote `op` had already applied `here`, our current entry for the key. The
  * two writes are then not concurrent.
  *
- * Normally it is enough to look up the sequence number of `here` in that region's version vector.
- * But the region that wrote `here` may have reused numbers, for example after a disk rollback. If
- * `op` was written before that was repaired, a number that may have been reused proves nothing, and
- * the result is false. */
+ * Normally it is enough to look up the sequence number of `here` in the version vector of op's
+ * writer. But the writer of `here` may have reused sequence numbers, for example after a disk
+ * rollback. If `op` was written before that was repaired and the number of `here` may be a reused
+ * one, the lookup proves nothing, and the result is false. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct region_entry *op,
                      const struct region_record *r, const struct region_entry *here)
 {
@@ -132,9 +133,9 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
         return;
     }
     anti_entropy_back_up_write_that_lost_conflict(s, group, &here, op);
-    /* The incoming write `op` loses to our entry `here`. Report a conflict unless the two may
-     * simply have arrived out of order. That happens if anti-entropy copied `here` from a region
-     * that had already applied `op`. */
+    /* The incoming write `op` loses to our entry `here`. Record a conflict, unless `here` may
+     * simply be a later write that arrived first. That happens if anti-entropy copied `here` from a
+     * region that had already applied `op`. */
     bool came_ahead =
         !entry_is_in_vector(&here, &s->groups[group].applied) &&
         op->number <= region_find_writer_replication_state(s, group, op->origin)->ahead.number;

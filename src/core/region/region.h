@@ -96,15 +96,16 @@ enum {
      * deletion. */
     REGION_DELETIONS_FREE = 1000,
     REGION_REQUEST_BYTES = 16,
-    /* A record is one command in the receiver's log, so it must stay below COMMAND_BYTES_MAX. */
+    /* A replication record becomes one command in the receiving region's Raft log, so it must stay
+     * below COMMAND_BYTES_MAX. */
     REGION_RECORD_BYTES_MAX = (30 << 20) - 1024,
     /* Size limit for the operations in one replication record. The rest of REGION_RECORD_BYTES_MAX
      * is reserved for the author's name and the version vectors. */
     REGION_OPS_BYTES_MAX = 29 << 20,
 };
 
-/* A prefix whose home is the region that wrote the record, and the number of times that the
- * prefix's home has moved. */
+/* A key prefix whose home is the region that wrote the replication record. `turn` counts how often
+ * the prefix's home region has changed. */
 struct region_held {
     struct span prefix;
     uint64_t turn;
@@ -130,8 +131,8 @@ struct region_op {
         struct {
             struct span region; /* the writer's region name */
             uint64_t old;       /* the region's previous writer id */
-            /* number of the last replication record under the id `old` on which all regions
-             * agree */
+            /* The number of the last replication record that was written under the writer id `old`
+             * and that all regions agree on. */
             uint64_t common;
             /* hash of the records that writer `old` wrote, up to number `common` */
             uint64_t chain;
@@ -152,9 +153,9 @@ struct region_record {
     /* Dependencies: the items of the writer's version vector that have changed since its previous
      * record. */
     struct version_vector deps;
-    /* True if the region wrote this record while anti-entropy was still copying other regions'
-     * writes to it. It is then not known exactly which of their records the region had seen. `deps`
-     * lists all the records that it may have seen, and `applied` those that it certainly had
+    /* True if the writing region was still copying other regions' writes by anti-entropy when it
+     * wrote this record. It is then not known exactly which records of other regions the writer had
+     * seen. `deps` covers those that it may have seen, and `applied` those that it had certainly
      * seen. */
     bool ahead;
     struct version_vector applied;
@@ -202,8 +203,8 @@ const struct version_vector *region_get_fully_replicated_positions(const struct 
 /* Returns the cumulative hash of the writer's applied records, or 0 if none is applied. */
 uint64_t region_get_checksum_of_applied_log(const struct region_state *s, uint32_t group,
                                             uint64_t writer_id);
-/* Returns the version vector that the writer `writer_id` had when it wrote its last applied
- * record. */
+/* Returns the version vector that the writer `writer_id` had when it wrote the last of its records
+ * that this region has applied. */
 const struct version_vector *region_writer_last_known_version_vector(const struct region_state *s,
                                                                      uint32_t group,
                                                                      uint64_t writer_id);
@@ -221,7 +222,8 @@ struct region_applied_record {
     uint64_t chain;  /* cumulative hash of the writer's earlier records */
     struct span bytes;
 };
-/* Returns the last command's records in order. They are valid until the next command. */
+/* Returns the replication records that the last command applied, in order. They are valid until the
+ * next command. */
 const struct region_applied_record *
 region_get_records_applied_by_last_command(const struct region_state *s, size_t *n);
 
@@ -230,7 +232,7 @@ enum region_outcome {
     REGION_APPLIED,
     REGION_KNOWN, /* the record was already applied */
     REGION_GAP,   /* the previous record is missing */
-    REGION_DEPS,  /* a record that the writer had seen is missing */
+    REGION_DEPS,  /* a record that this one depends on is missing */
     /* the record was written under a version of the region table that this region does not have
      * yet */
     REGION_EPOCH,
@@ -247,9 +249,10 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
                                                               uint32_t group, uint64_t writer_id,
                                                               uint64_t chain_hash,
                                                               const struct region_record *r);
-/* A replicated write must wait for the records that it depends on. Returns the record number to
- * wait for to satisfy `dep`, normally dep.number. If the stream of dep.origin was closed before
- * that number, returns its final record's number instead. */
+/* A replicated write must wait for the records that it depends on, and `dep` is one of them.
+ * Returns the number of the record to wait for, which is normally dep.number. If the stream of the
+ * writer dep.origin was closed before that number, returns the number of the stream's final record
+ * instead. */
 uint64_t region_log_position_needed_by_causal_dependency(const struct region_state *s,
                                                          uint32_t group,
                                                          struct region_record_id dep);
@@ -354,9 +357,10 @@ struct region_conflict {
 enum err region_conflict_decode(struct span bytes, struct arena *arena,
                                 struct region_conflict *out) MUST_CHECK;
 
-/* Returns the value to write when a conflict is restored over the key's current value. It is the
- * lost value, except that the versions of a secret which were destroyed since stay destroyed.
- * `revision` is when this region stored the conflict, or INT64_MAX. s may be NULL. */
+/* Returns the value to write when the losing write of conflict `c` is restored. That is the lost
+ * value, except that secret versions which have been destroyed since then stay destroyed.
+ * `revision` is the revision at which this region stored the conflict, or INT64_MAX. `s` may be
+ * NULL. */
 struct span region_conflict_value_to_restore(const struct region_state *s,
                                              const struct region_conflict *c, int64_t revision,
                                              struct arena *arena);
@@ -375,10 +379,10 @@ int64_t region_parse_transit_key_min_version(struct span value, struct arena *ar
 
 /* True for the key of a revoked token or mesh certificate (denylist.c). */
 bool region_is_denylist_key(struct span key);
-/* Compares two values of a key that revokes a token or certificate (denylist.c). Returns true if
- * the losing `losing_value` has not expired and revokes more than the key's `current` value. It
- * revokes more if `current` is empty, or if it takes effect at once while `current` only schedules
- * a revocation. */
+/* Compares two values of a key that revokes a token or certificate (denylist.c). `losing_value` has
+ * lost a conflict, and `current` is the key's value. Returns true if `losing_value` has not expired
+ * and is stricter: either `current` is empty, or `current` only schedules a revocation that
+ * `losing_value` makes at once. */
 bool denylist_value_is_stricter_than_current(struct span losing_value, struct span current,
                                              int64_t now_ms);
 
@@ -401,7 +405,8 @@ struct region_verdict {
     struct span home;       /* the home region of `key`; empty if every region can write the key */
     struct span other_key;  /* for ERR_REGION_MIXED: a key that cannot be written with `key` */
     struct span other_home; /* the home region of `other_key` */
-    size_t deletions;       /* upper bound on deleted shared keys; see `by_server` */
+    /* Upper bound on the number of shared keys that the write deletes; see `by_server`. */
+    size_t deletions;
     /* Upper bound on the number of operations in the write's replication record. Puts to CRDT keys
      * are not counted. */
     size_t ops;

@@ -26,12 +26,12 @@ static void reissue(struct region_sync *y, const struct region_entry *e)
 }
 
 /* Writes that a region made after a disk rollback are normally replicated again. Returns true if
- * the write `e` must become a conflict instead, because it could undo a revocation.
+ * the write `e` must be stored as a conflict instead, because it could undo a revocation.
  *
- * For example, the rollback brings back a user's revoked role, and the user is then edited.
- * Replicating the edited user would restore the role everywhere, because the record of the
- * revocation may be gone. Access that the edit itself revoked stays revoked, because revocations
- * are replicated separately. */
+ * For example, the rollback brings back a role that had been revoked from a user, and the user is
+ * then edited. Replicating the edited user would restore the role everywhere, because the record of
+ * the revocation may be gone. If the edit itself revoked some access, that revocation is not lost,
+ * because revocations are replicated separately. */
 static bool may_undo_revocation(const struct regions *t, const struct region_entry *e)
 {
     int row = e->space == REGION_KEY ? keys_find_reserved_prefix(e->key) : -1;

@@ -32,7 +32,8 @@ static int preferred_source(const struct region_relay_candidates *c)
     return find_usable_offer(c, c->writer);
 }
 
-/* Returns the region, other than the current source, that has the most of the missing records. */
+/* Returns the index of the region, other than the current source, that has the most replication
+ * records that we lack, or -1 if none has any. */
 static int furthest_source(const struct region_relay_candidates *c, int source)
 {
     uint64_t most = c->received;

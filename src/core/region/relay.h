@@ -14,7 +14,7 @@
 /* Another region from which one writer's replication records could be received. */
 struct region_offer {
     struct span name;
-    uint64_t has; /* the last record number that the region has reported */
+    uint64_t has; /* number of the writer's last record that this region has reported having */
     bool usable;  /* the region is connected, and its records may be accepted */
     bool heard;
 };
@@ -22,7 +22,8 @@ struct region_offer {
 struct region_relay_candidates {
     const char *hubs;   /* region names, separated by commas or spaces */
     struct span self;   /* this region's name */
-    /* The region that writes the records; empty if it has stopped writing this stream for good. */
+    /* The name of the region that writes the records; empty if their writer id is permanently
+     * retired. */
     struct span writer;
     const struct region_offer *offers;
     int n;             /* Length of `offers`, the regions that could send us the records. */

@@ -71,10 +71,11 @@ static bool end_is_verified(const struct region_sync *y, const struct region_ret
     if (e->last <=
         version_vector_get(region_get_fully_replicated_positions(s, e->group), e->origin))
         return true;
-    /* A region has stopped writing under the id e->origin, and we lack its last replication
-     * records. If the id is another region's, the records will simply arrive later. If it is our
-     * own, we could reuse their sequence numbers for different records before we adopt the new
-     * region table. Our history may then differ from the other regions', so return false. */
+    /* A region has stopped writing under the id e->origin, and we lack the last replication records
+     * with that id. If the id belongs to another region, the records will simply arrive later. If
+     * it is our own id, we could reuse those sequence numbers for different records before we adopt
+     * the new region table. Our history could then differ from that of the other regions, so return
+     * false for our own id. */
     if (e->last > version_vector_get(region_applied_version_vector(s, e->group), e->origin))
         return e->origin != s->table->origin;
     return sync_lookup_replication_log_checksum(y, e->group, e->origin, e->last, &chain) &&
@@ -109,8 +110,8 @@ bool region_new_table_would_resurrect_deleted_data(const struct region_sync *syn
         const struct writer_state *row = &s->rows.items[i];
         const struct region_retired_writer *e =
             region_find_retired_writer_id(&t, row->group, row->origin);
-        /* Skip a group that no prefix uses in either table, because no deleted key can reappear in
-         * it. */
+        /* Skip a replication group that no prefix uses in either region table, ours or the received
+         * one, because no deleted key can reappear in such a group. */
         if (e && sync_replication_group_has_no_prefixes(&t, row->group) &&
             sync_replication_group_has_no_prefixes(state_table(s), row->group))
             continue;
@@ -204,10 +205,10 @@ static bool ask_next_region(struct region_sync *y, struct bisection *b, size_t f
     return false;
 }
 
-/* Starts a binary search, in one replication group, for the point at which the records that we
- * wrote begin to differ from other regions' copies of them. From that point on, their copies are
- * kept and ours are discarded. This loses less data than the reverse: we can send our discarded
- * writes again, but no region can repeat another region's writes. */
+/* Starts a binary search, in one replication group, for the point at which our own replication
+ * records begin to differ from the other regions' copies of them. From that point on, their copies
+ * are kept and our records are discarded. This loses less data than keeping ours, because we can
+ * send our discarded writes again, but no region can resend the writes of another. */
 static void begin_group(struct region_sync *y, struct bisection *b)
 {
     const struct regions *t = (*y->state)->table;
@@ -235,11 +236,11 @@ static void end_group(struct region_sync *y, struct bisection *b)
     struct writer_final_position *e = &b->endings[b->group];
     e->common = (struct history_position){ b->common, e->last.chain };
     e->uncertain = b->high > b->common ? b->high : 0;
-    /* After histories have diverged, our discarded writes to users, roles and credentials are not
-     * sent again (reissue.c). So their replication group must stay marked as holding discarded
-     * entries. Any nonzero e->uncertain sets that mark. But the field is also the sequence number
-     * up to which discarded records become conflicts (review_uncertain_records), so use the
-     * smallest value, 1. */
+    /* This region's history has diverged, and its discarded writes to users, roles and credentials
+     * are not sent again (reissue.c). Their replication group must therefore stay marked as holding
+     * discarded entries, which any nonzero e->uncertain ensures. Use the smallest such value, 1,
+     * because discarded records up to that sequence number become conflicts
+     * (review_uncertain_records). */
     if (!e->uncertain && b->group == AUTH_GROUP && t->renewing == REGION_END_FORKED &&
         regions_all_confirmed_min_cluster_version(t))
         e->uncertain = 1;
@@ -269,13 +270,13 @@ static uint64_t next_probe(const struct bisection *b, uint64_t serial)
     return serial == 1 ? b->high : b->low + (b->high - b->low + 1) / 2;
 }
 
-/* Runs one step of the binary search for the last replication record on which we and a peer region
- * agree. It compares the peer's cumulative hash of the records up to the probed one with ours. If
- * either side no longer has that hash, the search moves on to later records, whose hashes are more
+/* Runs one step of the binary search for the last replication record on which this region and a
+ * peer agree. The step compares the two regions' cumulative hashes up to one record. If either
+ * region no longer has that hash, the search moves on to later records, whose hashes are more
  * likely to be kept.
  *
- * A region restored from a backup knows only the hash at its last record. If no difference is found
- * there, all records in the backup are assumed to agree. */
+ * A region that was restored from a backup knows only the hash at its last record. If that hash
+ * matches, all records in the backup are assumed to agree. */
 static void narrow_bisection(struct region_sync *y, struct bisection *b)
 {
     const struct region_state *s = *y->state;

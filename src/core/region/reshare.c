@@ -40,10 +40,10 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
     if (!s->failover_rules || e->fate != FATE_UNSTAMPED || e->space != REGION_KEY ||
         e->there != THERE_VALUE || keys_is_reserved(e->key))
         return false;
-    /* A key without a replication timestamp was local. But a local key can still have a timestamp
-     * if its prefix was shared, unshared and then shared again. Only the region that shares the
-     * prefix again (rule->founder) replicates its own old keys. In all other regions, the old keys
-     * count as local. */
+    /* A key without a replication timestamp existed before its prefix was shared between regions. A
+     * key with a timestamp can also be that old, if its prefix was shared, unshared and then shared
+     * again. In that case, only the region that shares the prefix again (rule->founder) replicates
+     * its old keys. Every other region treats its old keys as never replicated. */
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, e);
     return rule &&
            (!e->hlc || rule->type ||
@@ -81,11 +81,11 @@ bool region_conflict_loser_is_resent_duplicate(const struct region_state *s,
     const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, loser);
     if (is_copy(s, rule, loser))
         return winner->there && winner->hlc > loser->hlc;
-    /* After a prefix's sharing rule changes, one region sends copies of its keys to the others.
-     * Suppose that we were sending them when we were removed from the federation, and that the rule
-     * has changed again since. `loser` may then be one of our copies for the previous rule, `was`.
-     * The fallback region (was->heir) finished sending in our place, so our copy is redundant
-     * unless that region has failed since. */
+    /* After a prefix's sharing rule changes, one region resends the prefix's keys to the others.
+     * This region may have been removed from the federation while it was doing that, and the rule
+     * may have changed again since. `loser` can then be a copy that it resent under the previous
+     * rule, `was`. Such a copy is redundant, because the fallback region (was->heir) finished
+     * resending in our place, unless that region has failed since. */
     const struct region_table *former = &s->table->former.table;
     const struct region_prefix_rule *was =
         rule ? region_get_prefix_rule(former, rule->prefix) : NULL;
@@ -103,7 +103,7 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
 }
 
 /* After a prefix's sharing rule changes, one region sends the prefix's existing keys to the others.
- * Returns the id that this sender had when it finished, or 0 if it has not finished. */
+ * Returns the writer id under which that region finished sending, or 0 if it has not finished. */
 static uint64_t find_copier(const struct regions *r, const struct region_prefix_rule *rule)
 {
     const struct prefix_home *h = region_find_home_of_prefix(r, rule->prefix);
@@ -154,9 +154,10 @@ uint64_t region_last_acked_prefix_change_time(const struct region_state *s)
     return (next ? next : state_table(s))->cut;
 }
 
-/* Stops writes to shared keys if the table has a rule change that this region does not remember
- * confirming. Every region confirms every rule change, so our disk must have been rolled back. If
- * we kept writing, we could replicate outdated keys before the fork is noticed. */
+/* Pauses writes to shared keys if the region table has a rule change that this region does not
+ * remember confirming. Every region confirms every rule change, so our disk must have been rolled
+ * back. If we kept writing, we could replicate outdated keys before the other regions notice that
+ * our history has diverged. */
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms)
 {
@@ -168,9 +169,9 @@ void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t la
 }
 
 /* After a prefix's sharing rule changes, the region rule->founder sends the prefix's keys to the
- * others. Returns true if the founder's data is known to be newer than ours: we were restored from
- * a backup or had a disk rollback, and the founder has not failed since. If we have a key that the
- * founder did not send, that key must then have been deleted. */
+ * others. Returns true if the founder's data is known to be newer than ours. That is so if we were
+ * restored from a backup or had a disk rollback, and the founder has not failed since. In that
+ * case, a key that we have but the founder did not send must have been deleted. */
 static bool founder_has_newer_keys(const struct region_state *s,
                                    const struct region_prefix_rule *rule)
 {
@@ -223,12 +224,12 @@ bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf 
  * restore from it.
  *
  * This matters for a prefix that was region-local in the backup and is replicated now. Before
- * replication began, this region had to delete its keys under the prefix or send them to the
- * others. So unless something else has failed, the others have the newer state, and it can replace
- * the restored keys without a conflict.
+ * replication began, this region had to delete its keys under the prefix or send them to the other
+ * regions. So unless something else has failed, the other regions have newer data, which can
+ * replace the restored keys without a conflict.
  *
  * Another region's failure counts only if the prefix's replication settings have been changed,
- * because that region may then have had the only copy of the keys. */
+ * because the failed region may then have had the only copy of the keys. */
 static bool restore_is_only_failure(const struct region_state *s, struct backup_note backup,
                                     const struct region_prefix_rule *rule)
 {
@@ -380,9 +381,9 @@ void region_activate_prefix_sharing_change_if_ready(struct region_sync *sync)
         !peers_are_frozen(sync, group, &(struct version_vector){ 0 }))
         return;
     /* Before the prefix's sharing rule changes, the other regions must have applied all replication
-     * records that we have. Give them a fixed target: a copy of our version vector, taken once per
-     * version of the region table. They might never reach the live vector, because other prefixes
-     * in the replication group are still being written. */
+     * records that we have. They might never catch up with our live version vector, because other
+     * prefixes in the replication group are still being written. So give them a fixed target: a
+     * copy of the vector, taken once per version of the region table. */
     if (sync->frozen_epoch != t->epoch)
         version_vector_copy(&sync->frozen, sync->alloc, &s->groups[group].applied);
     sync->frozen_epoch = t->epoch;
@@ -417,9 +418,10 @@ static bool visit_leftover(void *context, const struct region_entry *e)
     return y->pending < REGION_SYNC_WINDOW / 2;
 }
 
-/* Changing how a key prefix is shared can leave obsolete entries behind. Returns the replication
- * groups in which those can now be deleted, as a mask with bit (id - 1) for each group. A group
- * qualifies if it has had such a change, and all of its changes are complete in this region. */
+/* A change to which regions share a key prefix can leave obsolete entries behind. Returns the
+ * replication groups in which such entries can now be deleted, as a mask with bit (id - 1) set for
+ * each group. A group is included if at least one of its prefixes has had such a change, and this
+ * region has completed all of those changes. */
 static uint32_t settled_groups(const struct region_state *s)
 {
     const struct region_table *t = state_table(s);

@@ -14,9 +14,9 @@
 
 /* ---- the floor ---- */
 
-/* True if some other region's last heartbeat says that it has applied the replicated write `dot`.
- * That heartbeat also carries the region's highest timestamp, so the write's timestamp cannot be
- * above that value. */
+/* True if the last heartbeat of some other region reports that the replication record `dot` is
+ * applied there. The heartbeat also carries that region's highest timestamp, which is then an upper
+ * bound for the record's timestamp. */
 static bool is_reported(const struct region_sync *y, uint32_t group, struct region_record_id dot)
 {
     for (size_t i = 0; i < y->peers.n; i++) {
@@ -41,9 +41,10 @@ uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync)
     return floor;
 }
 
-/* True if we have applied all records that the peer had at `since_ms`. This can be true while the
- * peer is still catching up. Waiting for the peer to finish could deadlock, because it may need to
- * copy data from us, and it refuses to do so while our timestamps are in the future. */
+/* True if this region has applied all replication records that the peer region `p` had at
+ * `since_ms`. The peer itself may still be catching up. Waiting for it to finish could deadlock: it
+ * may need to copy data from this region, and refuses to do so while this region's timestamps are
+ * in the future. */
 static bool has_records_of(const struct region_sync *y, const struct sync_peer *p, uint32_t group,
                            int64_t since_ms)
 {
@@ -89,15 +90,15 @@ static bool is_intact_writer(const struct region_sync *y, uint32_t group, uint64
     return p && !p->groups[group].comparing;
 }
 
-/* Correcting the timestamps from a wrong clock needs an upper bound for all valid timestamps.
- * Returns true if the highest timestamp in the other regions' heartbeats
- * (region_sync_max_replicated_hlc) is such a bound. That holds if each write that we keep is
- * reported as applied in some heartbeat.
+/* Correcting the timestamps from a wrong clock needs an upper bound for all valid timestamps. The
+ * highest timestamp in the other regions' heartbeats (region_sync_max_replicated_hlc) is such a
+ * bound if every write that this region keeps is reported as applied in some heartbeat. Returns
+ * true if that is the case.
  *
- * `endings` gives the last of our own writes to keep in each replication group. Set `fresh` if
- * every region has sent a heartbeat since we stopped writing; each sender's own writes are then
- * covered already. Groups that only this region stores are skipped, because no other region can
- * report or write their records. */
+ * For each replication group, `endings` gives the last of this region's own writes that is kept.
+ * Set `fresh` if every region has sent a heartbeat since this region stopped writing; the bound
+ * then already covers each sender's own writes. Groups that only this region stores are skipped,
+ * because no other region can report or write their records. */
 static bool floor_is_complete(const struct region_sync *y,
                               const struct writer_final_position *endings, bool fresh)
 {
@@ -122,9 +123,9 @@ clock_correction_decide_next_step(struct region_sync *sync,
                                   const struct writer_final_position *last_record_by_group,
                                   uint64_t *valid_hlc)
 {
-    /* How long to wait for the other regions' missing records before giving up. Some records can
-     * arrive only through anti-entropy, which does not run while timestamps from a wrong clock are
-     * being corrected. */
+    /* How long the correction of timestamps from a wrong clock waits for missing records of other
+     * regions. The wait must be limited, because some records can arrive only through anti-entropy,
+     * which does not run during the correction. */
     enum { PATIENCE_MS = 10000 };
     const struct region_state *s = *sync->state;
     struct restamp *r = &sync->restamp;
@@ -201,10 +202,10 @@ bool clock_correction_propose_new_write_timestamps(struct region_sync *sync)
     bool any = r->queue.root != NULL;
     while (r->queue.root && sync->pending < REGION_SYNC_WINDOW / 2) {
         struct queued_write *w = (void *)tree_remove(&r->queue, tree_first(&r->queue));
-        /* r->hlc is the counter from which writes made with a wrong clock get their corrected
-         * timestamps. It is 0 if this leader does not know the counter's starting value, and then
-         * starts at the current time. If the replicated state has the starting value,
-         * next_timestamp uses that instead when the command is applied. */
+        /* Writes made with a wrong clock get their corrected timestamps from the counter r->hlc. If
+         * this leader does not know the counter's starting value, r->hlc is 0, so start it at the
+         * current time. If the replicated state does have a starting value, next_timestamp uses
+         * that value instead when the command is applied. */
         if (!r->hlc)
             r->hlc = region_next_hlc(*sync->state);
         r->hlc += w->hlc != r->replaced_hlc;
@@ -226,7 +227,7 @@ void clock_correction_clear_write_queue(struct region_sync *sync)
     sync->restamp.replaced_hlc = 0;
 }
 
-/* ---- the state machine ---- */
+/* ---- applying corrected timestamps in the state machine ---- */
 
 /* Returns the corrected timestamp for a write that got the timestamp `old` while this region's
  * clock was ahead. From cluster version 23 on, corrected timestamps come from a counter in the
@@ -252,13 +253,13 @@ bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group
     hlc = next_timestamp(s->table, e->hlc, hlc);
     if (region_find_backup_of_overwritten_entry(s, e, &rival)) {
         /* Our write `e` won against `rival`, another write to the same key, perhaps only because
-         * our clock was ahead. Decide whether `e` really came later. Its wall clock time must be
-         * after the timestamp of `rival`. That time must also not be in the future, which shows
-         * that `e` was written after our clock was corrected. */
+         * our clock was ahead. `e` really came later if two conditions hold. Its wall clock time
+         * must be after the timestamp of `rival`. And its time must not be in the future, because
+         * that would mean that `e` was written while our clock was still ahead. */
         bool is_later = e->time_ms <= now_ms && e->time_ms > region_hlc_ms(rival.hlc);
         /* Our write may have won only because our clock was ahead, so let `rival` win and store
-         * ours as a conflict. Never do this for one of confman's own keys, because our write may
-         * record a logout. */
+         * ours as a conflict. Never do this for a key under "confman/", because our write may
+         * record a logout, which must not be undone. */
         if (!is_later && e->space == REGION_KEY && !keys_is_reserved(e->key)) {
             region_store_replicated_entry(s, group, &rival);
             conflict_remove(s, &rival);

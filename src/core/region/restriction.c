@@ -27,7 +27,7 @@ struct field;
 /* The change of one field. A missing value is NULL. */
 struct change {
     const struct field *field;
-    json_t *record; /* the record to which the change is reapplied */
+    json_t *record; /* the Vault record to which the change is reapplied */
     json_t *old, *new;
 };
 
@@ -152,17 +152,18 @@ static json_t *repeat_allowed(const struct change *c, json_t *current)
     return kept;
 }
 
-/* Reapplies a change to an allowlist that allows everything when it is empty, such as
- * token_bound_cidrs. A change that empties the list restricts nothing, and is ignored. */
+/* Reapplies the change `c` to `current`, a concurrently written version of an allowlist such as
+ * token_bound_cidrs. Such a list allows everything when it is empty, so a change that empties it
+ * restricts nothing and is ignored. */
 static json_t *repeat_bound(const struct change *c, json_t *current)
 {
     return json_array_size(c->new) ? repeat_allowed(c, current) : json_incref(current);
 }
 
-/* Applies the change `c` to `current`, another version of a token role's list of allowed policies.
- * Only removals are applied, because an added policy would grant access. If no allowed policy
- * remains, "default" is added: a role with no allowlist would let tokens have any of the caller's
- * policies. */
+/* Applies the change `c` to `current`, which is another version of a token role's list of allowed
+ * policies. Only removals are applied, because an added policy would grant access. If no allowed
+ * policy remains, "default" is added, because a role with an empty list would let tokens have any
+ * of the caller's policies. */
 static json_t *repeat_policies(const struct change *c, json_t *current)
 {
     json_t *kept = without_removed(c, current);
@@ -246,9 +247,10 @@ static json_t *repeat_members(const struct change *c, json_t *current)
 
 /* ---- single values ---- */
 
-/* Carries the change `c` over to `current`, the same field in a concurrently written Vault record.
- * The field is a string that a login must match; an empty one matches every login. A new nonempty
- * string replaces `current` if that is empty or still has the old value. */
+/* Applies the change `c` to `current`, the same field in a concurrently written Vault record. The
+ * field is a string that a login must match, and an empty string matches every login. Returns
+ * c->new if it is not empty, and `current` is empty or still equals c->old. Otherwise returns
+ * `current`. */
 static json_t *repeat_text(const struct change *c, json_t *current)
 {
     bool replaced = !json_string_length(current) || json_equal(current, c->old);
@@ -265,9 +267,10 @@ static bool means_the_same(json_t *a, json_t *b)
     return json_equal(a, b) || (is_unset(a) && is_unset(b));
 }
 
-/* Merges one region's change `c` of a Vault setting into `current`, the value from a concurrent
- * write. This is for settings in which no value is stricter than another, so any change revokes the
- * old value. Returns c->new if `current` still equals c->old, and otherwise `current`. */
+/* Applies the change `c` of a Vault setting to `current`, the value that another region wrote
+ * concurrently. This function is for settings whose values cannot be ordered by strictness, so any
+ * change counts as revoking the old value. Returns c->new if `current` still equals c->old, and
+ * otherwise `current`. */
 static json_t *repeat_replaced(const struct change *c, json_t *current)
 {
     bool revoked = means_the_same(current, c->old) && !means_the_same(current, c->new);
@@ -362,7 +365,7 @@ static const struct field fields[] = {
     { "disable_iss_validation", repeat_choice, .strict = "false", .unset = "true" },
     { "pem_keys", repeat_bound, .nothing = "(none)" },
 
-    /* The following fields are tracked from cluster version 18 on. */
+    /* Restrictions of the following fields are tracked only from cluster version 18 on. */
     { "token_type", .repeat = repeat_replaced },
     { "path_suffix", .repeat = repeat_replaced },
     { "user_claim", .repeat = repeat_replaced },
@@ -487,7 +490,8 @@ static bool is_same(json_t *a, json_t *b)
     return a == b || json_equal(a, b);
 }
 
-/* Reapplies one field's change to c->record. Returns true if the record changed. */
+/* Applies a change that was made to one field of another version of the record to c->record.
+ * Returns true if c->record changed. */
 static bool repeat(const struct change *c)
 {
     json_t *current = json_object_get(c->record, c->field->name);
@@ -531,10 +535,10 @@ static void find_denying_policies(const struct region_state *s, json_t *was, jso
     json_decref(old);
 }
 
-/* Blocks all logins of a Vault role or user (`record`) if it lacks one of the policies in `names`.
- * Those policies contain deny rules, and a concurrent write added them to another version of the
- * record. Logins are blocked by setting token_bound_cidrs to match no address. Returns true if that
- * changed the record.
+/* A concurrent write has added the policies in `names`, which contain deny rules, to another
+ * version of a Vault role or user (`record`). If `record` lacks one of them, this blocks all its
+ * logins, by setting token_bound_cidrs to match no address. Returns true if that changed the
+ * record.
  *
  * Adding the missing policy instead would be unsafe: it may also grant access, and the write that
  * created it may have been discarded. */

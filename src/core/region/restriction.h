@@ -31,7 +31,8 @@ struct span acl_describe_how_write_restricts_access(const struct region_state *s
  * entry `e`, holds tightened settings. */
 bool revocation_marker_is_acl_restriction(const struct region_state *s,
                                           const struct region_entry *e, struct span key_suffix);
-/* Applies the restriction to e's value, and returns true if that changed it. */
+/* Applies `restriction`, a JSON description of tightened Vault settings, to the value of the entry
+ * `e`. Returns true if the value changed. */
 bool acl_restriction_apply_to_entry(const struct region_state *s, struct region_entry *e,
                                     struct span restriction, struct arena *arena);
 

@@ -1,4 +1,5 @@
-/* Makes a revocation win against a concurrent write by another home region.
+/* Ensures that a revocation of access is not lost to a concurrent write, which can happen if two
+ * regions both act as the home of the same entry.
  *
  * A conflict is resolved for the whole entry, so the revocations in a losing write would be lost.
  * Therefore each revoked grant (grant.h) is also replicated as a marker: the tombstone of a key
@@ -8,8 +9,8 @@
  * That is an ordinary write, so regions converge whatever the order in which writes arrive.
  *
  * The marker of a deleted Vault mount or AppRole makes the home region delete the keys below it too
- * (parent.h). A marker may also hold a restriction of a Vault record (restriction.h), which the
- * home region applies. */
+ * (parent.h). A marker may also hold an edit that made a Vault record stricter (restriction.h),
+ * which the home region applies. */
 #include "base/format.h"
 #include "core/mount/mount.h"
 #include "core/policy/policy.h"
@@ -173,14 +174,14 @@ struct change {
     const struct region_entry *entry;
 };
 
-/* Call when a write gives `e` the piece of access identified by `id`, as when a user gets a role.
- * Each revocation of access is recorded in a replicated marker. If this access has such markers,
- * they are replaced with a REGRANTED marker. Otherwise, if this region were later expelled, they
- * would be replicated again and revoke the new grant.
+/* Call when a write grants the access `id` to the entry `e`, as when a user gets a role. Earlier
+ * revocations of that access have left replicated markers. If this region were later expelled,
+ * those markers would be replicated again and revoke the new grant. So they are replaced with a
+ * REGRANTED marker.
  *
- * Two kinds of marker are kept. The marker of a deleted role is kept because it still applies to
- * other users. The marker for the deletion of `e` itself is kept so that a recreated `e` cannot get
- * its old password or keys back. */
+ * Two kinds of marker are not removed. The marker of a deleted role still applies to other users.
+ * The marker for the deletion of `e` itself keeps a recreated `e` from getting its old password or
+ * keys back. */
 static void note_grant(struct region_state *s, const struct region_entry *e, uint64_t id)
 {
     struct items found = { 0 };
@@ -207,14 +208,14 @@ static void on_grant_changed(void *context, uint64_t id, bool revoked, struct sp
                                                .grant = grant_id_for_role(c->entry->key) });
 }
 
-/* If a write tightens a Vault setting, such as a role's TTL, queues a marker entry that replicates
- * the restriction separately, so that a concurrent write cannot undo it (restriction.h). The
- * marker's id is the write's timestamp in big-endian order, so that markers are applied and resent
- * in write order.
+/* If a write tightens a Vault setting, such as a role's TTL, this queues a marker entry that
+ * replicates the restriction separately. A concurrent write then cannot undo the restriction
+ * (restriction.h). The marker's id is the write's timestamp in big-endian order, so that markers
+ * are applied and resent in write order.
  *
- * If the write relaxes an earlier restriction, queues a REGRANTED marker to show that this is
- * deliberate. The earlier marker is kept, because it may also restrict other fields. Those must
- * stay restricted if this region is removed from the federation. */
+ * If the write relaxes an earlier restriction, this queues a REGRANTED marker to show that the
+ * change is deliberate. The earlier marker is kept, because it may also restrict other fields,
+ * which must stay restricted if this region is removed from the federation. */
 static void note_restrictions(struct region_state *s, const struct region_entry *before,
                               const struct region_entry *after, struct arena *arena)
 {
@@ -322,11 +323,12 @@ static bool was_regranted(const struct region_state *s, const struct region_entr
     return regranted;
 }
 
-/* True if the region that wrote `e` certainly did not know of the revocation `marker` at the time.
+/* True if the region that wrote `e` certainly did not know of the revocation `marker` when it made
+ * that write.
  *
- * `before` is NULL, or our version vector from just before the latest data arrived from another
- * region. If it includes `e` but not the revocation, we applied `e` first. Writes are applied in
- * causal order, so the region that wrote `e` cannot have seen the revocation. */
+ * `before` is this region's version vector from just before the latest data arrived from another
+ * region, or NULL. If `before` includes `e` but not the revocation, this region applied `e` first.
+ * Writes are applied in causal order, so the writer of `e` cannot have seen the revocation. */
 static bool was_unseen(const struct region_state *s, const struct region_entry *e,
                        const struct region_entry *marker, const struct version_vector *before)
 {
@@ -345,12 +347,12 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
 /* True if the access that `marker` revokes must be removed from the entry `e`, because the region
  * that wrote `e` may not have known of the revocation.
  *
- * A region that knowingly gives revoked access back says so by replicating a REGRANTED marker. Its
- * version vector is not enough proof, because the vector may date from a later write, or include
- * writes that were still being copied.
+ * A region that deliberately grants revoked access again must replicate a REGRANTED marker. Its
+ * version vector does not prove that it knew of the revocation, because the vector may date from a
+ * later write, or include writes that were still being copied.
  *
- * Once all regions have the revocation, no REGRANTED marker is required. A region may then have
- * forgotten the revocation, and would not know to send one. */
+ * Once all regions have the revocation, no REGRANTED marker is required, because a region may then
+ * have forgotten the revocation and would not know that it has to send one. */
 static bool applies(const struct region_state *s, const struct region_entry *e,
                     const struct region_entry *marker, uint64_t grant,
                     const struct version_vector *before)
@@ -446,9 +448,9 @@ static void reserve_policy_name(struct region_state *s, const struct region_entr
                                     &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
 }
 
-/* Enforces the revocation `cause` by replacing the stored entry `lost` with `next`, which lacks the
- * revoked access. The change is replicated as a new write of this region, with the revocation's
- * time and author. */
+/* Applies a revocation of access, recorded in `cause`, to the stored entry `lost`. Replaces `lost`
+ * with `next`, a version of that entry without the revoked access. The change is replicated as a
+ * new write of this region, with the revocation's time and author. */
 static void overwrite(struct region_state *s, const struct region_entry *lost,
                       struct region_entry *next, const struct region_entry *cause)
 {
@@ -470,9 +472,9 @@ static void overwrite(struct region_state *s, const struct region_entry *lost,
     region_write_auth_replication_record(s, next->hlc, &op, 1, &about);
 }
 
-/* True if the secret `e` must be deleted, because a concurrent write deleted it and nothing in `e`
- * is worth keeping. That is so if `e` has no versions left, and has the same settings as when it
- * was deleted. */
+/* True if the secret `e` must be deleted to honor a concurrent deletion. That is the case if
+ * nothing in `e` is worth keeping: it has no versions left, and its settings are those of the
+ * secret that was deleted. */
 static bool is_removed_secret(const struct region_state *s, const struct region_entry *e,
                               const struct map *revoked, struct arena *arena)
 {
@@ -481,12 +483,12 @@ static bool is_removed_secret(const struct region_state *s, const struct region_
            map_get(revoked, grant_id_for_secret_settings(e, arena));
 }
 
-/* Removes revoked access from the user, role or key `e`. Each revocation is recorded in a
- * replicated marker. If anything was removed, returns true and sets *cause to the newest marker
- * that applied.
+/* Removes revoked access from the user, role or key `e`. Revocations are recorded in replicated
+ * entries called markers. If anything was removed, returns true and sets *cause to the newest
+ * marker that applied.
  *
- * Markers that were discarded when their region was expelled are normally ignored until they are
- * replicated again. Set `foresee` to apply them already. */
+ * When a region is expelled, some of its markers may be discarded. Those are normally ignored until
+ * they are replicated again. If `foresee` is true, they are applied as well. */
 static bool remove_revoked(const struct region_state *s, struct region_entry *e,
                            const struct version_vector *before, bool foresee, struct arena *arena,
                            struct region_entry *cause)
@@ -617,8 +619,9 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     if (is_secret(&e))
         lost.value = next.value;
     bool orphan = is_orphan(s, &e, before, &cause);
-    /* The key may stand for a Vault mount or AppRole. If the code below deletes it, the keys that
-     * belong to it must be deleted too, and `deleted` identifies them. */
+    /* The key may be the record of a Vault mount or AppRole. If the code below deletes it, the keys
+     * that belong to that mount or AppRole must be deleted too. `deleted` identifies the mount or
+     * AppRole for that purpose. */
     struct revocation_parent deleted = { key, revocation_is_mount_storage_key(key) ? GRANT_CONTENTS
                                                                                    : GRANT_EXISTS };
     if (orphan) {
@@ -662,9 +665,9 @@ static void create_key(struct region_state *s, struct span key, const char *valu
 }
 
 /* Applies a replicated restriction, such as a lowered TTL, to a built-in Vault auth method that has
- * no stored mount record, by creating that record. Tuning the method normally creates it. But if
- * the region that tuned it was removed from the federation and its writes were discarded, only the
- * restriction is left. */
+ * no stored mount record, and creates that record. Tuning the auth method normally creates the
+ * record. But if the region that tuned it was removed from the federation and its writes were
+ * discarded, the record is lost and only the restriction remains. */
 static void enforce_on_built_in_mount(struct region_state *s, struct span key, struct arena *arena)
 {
     struct region_entry e = mount_get_default_auth_method_record(s, key, arena), next = e,
@@ -750,13 +753,13 @@ static bool has_grant(const struct region_state *s, struct acl_restriction_check
                : region_entry_contains_access_grant(c->entry, m->grant, s->cascade_rules, s->alloc);
 }
 
-/* Detects that another region's write `e` deliberately gives revoked access back: `e` grants the
- * access although that region had seen the revocation. Records this in a REGRANTED marker, so that
- * we do not revoke the access again. The region normally sends that marker itself, but cannot if it
- * has already forgotten the revocation.
+/* Detects that another region's write `e` deliberately restores revoked access: `e` grants the
+ * access although that region had already seen the revocation. Records this in a REGRANTED marker,
+ * so that we do not revoke the access again. The other region normally sends that marker itself,
+ * but cannot if it has already forgotten the revocation.
  *
- * Call this before applying that region's next transaction, which updates our record of what the
- * region had seen. */
+ * The check uses our record of what the other region had seen when it wrote `e`. Call this before
+ * applying that region's next transaction, which overwrites that record. */
 static void note_received_grants(struct region_state *s, const struct region_entry *e)
 {
     const struct version_vector *seen =
@@ -780,12 +783,12 @@ static void note_received_grants(struct region_state *s, const struct region_ent
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-/* Applies the revocations in `r`, a replication record from another region, to the entries stored
- * here. `r` itself has just been applied.
+/* Applies the revocations in `r`, a replication record from another region that has just been
+ * applied, to the entries stored here.
  *
- * Writes arrive in causal order, so a write that arrived before `r` was made without knowing of
- * these revocations. The local version vector `before` identifies such writes. It stays empty if
- * anti-entropy had already copied the contents of `r`, because the order of arrival then proves
+ * Writes arrive in causal order, so any write that arrived before `r` was made without knowledge of
+ * these revocations. The variable `before` is the version vector of those writes. It is left empty
+ * if anti-entropy had already copied the contents of `r`, because the order of arrival then proves
  * nothing. */
 static void enforce_new_markers(struct region_state *s, uint64_t origin,
                                 const struct region_record *r)
@@ -827,13 +830,14 @@ void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_
         enforce_new_markers(s, writer_id, r);
 }
 
-/* If the replication record that carried a revocation is discarded, the revocation is normally sent
- * again. But recovery from a disk rollback also discards records that the other regions already
- * have.
+/* True if the replication record that carried the revocation `marker` was discarded, and the
+ * revocation will be sent again. That is normally so for a discarded record.
  *
- * A revocation in such a record is not repeated if it disables a Vault mount or tightens a Vault
- * setting. The other regions may since have enabled the mount again or relaxed the setting.
- * Repeating the revocation would undo that, and delete the mount's new data. */
+ * The exception arises because recovery from a disk rollback also discards records that the other
+ * regions already have. A revocation in such a record is not sent again if it disables a Vault
+ * mount or tightens a Vault setting. The other regions may since have enabled the mount again or
+ * relaxed the setting. Repeating the revocation would undo that, and delete the mount's new
+ * data. */
 bool revocation_was_discarded_but_will_be_resent(const struct region_state *s, struct span marker)
 {
     struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, marker);

@@ -69,7 +69,7 @@ void anti_entropy_server_close(struct anti_entropy_server *server)
     mem_free(server->sync->alloc, server, sizeof(*server));
 }
 
-/* ---- requests: each handler returns false to refuse ---- */
+/* ---- handlers of anti-entropy requests; each returns false to refuse the request ---- */
 
 /* Only regions of the group may read its data (data residency). */
 static bool peer_may_read(const struct anti_entropy_server *x, uint32_t group)
@@ -91,11 +91,12 @@ static bool handle_chain(struct anti_entropy_server *x, struct decoder *in)
 }
 
 /* True if another region must not copy this replication group from us yet, because it would get
- * only some keys of a prefix and take them for all.
+ * only some of a prefix's keys and assume that it has all of them.
  *
- * After a prefix's sharing rule changes, one region (`founder`) sends all its keys again.
- * Anti-entropy serves only the keys that have arrived since the change. The founder itself may
- * always copy from us, because it must catch up before it can send the keys. */
+ * After a prefix's sharing rule changes, one region (`founder`) sends all of the prefix's keys
+ * again. Anti-entropy serves only the keys that have arrived since the change, so our copy is
+ * partial until the founder has finished. The founder itself may always copy from us, because it
+ * must catch up before it can send the keys. */
 static bool would_serve_partial_copy(const struct anti_entropy_server *x, uint32_t group)
 {
     const struct region_state *s = *x->sync->state;
@@ -309,11 +310,12 @@ static bool peer_lacks_entry(struct anti_entropy_server *x, const struct region_
     return x->digests[comparison_bucket_index(hash, x->bits)] && !map_remove(&x->hashes, hash);
 }
 
-/* Sends a substitute for `e`, whose write was discarded. If an unfinished anti-entropy run stored
- * `e`, the substitute is the entry that `e` overwrote (hidden.c). The peer adopts our version
- * vector, which counts that entry as applied, so the peer would never receive the entry in a
- * replication record. In all other cases the key is sent without a value, which tells the peer to
- * keep its own entry.
+/* Sends a substitute for the entry `e`, whose write was discarded. Normally the key is sent without
+ * a value, which tells the peer to keep its own entry.
+ *
+ * If an unfinished anti-entropy run stored `e`, the entry that `e` overwrote (hidden.c) is sent
+ * instead. The peer could not get that entry in any other way: it adopts our version vector, which
+ * counts the entry as applied, so no replication record will deliver it.
  *
  * Overwritten entries are read from the current state instead of the snapshot, and may be dropped
  * once `e` has been replaced. The peer must then start over with a new snapshot. */
@@ -330,9 +332,10 @@ static void send_hidden_entry(struct anti_entropy_server *x, const struct region
     region_entry_encode(&sent, &x->body);
 }
 
-/* If an unfinished anti-entropy run has stored an entry that our version vector does not cover yet,
- * sends our backup of the entry that it overwrote (hidden.c). The peer adopts our version vector,
- * so it must be able to restore the overwritten entry too. */
+/* An unfinished anti-entropy run may have overwritten an entry here with one that our version
+ * vector does not cover yet. In that case this also sends the peer our saved copy of the
+ * overwritten entry (hidden.c). The peer adopts our version vector, so it must be able to restore
+ * that entry too. */
 static void send_backup(struct anti_entropy_server *x, const struct region_entry *item)
 {
     const struct region_state *s = x->pin->state;

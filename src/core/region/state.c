@@ -176,7 +176,7 @@ void region_begin_store_txn_if_needed(struct region_state *s, int64_t time_ms, s
     s->began = true;
 }
 
-/* ---- streams and version vectors ---- */
+/* ---- each writer's replication state, and version vectors ---- */
 
 struct writer_state *region_find_writer_replication_state(const struct region_state *s,
                                                           uint32_t group, uint64_t writer_id)
@@ -410,8 +410,8 @@ static bool has_conflict_at(const struct region_state *s, const struct request_m
     while (!page.over && kv_page(s->kv, page.next, keys_prefix_end(KEYS_CONFLICT), revision, PAGE,
                                  arena, &page) == ERR_OK)
         for (size_t i = 0; i < page.n; i++) {
-            /* Search the conflict's JSON header for the request's time first. That is much cheaper
-             * than decoding every conflict. */
+            /* Decoding every conflict would be slow, so first test whether the text of its JSON
+             * header contains the request's timestamp. */
             struct span v = kv_value(page.items[i]);
             const uint8_t *end = v.len ? memchr(v.data, '\n', v.len) : NULL;
             if (end && memmem(v.data, (size_t)(end - v.data), time.data, time.len) &&
@@ -425,8 +425,9 @@ bool region_write_may_have_been_discarded(const struct region_state *s, const ui
                                           struct arena *arena)
 {
     const struct request_memo *m = find_request(s, request_id);
-    /* A discarded write leaves a conflict record. Look for one at the current revision, and then at
-     * the request's revision, in case the record has been deleted since. */
+    /* A discarded write leaves a conflict record. Look for that record at the current revision. It
+     * may have been deleted since, so also look at the revision at which the request was
+     * applied. */
     return m && (has_conflict_at(s, m, kv_revision(s->kv), arena) ||
                  has_conflict_at(s, m, m->revision, arena));
 }
@@ -474,9 +475,9 @@ bool region_key_awaits_initial_sync(const struct region_state *s, struct span ke
         s ? region_find_prefix_rule_for_key(s->table, key) : NULL;
     if (!rule || !region_self_is_in_replication_group(s, rule->group))
         return false;
-    /* A region also catches up after an outage or a restore, but it then has the keys, even if they
-     * are outdated. It lacks them only if it has never applied a record of this replication
-     * group. */
+    /* A region that is catching up does not necessarily lack the keys: after an outage or a restore
+     * it has outdated copies. It lacks them only if it has never applied a record of this
+     * replication group. */
     if (regions_local_region_is_joining_group(s->table, rule->group) &&
         !s->groups[rule->group].applied.n)
         return true;

@@ -108,16 +108,16 @@ void region_enable_keeping_credentials_revoked(struct region_state *s, bool enab
  *   new leader can continue it. */
 void region_enable_recovery_from_multiple_restores(struct region_state *s, bool enabled);
 
-/* Enables a rule of cluster version 24. A region whose clock was ahead gives its writes corrected
- * timestamps (restamp.c). With this rule, it cancels the correction if it cannot first catch up
- * with the other regions. A corrected write could otherwise override a write that the region has
- * not received. Call this before each region command. */
+/* Enables a rule of cluster version 24; call this before each region command. A region whose clock
+ * was ahead gives its writes corrected timestamps (restamp.c). A corrected write could override
+ * another region's write that has not arrived yet. With this rule, the region therefore cancels the
+ * correction if it cannot first catch up with the other regions. */
 void region_make_clock_correction_cancelable(struct region_state *s, bool enabled);
 
-/* Enables a rule of cluster version 24 for split brains, in which two regions may both act as the
- * home region. If deleting a transit key then removes its archived versions, they are saved as
- * conflicts (keyring.c), because the other region may have encrypted data with them. Call this
- * before each region command. */
+/* Enables a rule of cluster version 24; call this before each region command. In a split brain, two
+ * regions may both act as the home region. With this rule, archived versions that are removed by
+ * deleting a transit key during a split brain are saved as conflicts (keyring.c), because the other
+ * region may have encrypted data with them. */
 void region_enable_saving_deleted_transit_keys(struct region_state *s, bool enabled);
 
 /* Enables the rules of cluster version 25. Call it before each region command. The rules matter
@@ -135,28 +135,29 @@ void region_enable_saving_deleted_transit_keys(struct region_state *s, bool enab
  * Also, a region that revokes the same access twice writes the same revocation marker twice. The
  * later marker now always wins, so that the second revocation is not lost (entry.c). */
 void region_enable_rejoin_after_forced_failover(struct region_state *s, bool enabled);
-/* Enables a rule for two regions that became the home of a prefix concurrently. The one that
- * remains the home records another takeover, so that its further writes win over those of the other
- * region. */
+/* Enables the tiebreak for two regions that became the home of a prefix concurrently. The region
+ * that remains the home records one more takeover, so that its further writes win over those of the
+ * other region. */
 void region_enable_home_region_tiebreak(struct region_state *s, bool enabled);
-/* Enables the rule that anti-entropy does not replace our tombstone with an old deletion from the
- * source region's history of the key. Otherwise our deletion could lose to the source's value
- * without being saved as a conflict. */
+/* Enables a rule for anti-entropy: an old deletion from the source region's history of a key does
+ * not replace our tombstone for that key. Without the rule, our deletion could lose to the source's
+ * value without being saved as a conflict. */
 void region_enable_ignoring_historical_deletes(struct region_state *s, bool enabled);
-/* Enables a rule for canceling the correction of timestamps from a wrong clock (restamp.c). The
- * home region then removes the revoked grants that arrived while its writes were paused. If the
- * correction completes instead, the anti-entropy run that follows it removes them. */
+/* Enables a rule for a home region that pauses its writes to correct timestamps from a wrong clock
+ * (restamp.c). During the pause it cannot remove access that has been revoked. If the correction
+ * completes, the anti-entropy run that follows removes that access. With this rule, the region also
+ * removes it if the correction is canceled. */
 void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool enabled);
-/* Enables a rule for an entry that anti-entropy delivers, and that loses to an entry which an
- * unfinished run has copied. The loser is saved, so that it can be restored if the winner is
- * discarded (hidden.c). */
+/* Enables a rule for conflicts during anti-entropy. A received entry can lose to an entry that was
+ * copied by an anti-entropy run that has not finished, and the winner may yet be discarded. With
+ * this rule the loser is saved, so that it can be restored in that case (hidden.c). */
 void region_enable_hiding_copied_entries(struct region_state *s, bool enabled);
 /* Enables the rule that, after a prefix's list of regions changes, a put of a CRDT key is refused
  * until the anti-entropy run that copies the prefix has finished. */
 void region_enable_crdt_put_refusal_in_resync(struct region_state *s, bool enabled);
-/* Enables a rule for competing moves of a home region. The losing move is saved until all regions
- * have the winning one. It takes effect again if the winner's replication record is discarded
- * (table_home.c). */
+/* Enables a rule for two competing moves of a prefix's home region. The losing move is remembered
+ * until all regions have the winning one. If the replication record of the winning move is
+ * discarded, the losing move takes effect again (table_home.c). */
 void region_enable_losing_home_move_backup(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
@@ -213,8 +214,8 @@ void region_replicate_auth_change(struct region_state *s, enum region_space spac
 
 /* ---- checkpoint: docs/internals/formats/disk.md ---- */
 
-/* Appends the replication state except tombstones, users and roles. Returns a pinned snapshot, from
- * which region_snapshot_save_non_kv_items_step writes the omitted items in steps. */
+/* Appends the replication state to a checkpoint, except for tombstones, users and roles. Returns a
+ * pinned snapshot; pass it to region_snapshot_save_non_kv_items_step to write those in steps. */
 struct region_snapshot *region_state_save(struct region_state *s, struct buf *out);
 /* Appends the next items that region_state_save omitted, until about `budget_bytes` are written.
  * Returns true if it must be called again. */

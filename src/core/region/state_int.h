@@ -17,7 +17,7 @@ enum {
      * instead of one per write. */
     HASH_RUN_MAX = OWN_HASHES_MAX + 8192,
     AUTH_GROUP = 1, /* the replication group that carries users and roles */
-    AUTH_LIST = 0,  /* users and roles are listed in groups[0], as no replication group has id 0 */
+    AUTH_LIST = 0, /* index in `groups` under which users and roles are listed; no group has id 0 */
 };
 
 /* A flag in non_kv_item.space. It marks the item as a backup copy of an entry that anti-entropy
@@ -30,12 +30,12 @@ enum { SPACE_HIDDEN = 0x80 };
  * absent until they are replaced. These values are stored: append, never renumber. */
 enum fate {
     FATE_VALID,
-    FATE_DROP,    /* discarded here; the region that wrote the entry will replicate it again */
+    FATE_DROP, /* the entry is dropped here, and the region that wrote it will replicate it again */
     FATE_REVIEW,  /* the write is discarded, and saved in the conflict list for review */
     FATE_REISSUE, /* this region will replicate the entry again in a new record */
-    /* The key must still be replicated or removed, because it was written before its prefix was
-     * shared between regions, or before the sharing rule changed (reshare.c). Never used in struct
-     * writer_state. */
+    /* The key was written before its prefix was shared between regions, or before the prefix's
+     * sharing rule changed. It has yet to be replicated or removed according to the current rule
+     * (reshare.c). This value never appears in struct writer_state. */
     FATE_UNSTAMPED,
 };
 
@@ -58,17 +58,19 @@ struct writer_state {
     /* The version vector of the replication records that this writer had seen. It includes records
      * that the writer had not applied yet, if anti-entropy had copied writes from them.
      *
-     * If `fate` is FATE_REISSUE, this struct describes our own discarded records, which we will
-     * send again. The field then holds a sequence number up to which other regions may already have
-     * those records. Records up to that number are stored as conflicts instead of being sent,
-     * because repeating a write could bring back a deleted key. */
+     * The field has another meaning if `fate` is FATE_REISSUE, that is, if this struct describes
+     * our own discarded records, which we will send again. It then holds the highest sequence
+     * number of those records that other regions may already have. Records up to that number are
+     * stored as conflicts instead of being sent again, because repeating a write could bring back a
+     * deleted key. */
     struct version_vector seen;
     struct history_position
         ahead;    /* anti-entropy has copied data up to this record, which may not be applied yet */
     /* If records were discarded (`fate` is not 0): the number of the last kept record. */
     uint64_t cut;
-    /* We have dropped the tombstones from this writer's replication records up to this sequence
-     * number. Valid only if `fate` is 0, which means that none of these records were discarded. */
+    /* The sequence number up to which we have dropped the tombstones that this writer's replication
+     * records created. Valid only if `fate` is 0, which means that none of these records were
+     * discarded. */
     uint64_t forgotten;
     /* Cumulative hashes of this region's own records that some region has not confirmed yet.
      * Comparing them with peers' hashes reveals a disk rollback, even if the on-disk replication
@@ -108,7 +110,8 @@ struct group {
     /* this group's writers, as indexes into region_state.rows; omits discarded histories */
     VEC(uint32_t) rows;
     struct non_kv_item *first, *last;
-    bool unswept; /* some tombstones may have reached all regions, and can be dropped */
+    /* Some tombstones may have reached all regions, so a scan for tombstones to drop is due. */
+    bool unswept;
     /* True if some keys may still hold values from writes that were discarded, as after a disk
      * rollback. Other regions must not copy our data by anti-entropy while this is set. */
     bool voids;
@@ -148,9 +151,11 @@ struct region_state {
     VEC(struct non_kv_item *) ended; /* removed entries that an open snapshot may still visit */
     size_t held; /* Number of tombstones that are kept only in case a removed region returns. */
     struct region_stats counts;
-    /* the regions that asked for a repair, as a bit mask of table indexes */
+    /* The regions that have asked for an anti-entropy repair. Bit i stands for the region at index
+     * i of the region table. */
     uint32_t repairs_asked;
-    /* The store's revision before the unfinished anti-entropy comparisons began; 0 if unknown. */
+    /* The store's revision when the oldest unfinished anti-entropy run began; 0 if unknown. Until
+     * those runs finish, the store must not be compacted beyond this revision. */
     int64_t settled_revision;
 
     /* State of the command that is being applied. */
@@ -158,24 +163,45 @@ struct region_state {
      * (region_enable_data_loss_recovery_features). */
     bool recovery_rules;
     bool revocation_rules; /* see region_enable_revocation_features */
-    bool cascade_rules;    /* see region_enable_cascading_revocation */
-    bool vault_rules;      /* see region_enable_vault_conflict_handling */
-    bool rewind_rules;     /* see region_enable_disk_rollback_handling */
-    bool failover_rules;   /* see region_enable_failover_features */
-    bool era_rules;        /* see region_enable_key_version_reuse_prevention */
-    bool conflict_rules;   /* see region_enable_trimming_of_stored_conflicts */
+    /* True if the rules of cluster version 15 apply: deleting a Vault mount or AppRole also deletes
+     * the keys written below it concurrently (region_enable_cascading_revocation). */
+    bool cascade_rules;
+    /* True if the rules of cluster version 16 apply, for concurrent writes to Vault roles, policies
+     * and mounts (region_enable_vault_conflict_handling). */
+    bool vault_rules;
+    bool rewind_rules; /* enables the rules for recovering from a disk rollback (state.h) */
+    /* Enables the rules for conflicts after a failover or split brain; see
+     * region_enable_failover_features. */
+    bool failover_rules;
+    /* Enables the rules that keep a key's version numbers from being reused; see
+     * region_enable_key_version_reuse_prevention. */
+    bool era_rules;
+    /* Enables the rules of cluster version 21, which limit what is stored as a conflict; see
+     * region_enable_trimming_of_stored_conflicts. */
+    bool conflict_rules;
     bool clock_rules;      /* see region_enable_clock_correction */
     bool denylist_rules;   /* see region_enable_keeping_credentials_revoked */
     bool cancels_restamps; /* see region_make_clock_correction_cancelable */
     bool archive_rules;    /* see region_enable_saving_deleted_transit_keys */
-    bool rejoin_rules;     /* see region_enable_rejoin_after_forced_failover */
-    bool breaks_home_ties; /* see region_enable_home_region_tiebreak */
+    /* True if the rules of cluster version 25 apply, for a former home region that returns after a
+     * forced failover (region_enable_rejoin_after_forced_failover). */
+    bool rejoin_rules;
+    /* Enables the tiebreak between two regions that became a prefix's home concurrently; see
+     * region_enable_home_region_tiebreak. */
+    bool breaks_home_ties;
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
-    /* See region_enable_ignoring_historical_deletes. */
+    /* If true, anti-entropy does not replace our tombstone with an old deletion from the other
+     * region's history of the key; see region_enable_ignoring_historical_deletes. */
     bool skips_past_deletions;
-    bool revokes_after_cancel; /* see region_enable_revoking_after_canceled_restamp */
-    bool hides_copied_entries; /* see region_enable_hiding_copied_entries */
-    bool crdt_puts_await_copy; /* see region_enable_crdt_put_refusal_in_resync */
+    /* If true, revoked access is removed when a correction of wrong timestamps is canceled; see
+     * region_enable_revoking_after_canceled_restamp. */
+    bool revokes_after_cancel;
+    /* If true, an entry that loses to one copied by an unfinished anti-entropy run is saved, so
+     * that it can be restored; see region_enable_hiding_copied_entries. */
+    bool hides_copied_entries;
+    /* True if puts of CRDT keys are refused while a prefix is copied to a changed list of regions
+     * (region_enable_crdt_put_refusal_in_resync). */
+    bool crdt_puts_await_copy;
     struct arena out;
     struct buf scratch;
     VEC(struct region_applied_record) written;
@@ -185,7 +211,7 @@ struct region_state {
     /* The keys of the revocation markers (revocation.c) that will be sent with this region's next
      * replication record. */
     VEC(struct span) markers;
-    uint32_t writing; /* the group being written to */
+    uint32_t writing; /* the replication group being written to */
     struct kv_stamp stamp;
     struct crdt *plans;
     /* A CRDT key, such as a counter, whose merged value must be recomputed because a region's
@@ -223,9 +249,10 @@ bool region_has_applied_version_vector(const struct region_state *s, uint32_t gr
 /* True if normal replication of the group is paused. That is so while this region joins the group,
  * copies its data by anti-entropy, or switches to a new id for its replication records. */
 bool region_is_replication_paused(const struct region_state *s, uint32_t group);
-/* True if this region may now apply other regions' records in this replication group. That is so
- * unless replication is paused. A pause to correct timestamps from a wrong clock (restamp.c) still
- * allows it while the correction is being prepared. */
+/* True if this region may now apply other regions' records in this replication group, which is the
+ * case unless replication is paused. As an exception, a pause for correcting timestamps from a
+ * wrong clock (restamp.c) allows records to be applied while the correction is still being
+ * prepared. */
 bool region_may_apply_writes_from_other_regions(const struct region_state *s, uint32_t group);
 /* True if anti-entropy has copied some writes from another region, but the replication records that
  * made those writes do not count as applied here yet. */
@@ -257,8 +284,9 @@ struct region_entry {
     struct span key;
     uint8_t space, there;
     bool past; /* true if this is an older version from the sending region's key history */
-    /* An enum fate. It is nonzero if the entry was never replicated, or if the replication record
-     * that wrote it was discarded. It is left out when the entry is encoded. */
+    /* Holds an enum fate value. It is nonzero if the entry was never replicated, or if the
+     * replication record that wrote it was discarded. This field is not part of the entry's
+     * encoding. */
     uint8_t fate;
     uint64_t hlc, origin, number;
     int64_t time_ms;
@@ -335,9 +363,9 @@ void non_kv_items_free_removed(struct region_state *s); /* does nothing while a 
  * while this region is catching up with the group. */
 void region_purge_fully_replicated_tombstones(struct region_state *s, uint32_t group,
                                               int64_t now_ms);
-/* Call this for each item that is loaded from a checkpoint. It adds the item to the counter s->held
- * if the item is a tombstone that all current regions have. Such a tombstone is kept only in case a
- * removed region returns. */
+/* Increments s->held if the item is a tombstone that all current regions have, and that is kept
+ * only in case a removed region returns. Call this for each item that is loaded from a
+ * checkpoint. */
 void region_tally_tombstone_kept_for_removed_region(struct region_state *s,
                                                     struct non_kv_item *item);
 
@@ -354,15 +382,16 @@ void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_
 void anti_entropy_back_up_write_that_lost_conflict(struct region_state *s, uint32_t group,
                                                    const struct region_entry *local,
                                                    const struct region_entry *loser);
-/* Saves `loser`, an entry that anti-entropy delivered and that lost to `winner`, the entry that the
- * key keeps. It is saved only if our version vector will cover `loser`, but not `winner`, once the
- * current anti-entropy run ends. */
+/* Saves `loser`, an entry that anti-entropy delivered and that lost to `winner`, so that `loser`
+ * can be restored if `winner` is discarded. This is needed only if, once the current anti-entropy
+ * run ends, our version vector will count `loser` as applied but not `winner`. Otherwise nothing is
+ * saved. */
 void anti_entropy_back_up_losing_copied_entry(struct region_state *s, uint32_t group,
                                               const struct region_entry *winner,
                                               const struct region_entry *loser);
-/* `saved` is the value of a SPACE_HIDDEN item, and holds backups of a key's overwritten entries.
- * Decodes the newest one that the version vector `applied` covers into *out. Returns false if there
- * is none. */
+/* Decodes into *out the newest backup in `saved` whose write is covered by the version vector
+ * `applied`. Returns false if there is none. `saved` is the value of a SPACE_HIDDEN item, which
+ * holds backups of a key's overwritten entries. */
 bool region_decode_entry_backup(struct span saved, const struct version_vector *applied,
                                 struct region_entry *out);
 /* Call this when another region's write `loser` loses to our entry `local`. `local` may have won
@@ -374,8 +403,9 @@ void clock_correction_save_losing_write_if_needed(struct region_state *s, uint32
 /* True if `e` is a write of this region that some region has not confirmed. */
 bool region_entry_is_unacked_local_write(const struct region_state *s, uint32_t group,
                                          const struct region_entry *e);
-/* `local` is a key's current entry in this region. Sets *out to the entry that it overwrote or won
- * a conflict against. Returns false if no usable copy of that entry was saved (hidden.c). */
+/* Finds the saved copy of the entry that `local` overwrote or won a conflict against, and stores it
+ * in *out. `local` is the key's current entry in this region. Returns false if no usable copy was
+ * saved (hidden.c). */
 bool region_find_backup_of_overwritten_entry(const struct region_state *s,
                                              const struct region_entry *local,
                                              struct region_entry *out);
@@ -405,9 +435,9 @@ struct region_snapshot *region_snapshot_open(struct region_state *s, uint32_t gr
 bool region_snapshot_is_valid(const struct region_snapshot *snapshot);
 void region_snapshot_restart_scan(struct region_snapshot *snapshot);
 const struct non_kv_item *region_snapshot_next_non_kv_item(struct region_snapshot *snapshot);
-/* The callback of region_snapshot_visit_next_entries. That function passes it the snapshot's
- * entries (including discarded ones) and conflicts, until the callback returns false or the step's
- * budget is used up. The function returns true if more entries remain. */
+/* The callback of region_snapshot_visit_next_entries. It is called for each of the snapshot's
+ * entries (including discarded ones) and conflicts, until it returns false or the step's budget is
+ * used up. region_snapshot_visit_next_entries returns true if more entries remain. */
 typedef bool pin_visit(void *context, const struct region_entry *e);
 bool region_snapshot_visit_next_entries(struct region_snapshot *snapshot, pin_visit *visit,
                                         void *context);
@@ -487,16 +517,18 @@ struct region_record_stamp region_write_replication_record(struct region_state *
  */
 void region_advance_applied_position(struct region_state *s, uint32_t group, uint64_t writer_id,
                                      const struct region_record *r, struct span bytes);
-/* Replicates a key, user or role in a new record, if it was written before its prefix was shared or
- * its record was discarded after a fork. When timestamps from a wrong clock are being corrected
+/* Sends a key, user or role to the other regions in a new replication record. This is needed if the
+ * entry was written before its prefix was shared, or if its original record was discarded because
+ * the regions' histories diverged. When timestamps from a wrong clock are being corrected
  * (restamp.c), `hlc` is the entry's new timestamp. */
 void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span key, uint64_t hlc,
                               int64_t now_ms);
 
 /* ---- restamp.c ---- */
 
-/* Gives `e`, a write made with a wrong clock, its corrected timestamp before it is replicated
- * again. Returns false if `e` now loses to another region's write, which has then replaced it. */
+/* Corrects the timestamp of the write `e`, which was made while the clock was wrong, before the
+ * write is replicated again. Returns false if another region's write is newer than the corrected
+ * timestamp, in which case that write has replaced `e`. */
 bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group,
                                           struct region_entry *e, uint64_t hlc, int64_t now_ms);
 
@@ -514,18 +546,18 @@ struct region_op region_build_forced_failover_op(const struct regions *r, struct
 void key_version_range_skip_past_lost_writes(struct region_state *s,
                                              const struct region_prefix_rule *rule,
                                              struct span earlier_home, int64_t now_ms);
-/* `e` is a write that is being replicated again because this region made it after a disk rollback.
- * Gives it a version number from a new range (era.h), because a lost write may have used its old
- * number. Does nothing unless this region is the key's home. */
+/* Gives the write `e` a key version from an unused range (era.h). This region made `e` after a disk
+ * rollback and is replicating it again. A write that was lost in the rollback may have had the same
+ * version number. Does nothing unless this region is the key's home. */
 void region_assign_unused_key_version_after_fork(struct region_state *s, struct region_entry *e,
                                                  int64_t now_ms);
 /* True if a write to e's key that arrives now may have been made while two regions both acted as
  * its home. */
 bool region_write_may_be_split_brain(const struct region_state *s, const struct region_entry *e);
 
-/* Preserves the count of a prefix's home region moves while its sharing rule is replaced
- * (reshare.c). The keys' version numbers are derived from that count (era.h), and must keep
- * rising. */
+/* Saves how often a prefix's home region has moved, while the prefix's sharing rule is being
+ * replaced (reshare.c). The count must survive, because the keys' version numbers are derived from
+ * it (era.h) and must keep rising. */
 struct saved_failover_epoch {
     struct span prefix; /* the key prefix whose sharing changes; empty if no state was saved */
     uint64_t takeovers;
@@ -535,8 +567,9 @@ key_version_range_save_before_sharing_change(const struct region_state *s, struc
 void key_version_range_restore_after_sharing_change(struct region_state *s,
                                                     struct saved_failover_epoch saved,
                                                     int64_t now_ms);
-/* Moves this home region to a range of key version numbers (era.h) above all versions that the
- * prefix's keys already have from earlier replication settings. */
+/* Makes this home region number the prefix's future key versions from a new range (era.h). The
+ * range lies above all version numbers that the keys received under earlier replication
+ * settings. */
 void key_version_range_skip_past_used_versions(struct region_state *s,
                                                const struct region_prefix_rule *rule,
                                                int64_t now_ms);
@@ -605,16 +638,17 @@ bool revocation_was_discarded_but_will_be_resent(const struct region_state *s, s
  * such access from the entries that `r` affects. */
 void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_t writer_id,
                                                  const struct region_record *r);
-/* In the home region, removes all access that one region revoked but a concurrent write preserved,
- * such as a user's role. In any region, also sends again the revocations whose replication records
- * were discarded. If an anti-entropy run has just ended, `before` is this region's version vector
- * from before that run; otherwise it is NULL. */
+/* Enforces revocations that conflicted with concurrent writes. In the home region, it removes all
+ * access (such as a user's role) that one region revoked and a concurrent write preserved. In every
+ * region, it also resends the revocations whose replication records were discarded. If an
+ * anti-entropy run has just ended, `before` is this region's version vector from before that run;
+ * otherwise it is NULL. */
 void revocation_remove_all_revoked_grants(struct region_state *s,
                                           const struct version_vector *before);
 bool revocation_is_enforced_here(const struct region_state *s);
-/* True if some revocation marker may not have been enforced by a home region yet. That is a marker
- * whose replication record has not reached all regions, and is not covered by the version vector
- * `enforced`. */
+/* True if there is a revocation of access that a home region may not have enforced yet. That is the
+ * case if the replication record with the revocation's marker has not reached all regions, and is
+ * not covered by the version vector `enforced`. */
 bool revocation_has_unenforced_marker(const struct region_state *s,
                                       const struct version_vector *enforced);
 
@@ -627,8 +661,8 @@ bool denylist_local_entry_is_stricter(const struct region_state *s,
                                       const struct region_entry *local,
                                       const struct region_entry *remote);
 /* Sends revocations of tokens and certificates to the other regions again, if the transactions that
- * first carried them were discarded. Anti-entropy keeps such revocations in this region
- * (denylist_local_entry_is_stricter). */
+ * first carried them were discarded. This region still has those revocations, because anti-entropy
+ * does not remove them (denylist_local_entry_is_stricter). */
 void denylist_rereplicate_revoked_credentials(struct region_state *s);
 
 /* ---- receive.c: applying the records of other regions ---- */
@@ -665,9 +699,9 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
 void anti_entropy_abort_merge(struct region_state *s, uint32_t group);
 bool anti_entropy_entry_needs_repair(const struct region_state *s,
                                      const struct region_entry *remote);
-/* Finds the value to put back when another region's write is discarded: the one that
- * `discarded_write` overwrote here. Returns false if there is none. A write is discarded in this
- * way if anti-entropy copied it, and its source region was lost before the run completed. */
+/* If the source region is lost before an anti-entropy run completes, the writes that were copied
+ * from it are discarded. For such a write, `discarded_write`, this finds the value that it
+ * overwrote here, so that the value can be put back. Returns false if there is none. */
 bool anti_entropy_find_value_to_restore(const struct region_state *s,
                                         const struct region_entry *discarded_write,
                                         struct region_entry *overwritten_out);
@@ -680,9 +714,8 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
 /* What this region knew just before a new version of the region table took effect. */
 struct state_before_table_change {
     uint64_t origin; /* this region's writer id */
-    /* Bit mask of the replication groups in which our history may have diverged from the other
-     * regions'. This concerns the records that some region wrote under an id that it no longer uses
-     * (region_sync_find_possibly_diverged_groups). */
+    /* Bit mask of the replication groups in which our copy of a retired writer id's records may
+     * differ from the other regions' copies (region_sync_find_possibly_diverged_groups). */
     uint64_t unverified;
     bool restored; /* this region was restored from a backup, and has written nothing since */
 };
@@ -707,13 +740,13 @@ bool region_has_replicated_data(const struct region_state *s);
  * to a CRDT value, the CRDT's key is used. */
 const struct region_prefix_rule *region_entry_find_prefix_rule(const struct region_state *s,
                                                                const struct region_entry *e);
-/* True if e, received in a record of this group, was written before its prefix's sharing rule was
- * last replaced. */
+/* True if the entry `e`, received in a replication record of `group`, was written before the last
+ * change of its prefix's sharing rule. */
 bool region_entry_written_under_old_prefix_rule(const struct region_state *s, uint32_t group,
                                                 const struct region_entry *e);
 /* True if `e` was replicated before the last change to how its key prefix is shared. Every region
- * that shared the prefix then had `e`, because such a change waits until they all have the same
- * writes. */
+ * that shared the prefix at that time had `e`, because such a change waits until they all have the
+ * same writes. */
 bool region_entry_replicated_before_sharing_change(const struct region_state *s,
                                                    const struct region_entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that

@@ -38,7 +38,8 @@ enum {
 
 struct region_settings {
     uint64_t seed;          /* a random number */
-    size_t tombstones_max;  /* expel unresponsive regions at this many tombstones; 0 for never */
+    /* Once there are this many tombstones, unresponsive regions are expelled; 0 for never. */
+    size_t tombstones_max;
     /* A region must be unresponsive for this long before it is expelled because of
      * tombstones_max. */
     int64_t expel_after_ms;
@@ -61,8 +62,8 @@ void region_sync_on_backup_restored(struct region_sync *sync);
 /* The local key that stores what region_sync_on_backup_restored recorded, so that it survives
  * restarts and is included in later backups. */
 #define REGION_BACKUP_KEY "confman/failover/backup"
-/* Fills the empty buffer with the value for REGION_BACKUP_KEY. Returns false if nothing needs
- * storing. */
+/* Writes into the empty buffer `out` the identity of the backup that this region was restored from,
+ * to be stored under REGION_BACKUP_KEY. Returns false if nothing needs storing. */
 bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf *out);
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
 void region_sync_set_leader(struct region_sync *sync, bool is_leader);
@@ -75,8 +76,7 @@ void region_sync_on_proposal_finished(struct region_sync *sync);
 void region_sync_store_reply_from_peer(struct region_sync *sync, struct span from,
                                        struct span reply);
 
-/* ---- beats: the heartbeat payloads with a region's replication positions, sent in both directions
- * ---- */
+/* ---- heartbeats, in which regions exchange their replication positions ---- */
 
 void region_encode_heartbeat(const struct region_state *s, struct span to, struct buf *out);
 enum err region_sync_on_heartbeat(struct region_sync *sync, struct span from, struct span beat,
@@ -114,22 +114,23 @@ void region_sync_mark_peer_unable_to_stream_log(struct region_sync *sync, struct
 /* Returns a bit mask of the replication groups in which our data may have diverged from other
  * regions' data. Call it before proposing the message `gossip` as REGION_DO_GOSSIP.
  *
- * The message may say that a region's stream of writes was closed, as after a disk rollback. Our
- * copy of that stream could then have different writes under the same numbers. A group's bit is set
- * unless the history hashes prove that the copies match. */
+ * The message may report that a region has retired its writer id, as after a disk rollback. Our
+ * copy of that writer's records could then hold different writes under the same record numbers. A
+ * group's bit is set unless the history hashes prove that the copies match. */
 uint64_t region_sync_find_possibly_diverged_groups(const struct region_sync *sync,
                                                    struct span gossip);
-/* After a split brain, adopting the region table in `gossip` discards the writes that our side has
- * made since the split. Returns true if those writes include deletions or revocations whose
- * tombstones we have already dropped. Adopting the table would undo them without any report. */
+/* True if adopting the region table in `gossip` would silently bring back deleted data or revoked
+ * access. After a split brain, adopting the other side's table discards the writes that our side
+ * has made since the split. If those include deletions or revocations whose tombstones we have
+ * already dropped, they would be undone without any report. */
 bool region_new_table_would_resurrect_deleted_data(const struct region_sync *sync,
                                                    struct span gossip);
 
 /* ---- operator requests ---- */
 
 /* Returns the highest hybrid logical clock timestamp of any write that another region has applied.
- * Later writes must get higher timestamps even if this one came from a wrong clock, because a
- * timestamp can no longer be corrected (REGION_DO_RESTAMP) once it is replicated. */
+ * New writes must get a higher timestamp than the result, even if the result came from a wrong
+ * clock. A timestamp can no longer be corrected (REGION_DO_RESTAMP) once it has been replicated. */
 uint64_t region_sync_max_replicated_hlc(const struct region_sync *sync);
 /* Schedules an anti-entropy repair against the named region, or against every region if the name is
  * empty. */
@@ -146,7 +147,8 @@ struct region_sync_status {
      * which indicates a disk rollback. */
     uint64_t rollbacks;
     uint64_t unverified; /* anti-entropy runs that could not rule out diverged histories */
-    /* the region that the running anti-entropy comparison or repair reads from, or empty */
+    /* The region table's epoch when this region last found that the keys of a prefix that it is
+     * about to replicate may come from a backup. An increase raises a data loss alarm. */
     uint64_t doubtful_copy_epoch;
     uint64_t entries; /* entries received by anti-entropy comparisons and repairs */
 };
@@ -160,10 +162,10 @@ struct region_peer_status {
     bool drained;     /* true if an operator has stopped the peer's writes */
     bool other_seal;  /* the peer has a different seal key */
     uint64_t lost;    /* records that the peer wrote and that no remaining region received */
-    /* Number of replication records that the peer wrote before it was removed, and that no other
-     * region received. They are not counted in `lost`, because the peer keeps them as conflicts if
-     * it rejoins with its data. The count is not reset by a rejoin, because we cannot tell whether
-     * the peer kept its data or was restored from a backup. */
+    /* Number of replication records that the peer region wrote before it was removed, and that no
+     * other region received. They are not counted in `lost`, because the peer keeps them as
+     * conflicts if it rejoins with its data. A rejoin does not reset the count, because we cannot
+     * know whether the peer kept its data or was restored from a backup. */
     uint64_t left_behind;
     /* True if the record counts `lost` and `left_behind` may overstate the data loss. The peer was
      * sending the existing keys of a prefix to other regions, so some of the counted replication

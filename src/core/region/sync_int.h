@@ -49,15 +49,15 @@ struct peer_group {
     bool forked_own; /* the peer's history of this region's own records differs from ours */
     bool gone;       /* the peer cannot send the next records, so anti-entropy must catch up */
     bool repair;     /* an anti-entropy repair against the peer is scheduled */
-    bool differs;    /* the last repair found entries that only the peer can correct */
-    /* How often we have asked the peer to repair its wrong entries and scheduled another check; at
-     * most SYNC_RECHECKS. */
+    bool differs;    /* the last repair found wrong entries at the peer, which it must fix itself */
+    /* The number of times that we have asked the peer to repair its wrong entries and have
+     * scheduled another comparison with it. At most SYNC_RECHECKS. */
     int rechecks;
     int64_t recheck_ms;
-    /* These fields hold version vectors of the replication records that the peer has applied.
-     * `counted` is the vector that decides which tombstones can be dropped. A newer vector from a
-     * heartbeat stays encoded in `waiting` until this region has applied all the records that it
-     * covers, and then replaces `counted`. */
+    /* The peer's replication progress, as version vectors of the records that it has applied.
+     * `counted` is the vector that decides which tombstones can be dropped. `waiting` holds a
+     * newer, encoded vector from a heartbeat. It replaces `counted` once this region has applied
+     * all the records that it covers. */
     struct buf waiting;
     struct version_vector counted;
     uint64_t counted_epoch;
@@ -68,11 +68,13 @@ struct peer_group {
     /* The number of the last replication record that the peer region reports having written, for
      * each id that it has written under. */
     struct version_vector wrote;
-    /* The peer region's writer id if it was still sending a prefix's existing keys when it last
-     * reported a write, and 0 otherwise. Its latest replication records may then hold only copies
-     * of old data, so losing them need not mean losing client writes. */
+    /* The peer region's writer id, if the peer was still sending the existing keys of a prefix when
+     * it last reported a write; otherwise 0. While it is set, the peer's latest replication records
+     * may be mere copies of old data, so losing those records does not necessarily lose client
+     * writes. */
     uint64_t copying_origin;
-    /* We have applied every write that the peer had at this time; 0 if no such time is known. */
+    /* This region has applied every write that the peer region had at this time. 0 if no such time
+     * is known. */
     int64_t covered_ms;
 };
 
@@ -106,10 +108,12 @@ struct exchange {
  * common.
  */
 struct bisection {
-    uint64_t version; /* table version when the search began; 0 if none is running */
+    /* Version of the region table when the search began; 0 if no search is running. */
+    uint64_t version;
     uint32_t group;
     bool begun;
-    /* True once a peer's cumulative hash of our replication records has differed from our own. */
+    /* True once a peer's copy of our replication records was found to differ from ours, by
+     * comparing cumulative hashes. */
     bool diverged;
     /* The range of a binary search for the last replication record that is the same here and in the
      * other region. */
@@ -126,16 +130,18 @@ struct bisection {
 struct sweep {
     struct region_snapshot *pin;
     uint64_t version; /* regions_get_gossip_sequence_number when the scan began */
-    uint32_t done;    /* bit (id - 1) is set once that replication group has nothing to delete */
+    /* Bit (id - 1) is set once the scan has nothing left to delete in the replication group with
+     * that id. */
+    uint32_t done;
     bool found;       /* the current pass has found an entry to delete */
 };
 
 struct restamp {
     uint64_t version; /* the region table's change count when we began to fix wrong timestamps */
     int64_t since_ms; /* when the current wait for heartbeats began */
-    /* Writes made while the clock was ahead get new timestamps, one by one (restamp.c). This is the
-     * last timestamp assigned. It counts up from the highest timestamp of any unaffected write, and
-     * is 0 until that is known. */
+    /* The last corrected timestamp that was assigned. Writes made while the clock was ahead get new
+     * timestamps one by one (restamp.c), counting up from the highest timestamp of any unaffected
+     * write. The field is 0 until that starting value is known. */
     uint64_t hlc;
     uint64_t replaced_hlc; /* the original timestamp of the write that was corrected last */
     struct tree queue;
@@ -147,9 +153,11 @@ struct region_sync {
     struct region_io io;
     struct region_settings set;
     /* A version vector of the auth records (AUTH_GROUP) whose revocations are fully enforced: a
-     * home region has removed the revoked grants, and this region has applied those removals. It is
-     * the maximum of the stable vectors (the records that all regions have) in the heartbeats that
-     * were accepted into peer_group.counted. */
+     * home region has removed the revoked grants, and this region has applied those removals.
+     *
+     * Each peer's heartbeat has a stable vector, which lists the records that all regions have.
+     * This field is the maximum of those vectors, taken over the heartbeats accepted into
+     * peer_group.counted. */
     struct version_vector enforced;
     /* Identifies the backup that this region was restored from. It is zero if there was no restore,
      * or once it has been stored in REGION_BACKUP_KEY. */
@@ -176,8 +184,8 @@ struct region_sync {
     uint32_t reissue_group; /* the replication group being scanned for entries to send again */
     uint64_t reissue_version;
     struct sweep sweep;
-    /* A version vector of the writes that all regions must have applied before a pending change to
-     * the sharing of a key prefix (region_table.target) takes effect. */
+    /* A change to how a key prefix is shared between regions (region_table.target) takes effect
+     * only after all regions have applied the writes in this version vector. */
     struct version_vector frozen;
     uint64_t frozen_epoch;
     struct region_sync_status status;
@@ -224,10 +232,10 @@ bool sync_lookup_replication_log_checksum(const struct region_sync *sync, uint32
  */
 bool sync_peer_log_checksum_differs_from_local(const struct region_sync *sync, uint32_t group,
                                                uint64_t writer_id, struct history_position tail);
-/* Returns the id of a writer whose transactions differ between a peer region and this region, or 0.
- * It compares the cumulative hashes in the peer's `positions` with ours. If several writers differ,
- * this region's own id is preferred. That id is also returned if we no longer have the hash needed
- * to check our own writes. */
+/* Compares the cumulative hashes in a peer region's `positions` with ours. Returns the id of a
+ * writer whose replication log differs between the two regions, or 0 if none does. If several
+ * differ, this region's own writer id is preferred. That id is also returned if this region no
+ * longer has the hash needed to check its own writes. */
 uint64_t sync_find_writer_whose_log_diverged(const struct region_sync *sync, uint32_t group,
                                              const struct replication_positions *positions);
 /* True if another region can catch up by copying this region's data for the replication group. */
@@ -240,9 +248,10 @@ enum restamp_step { RESTAMP_WAIT, RESTAMP_SWITCH, RESTAMP_CANCEL };
 
 /* Decides whether a region that is correcting wrong timestamps (restamp.c) may switch to its new
  * writer id. Sets *valid_hlc to the highest timestamp that needs no correction, which is computed
- * from the other regions' heartbeats. If the heartbeats do not arrive in time, the correction is
- * cancelled. Before cluster version 24, the region instead switches to the new id without
- * correcting any timestamp. */
+ * from the other regions' heartbeats.
+ *
+ * If those heartbeats do not arrive in time, the correction is cancelled. Before cluster version 24
+ * it is not cancelled: the region switches to the new id without correcting any timestamp. */
 enum restamp_step
 clock_correction_decide_next_step(struct region_sync *sync,
                                   const struct writer_final_position *last_record_by_group,
@@ -253,7 +262,7 @@ bool clock_correction_propose_new_write_timestamps(
     struct region_sync *sync); /* returns false if no writes were queued */
 void clock_correction_clear_write_queue(struct region_sync *sync);
 
-/* ---- the leader's work; a step returns true if it has more to do at once ---- */
+/* ---- the leader's tasks; each step function returns true if it has more work ready ---- */
 
 bool region_detect_diverged_history(struct region_sync *sync); /* true if it proposed a command */
 bool region_continue_switch_to_new_writer_id(struct region_sync *sync);
@@ -272,24 +281,26 @@ struct fork_check {
     struct replication_positions theirs;
     int64_t deadline_ms;    /* deadline for reaching the region that wrote the records */
     size_t next;            /* the index in theirs.items of the stream that is being verified */
-    /* requests sent for the cumulative hash of the writer that is being verified */
+    /* Number of requests sent so far for the cumulative hash of the writer being verified. */
     int attempts;
     uint64_t source_serial; /* serial number of the last request to the source region */
-    /* The write histories that may have diverged, because no other region could confirm our hash of
-     * them. Maps each one's writer id to the number of the last record that we have. */
+    /* The writers whose history may differ between regions, because no other region could confirm
+     * our hash of their replication records. Maps each such writer id to the number of the last
+     * record that we have from it. */
     struct version_vector unverified;
 };
 /* Continues to check that the anti-entropy source has the same history of each writer as we do.
  * Call it only while no request is waiting for a reply. Returns true once all writers have been
  * checked. */
 bool anti_entropy_continue_log_divergence_check(struct region_sync *sync, struct fork_check *check);
-/* Directs further anti-entropy requests back to the region that we are copying data from. To check
- * whether its replication records differ from ours, we may have been querying a third region: the
- * one that wrote them. */
+/* Makes further anti-entropy requests go to the source region again, that is, the region whose data
+ * we are copying. While checking that the source's replication records match ours, we may have sent
+ * requests to the region that originally wrote those records instead. */
 void anti_entropy_switch_back_to_source(struct region_sync *sync, const struct fork_check *check);
-/* True if anti-entropy could not verify that we and the peer region have the same history for the
- * region that wrote our entry `e`. Equal sequence numbers may then stand for different records. So
- * the peer may never have had `e`, even if its version vector covers it. */
+/* Our entry `e` came from the replication log of some region. Returns true if anti-entropy could
+ * not verify that this region and the peer have identical copies of that log. The same sequence
+ * number may then mean different records on the two sides, so the peer may never have had `e`, even
+ * if its version vector covers it. */
 bool anti_entropy_entry_is_from_unverified_log(const struct region_sync *sync,
                                                const struct fork_check *check,
                                                const struct region_entry *e);
@@ -319,7 +330,7 @@ static inline bool comparison_uses_hash_for(const struct region_entry *e)
     return e->there == THERE_VALUE && !e->fate;
 }
 
-/* True if `v` certainly covers all that the group's other regions had applied when the current
- * region table took effect. */
+/* True if the version vector `v` is known to include every write that the replication group's other
+ * regions had applied when the current region table took effect. */
 bool sync_vector_covers_earlier_table_writes(const struct region_sync *sync, uint32_t group,
                                              const struct version_vector *v);

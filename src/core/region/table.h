@@ -28,7 +28,7 @@
 
 enum {
     REGIONS_MAX = 32, /* limited because each region replicates to all others */
-    /* Limit on the former ids of regions that the table remembers. An id counts once per
+    /* The most retired writer ids that the region table remembers. An id counts once per
      * replication group. */
     REGION_ENDED_MAX = 1000,
     REGION_GROUPS_MAX = 32,
@@ -85,17 +85,18 @@ struct region_prefix_rule {
     struct span prefix;
     uint8_t kind;   /* REGION_HOME or REGION_REPLICATED */
     uint32_t group; /* group id */
-    /* The region that began sharing the prefix. It sends the keys that it already had there to the
-     * other regions. */
+    /* The region that began sharing the prefix. It sends the keys that it already had under the
+     * prefix to the other regions. */
     struct span founder;
     uint8_t type;        /* how concurrent values merge (enum region_merge_policy) */
     struct span webhook; /* URL of a webhook that merges concurrent values, or empty */
     /* The timestamp at which this rule replaced the prefix's earlier rule, or 0 if there was none.
      * Entries with timestamps up to this one were written under the earlier rule. */
     uint64_t since;
-    /* After a change to how the prefix is shared, the region `founder` replicates its existing keys
-     * again. `heir` is a fallback region that also has those keys. If `founder` is removed or loses
-     * data, `heir` takes over the job, and both fields then name it. */
+    /* After a change to how the prefix is shared, the region `founder` sends the prefix's existing
+     * keys to the other regions again. `heir` is a fallback region that also has those keys. If
+     * `founder` is removed or loses data, `heir` takes over, and both fields then name that
+     * region. */
     struct span heir;
     uint32_t previous_group; /* the group of the rule that this one replaced, or 0 */
 };
@@ -103,14 +104,15 @@ struct region_prefix_rule {
 /* Why an origin (a region's writer id) was retired. Stored: append, never renumber. */
 enum writer_retirement_reason {
     REGION_END_NONE,
-    REGION_END_LEFT,     /* the region removed itself */
-    REGION_END_REMOVED,  /* removed by an operator elsewhere; rejoins only on request */
+    REGION_END_LEFT, /* the region removed itself */
+    /* An operator removed the region from another region. It rejoins only on request. */
+    REGION_END_REMOVED,
     REGION_END_EXPELLED, /* removed automatically; the region rejoins by itself */
-    /* The region was restored from a backup. With RESTORED, FORKED and RESTAMPED, the region stays
-     * in the table and continues under a new origin (writer id). */
+    /* The region was restored from a backup. For this reason and the next two, the region stays in
+     * the region table and continues under a new writer id. */
     REGION_END_RESTORED,
     REGION_END_FORKED,    /* the region's disk was rolled back */
-    REGION_END_RESTAMPED, /* the region's clock was wrong */
+    REGION_END_RESTAMPED, /* the region's clock was wrong, so its writes get new timestamps */
     REGION_ENDS
 };
 
@@ -125,9 +127,9 @@ struct region_retired_writer {
     struct span name; /* name of the region that used this writer id */
     uint8_t why;      /* why the writer id was retired (enum writer_retirement_reason) */
     uint64_t epoch;   /* the version of the region table that retired the writer id */
-    /* The regions that must discard this writer's records after number `common`, because the
-     * writer's history diverged there and they received the losing branch. Bit i stands for region
-     * i in the version of the region table that retired the writer id. */
+    /* If this writer's history diverged after record number `common`, these are the regions that
+     * received the losing branch and must discard the later records. Bit i stands for region i in
+     * the version of the region table that retired the writer id. */
     uint32_t rewinds;
     uint64_t common, common_chain;
 };
@@ -208,10 +210,11 @@ bool regions_self_is_replication_group_coordinator(const struct regions *r, uint
 /* True if a region was removed without its consent, and is not back. */
 bool region_table_has_expelled_region(const struct region_table *t);
 bool regions_local_region_is_drained(const struct regions *r);
-/* Says which writes to shared keys an operator has stopped in this region. Checkpoints store these
- * numbers. REGION_DRAIN_ALL stops all of them, and a region can leave the federation only in that
- * state. With REGION_DRAIN_EXCEPT_CATALOG, the region still writes its service catalog and its mesh
- * CA record. With REGION_DRAIN_EXCEPT_STATUS, it also still writes its rollout reports. */
+/* Drain modes, which say which writes to shared keys an operator has stopped in this region.
+ * REGION_DRAIN_ALL stops all of them; a region can leave the federation only in that mode.
+ * REGION_DRAIN_EXCEPT_CATALOG still allows the region to write its service catalog and its mesh CA
+ * record. REGION_DRAIN_EXCEPT_STATUS allows those two and its rollout reports. These values are
+ * stored in checkpoints. */
 enum region_drain {
     REGION_DRAIN_NONE,
     REGION_DRAIN_ALL,
@@ -265,7 +268,7 @@ struct region_key_placement {
 
 struct region_key_placement region_get_key_placement(const struct regions *r, struct span key);
 
-/* ---- moving a prefix's home region: the HAND and HOME operations of a record ---- */
+/* ---- applying handovers and takeovers of a prefix's home region ---- */
 
 struct region_record_stamp { /* a timestamp that orders two changes of a home region */
     uint64_t hlc, origin, number;
@@ -282,8 +285,8 @@ enum err regions_apply_home_region_takeover(struct regions *r, struct span body,
 /* The ways in which the leader or an operator moves a prefix's home region. Stored in the log:
  * never renumber. */
 enum region_move_kind {
-    /* Hands the prefix over to another region, which becomes its home after it has received all our
-     * replication records. */
+    /* Hands the prefix over to another region. That region becomes the prefix's home once it has
+     * received all replication records of the current home. */
     REGION_MOVE_HAND = 1,
     REGION_MOVE_FORCE, /* take over without the current home's consent */
     REGION_MOVE_TAKE,  /* become the home of a prefix that was handed to this region */
@@ -303,9 +306,11 @@ struct region_home_move {
  * the prefix, ERR_REGION_UNKNOWN, ERR_REGION_ELSEWHERE, ERR_REGION_MOVING, ERR_REGION_ABSENT. */
 enum err regions_prepare_home_move(const struct regions *r, const struct region_home_move *m,
                                    bool *home, uint32_t *group, struct buf *body) MUST_CHECK;
-/* Finds an announcement to the other regions that the leader must propose by itself, or returns
- * false. REGION_MOVE_TAKE says that this region takes over as the home of a prefix that was handed
- * to it. REGION_MOVE_OPEN lets other regions write a newly shared prefix; the caller must delay it
+/* Finds the next home region move that the leader must propose without an operator's request.
+ * Returns false if there is none.
+ *
+ * REGION_MOVE_TAKE announces that this region takes over as the home of a prefix that was handed to
+ * it. REGION_MOVE_OPEN lets other regions write a newly shared prefix; the caller must delay it
  * until all existing keys below the prefix have been replicated. */
 bool regions_next_home_move_to_propose(const struct regions *r, struct region_home_move *out);
 /* Returns the number of times that the key's home region had moved when the given record was
@@ -316,7 +321,7 @@ uint64_t regions_get_home_region_generation_at_record(const struct regions *r, s
 /* The state of a prefix's home, for status output. */
 struct region_home_status {
     struct span region; /* the region that writes below the prefix */
-    struct span handed; /* the region that is about to take over, or empty */
+    struct span handed; /* the region that is about to become the home region, or empty */
     uint64_t turn;
     /* true once the keys from before the prefix was shared are replicated, so other regions may
      * write */
@@ -368,14 +373,15 @@ enum region_change_kind {
     /* Accepts clock skew: records with timestamps up to `id` (in ms) are no longer held back. */
     REGION_CHANGE_ACCEPT,
     REGION_CHANGE_REJOIN, /* this region was removed and requests to rejoin */
-    REGION_CHANGE_EXPEL,  /* removes silent regions automatically; they rejoin by themselves */
-    REGION_CHANGE_RENEW,  /* gives this region a new writer id; proposed automatically */
+    /* Automatic removal of unresponsive regions, which later rejoin by themselves. */
+    REGION_CHANGE_EXPEL,
+    REGION_CHANGE_RENEW, /* gives this region a new writer id; proposed automatically */
     /* For each writer id that is no longer in use, the region table stores the number of its last
-     * replication record. This change makes the regions agree on that number again, if no remaining
-     * region has that record. Proposed automatically. */
+     * replication record. If no remaining region has that record, the server proposes this change,
+     * which makes the regions agree on a new last record. */
     REGION_CHANGE_RECOUNT,
-    /* Makes regions_all_confirmed_min_cluster_version return true. The server proposes this change
-     * by itself. */
+    /* Records that all regions have confirmed the minimum cluster version (see
+     * regions_all_confirmed_min_cluster_version). The server proposes this change automatically. */
     REGION_CHANGE_UPGRADE,
     REGION_CHANGE_UNSHARE, /* ends the sharing of `prefix` */
     /* Activates a prefix's new replication settings, which have been waiting in
@@ -401,7 +407,8 @@ struct region_change {
     struct span webhook; /* new merge webhook for an existing prefix with the "siblings" policy */
     const struct span *names;
     size_t n_names;
-    /* for a new federation: regions_all_confirmed_min_cluster_version is true from the start */
+    /* For a new federation: mark all regions as having confirmed the minimum cluster version from
+     * the start (see regions_all_confirmed_min_cluster_version). */
     bool upgraded;
 };
 void region_change_encode(const struct region_change *c, struct buf *out);

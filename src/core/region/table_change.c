@@ -58,7 +58,7 @@ enum err region_change_decode(struct span bytes, struct arena *arena, struct reg
     return good && out->kind && out->kind < REGION_CHANGE_KINDS ? ERR_OK : ERR_CORRUPT;
 }
 
-/* ---- the next table ---- */
+/* ---- building the next version of the region table ---- */
 
 /* An editable copy of a table, in an arena, with room for one more item in each array. */
 struct draft {
@@ -212,9 +212,9 @@ static uint64_t last_failure(const struct region_table *t, struct span name)
  * UINT64_MAX if none is known.
  *
  * The table does not record when a rule took effect, but it does record when a region failed. After
- * a rule change, rule->founder sends the prefix's keys to the other regions. If it fails,
- * rule->heir replaces it, and the two fields become equal. That failure happened under this rule,
- * so its table version is the result. */
+ * a rule change, the region rule->founder sends the prefix's keys to the other regions. If that
+ * region fails, rule->heir becomes the founder. Equal fields therefore show that a region failed
+ * while this rule was in force, and the table version of that failure is returned. */
 static uint64_t epoch_after_change(const struct region_table *t,
                                    const struct region_prefix_rule *rule)
 {
@@ -280,9 +280,9 @@ static enum err remove_region(const struct regions *r, const struct region_chang
             (span_equal(home.region, name) || span_equal(home.handed, name)))
             return ERR_REGION_HOME;
     }
-    /* Refuse to remove the region that has a prefix's last copy. Until all regions are upgraded,
-     * the check is skipped here and only the leader makes it, because members with an older release
-     * would apply the command without checking. */
+    /* Refuse to remove a region that has the last copy of some prefix. Members with an older
+     * release would apply the command without this check. So until all regions are upgraded, it is
+     * skipped here and made only by the leader. */
     if (t->upgraded && !c->force && region_find_prefix_losing_last_replica(t, UINT32_C(1) << at, 0))
         return ERR_REGION_LAST_COPY;
     replace_founder(r, d, name);
@@ -306,9 +306,9 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
 {
     const struct region_table *was = &r->now.table;
     struct span returning = region_name_of_rejoining_region(r);
-    /* If a region that was removed earlier is in the middle of rejoining, cancel its attempt,
-     * because it may have failed again. To do so, list the writer id that it is rejoining with as
-     * no longer usable. If the region is alive, it will simply retry. */
+    /* If a previously removed region is in the middle of rejoining, cancel its attempt, because
+     * that region may have gone down again. To cancel it, retire the writer id with which the
+     * region is rejoining. If the region is alive, it will simply retry. */
     if (returning.len && was->n_ended < REGION_ENDED_MAX) {
         d->ended[d->table.n_ended++] = (struct region_retired_writer){ .origin = r->proposer,
                                                                        .group = 1,
@@ -328,9 +328,10 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
     return weight > was->n_regions ? ERR_OK : ERR_REGION_MINORITY;
 }
 
-/* When a prefix gets a new sharing rule, one region must send its existing keys to the others. For
- * each prefix where we have not finished that job, this assigns it to a fallback region (`heir`),
- * if there is one. After a restore or a disk rollback, our own keys may be outdated. */
+/* When a prefix gets a new sharing rule, one region must send the prefix's existing keys to the
+ * others. After a restore or a disk rollback, this region should not be the sender, because its
+ * keys may be outdated. So for each prefix that it has not finished sending, this passes the job to
+ * a fallback region (`heir`), if there is one. */
 static void hand_over_copies(const struct regions *r, struct draft *d)
 {
     for (struct region_prefix_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++) {
@@ -340,9 +341,9 @@ static void hand_over_copies(const struct regions *r, struct draft *d)
         if (region_is_in_replication_group(&d->table, heir, rule->group))
             rule->founder = rule->heir = heir;
         else if (r->restore_rules && heir.len)
-            /* No other region can replicate the prefix's existing keys, so we must send ours, which
-             * may be outdated. Record that by naming this region (`founder`) as its own fallback
-             * (`heir`). region_prefix_data_may_be_from_backup tests for this. */
+            /* No other region can send the prefix's existing keys, so we must send ours, although
+             * they may be outdated. Record that by naming the sending region (`founder`) as its own
+             * fallback (`heir`), which is what region_prefix_data_may_be_from_backup tests for. */
             rule->heir = rule->founder;
     }
 }
@@ -360,10 +361,10 @@ static enum err renew(const struct regions *r, const struct region_change *c, st
     return err;
 }
 
-/* Makes the regions agree again on the last valid transaction of writer ids that are no longer in
- * use, such as a removed region's. For each such id whose agreed last transaction is missing here,
- * sets that number to "unknown" in the new region table. This is needed when the only region that
- * had the last transactions has lost them or left. */
+/* For each retired writer id, such as a removed region's, the regions have agreed on its last valid
+ * transaction. If this region lacks that transaction, this marks the last transaction as unknown in
+ * the new region table, so that the regions agree on one again. That is needed when the only region
+ * that had the last transactions has lost them or left. */
 static enum err reopen_ended_origins(const struct regions *r, struct draft *d,
                                      const struct regions_callbacks *around)
 {

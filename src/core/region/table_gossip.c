@@ -1,8 +1,9 @@
 /* Encodes and applies the gossip messages that carry the region table.
  *
- * A message holds the sender's current table and its pending proposal for the next one, if any. A
- * region confirms another's proposal by writing it to its own Raft log, and then includes it in its
- * messages. A proposer withdraws by leaving it out. So one message type is enough. */
+ * A message holds the sender's current table and the pending proposal for the next table, if any.
+ * To confirm another region's proposal, a region writes the proposal to its own Raft log and then
+ * includes it in its messages. To withdraw a proposal, the proposer omits it from its messages. So
+ * one message type is enough. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 #include "base/prng.h"
@@ -124,7 +125,7 @@ bool regions_gossip_decode_tables(struct span message, struct arena *arena,
     return err == ERR_OK;
 }
 
-/* ---- deciding what a message changes ---- */
+/* ---- deciding how a gossip message changes the region table ---- */
 
 enum step {
     STEP_NOTHING,
@@ -200,9 +201,9 @@ static bool expels_sender(const struct regions *r, const struct gossip *w)
     return w->origin != r->proposer && was_removed(&r->next.table, w->origin);
 }
 
-/* True if this removed region's proposal to rejoin must give way to a competing change of the
- * region table in the gossip message `w`. That change wins if it removes regions, or if it comes
- * from another rejoining region with a lower writer id. */
+/* True if this region, which was removed and is proposing to rejoin, must give way to a competing
+ * change of the region table in the gossip message `w`. The competing change wins if it removes
+ * regions, or if it comes from another rejoining region with a lower writer id. */
 static bool rejoin_must_yield(const struct regions *r, const struct gossip *w)
 {
     return regions_local_region_removal_reason(r) && w->next.epoch == r->next.table.epoch &&
@@ -218,8 +219,8 @@ static bool sender_has_priority(const struct regions *r, const struct gossip *w)
     size_t theirs = w->next.n_regions < now ? w->next.n_regions : now;
     size_t ours = r->next.table.n_regions < now ? r->next.table.n_regions : now;
     bool first = theirs != ours ? theirs < ours : w->origin < r->origin;
-    /* The sender's proposal also wins if the sender is a removed region that wants to rejoin. The
-     * sender could not confirm our proposal, because our proposed table does not list it. */
+    /* The sender's proposal also wins if the sender is a removed region that wants to rejoin. Our
+     * proposed table does not list the sender, so the sender would be unable to confirm it. */
     return first || (ours == now && region_find_index_by_name(&r->now.table, w->from) < 0 &&
                      !regions_local_region_removal_reason(r));
 }
@@ -278,7 +279,8 @@ static bool should_adopt(const struct regions *r, const struct gossip *w)
     if (would_downgrade(r, w))
         return false;
     /* This region is joining and has no region table yet. It accepts the sender's table only if it
-     * has confirmed a proposed table, and the sender's is at least as new and lists this region. */
+     * has already confirmed a proposed table. The sender's table must be at least as new as that
+     * proposal, and must list this region. */
     if (!r->now.table.epoch)
         return r->next.table.epoch && w->now.epoch >= r->next.table.epoch &&
                region_find_index_by_writer_id(&w->now, r->origin) >= 0;
@@ -332,9 +334,10 @@ static void drop_next(struct regions *r)
         r->self.len = 0;
 }
 
-/* The proposed region table can close streams of replicated writes, such as a removed region's.
- * Stores in r->lasts how far this region has applied each one, so that the regions can agree on
- * where it ends. An end that is already agreed is kept. */
+/* A proposed region table can retire writers, for example the writer of a removed region. For each
+ * retired writer, this stores in r->lasts the last record that this region has applied, so that the
+ * regions can agree on that writer's final record. If the final record is already agreed, that
+ * position is stored instead. */
 static void record_last_positions(struct regions *r, const struct regions_callbacks *around)
 {
     r->lasts.n = r->reports.n = 0;
@@ -382,8 +385,9 @@ static void confirm_proposal(struct regions *r, const struct gossip *w,
     r->version++;
     if (!r->origin)
         r->origin = around->cluster_id;
-    /* Avoid a retired writer id: a cluster that is rebuilt from empty disks with the same
-     * command-line flags gets its old cluster id again. */
+    /* A joining region uses its cluster id as its first writer id. Choose another id if that one is
+     * already retired. That happens if a cluster is rebuilt from empty disks with the same
+     * command-line flags, because it then gets its old cluster id again. */
     while (!r->now.table.epoch && region_find_retired_writer_id(&w->next, 0, r->origin))
         r->origin = prng_next(&(struct prng){ r->origin });
     enum err why = refusal_reason(r, w, around);

@@ -41,9 +41,9 @@ struct prefix_home *region_find_home_of_prefix(const struct regions *r, struct s
     return NULL;
 }
 
-/* The moves of a prefix's home region are numbered; each number is a generation. Returns the
- * generation of the last move that made the writer `origin` the home, or 0 if there is none. Moves
- * after that writer's record `number` are ignored. */
+/* Each move of a prefix's home region has a number, called its generation. Returns the generation
+ * of the last move that made the writer `origin` the home, or 0 if there is none. Only moves up to
+ * that writer's replication record `number` count. */
 static uint64_t generation_at(const struct regions *r, const struct prefix_home *h, uint64_t origin,
                               uint64_t number)
 {
@@ -174,8 +174,8 @@ struct region_key_placement region_get_key_placement(const struct regions *r, st
         out.may = REGION_ABSENT;
     else if (out.kind == REGION_HOME)
         out.may = home_access(r, rule, own, &out);
-    /* A prefix that another region shared is read-only until that region's existing keys have
-     * arrived. */
+    /* If another region started replicating this prefix, the prefix is read-only here until we have
+     * received the keys that already existed in that region. */
     else if (!span_equal(rule->founder, name_of(&r->self)) && !region_is_initial_sync_done(r, rule))
         out.may = REGION_JOINING;
     if (out.may == REGION_WRITABLE && is_paused(r, rule))
@@ -279,7 +279,8 @@ static void drop_superseded(struct regions *r, const struct prefix_home *h)
     r->superseded.n = kept;
 }
 
-/* Replaces `h` with the newest move that it superseded, or clears it if there is none. */
+/* Replaces the prefix's current home region assignment `h` with the newest assignment that it
+ * superseded. Clears `h` if there is none. */
 static void restore_superseded(struct regions *r, struct prefix_home *h)
 {
     struct prefix_home *newest = NULL;

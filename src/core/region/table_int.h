@@ -68,8 +68,8 @@ struct report {
 struct writer_final_position {
     struct history_position last, common;
     /* After a disk rollback, our replication records diverge from the copies that other regions
-     * have. This is 0 if the point of divergence is known exactly. Otherwise the records after
-     * `common`, up to this number, may or may not be the same on both sides. */
+     * have. Those after `common`, up to this record number, may or may not be the same on both
+     * sides. 0 if the point of divergence is known exactly. */
     uint64_t uncertain;
     uint32_t rewinds;
 };
@@ -95,9 +95,10 @@ struct regions {
     /* True if the cluster version supports recovery from repeated restores
      * (region_enable_recovery_from_multiple_restores). Not saved in checkpoints. */
     bool restore_rules;
-    /* Progress in giving new timestamps to writes that were made while the clock was ahead
-     * (restamp.c). These are the new and the original timestamp of the last corrected write.
-     * restamp_hlc starts at the highest timestamp of any unaffected write. */
+    /* These track the correction of writes that were made while the clock was ahead (restamp.c).
+     * `restamp_hlc` is the new timestamp of the last corrected write, and `restamp_replaced_hlc` is
+     * its original one. Before the first correction, `restamp_hlc` is the highest timestamp of any
+     * unaffected write. */
     uint64_t restamp_hlc, restamp_replaced_hlc;
 
     uint64_t proposer;  /* writer id of the region that proposed the table `next` */
@@ -106,9 +107,9 @@ struct regions {
     uint32_t confirmed; /* if we proposed the table `next`: bit i is set once its region i agrees */
     uint64_t origins[REGIONS_MAX]; /* the writer ids that the confirming regions reported */
     VEC(struct report) reports;
-    /* The proposed region table can close streams of replicated writes, such as a removed region's.
-     * For each one in next.table.ended, this is the furthest position that any region reports
-     * having applied. The stream will end there. */
+    /* A proposed region table can end a writer's stream of replicated writes, for example by
+     * removing its region. For each stream in next.table.ended, this holds the furthest position
+     * that any region reports having applied. The stream will end at that position. */
     VEC(struct history_position) lasts;
 
     uint64_t refused;        /* writer id of the region whose proposal this region refused */
@@ -121,10 +122,12 @@ struct regions {
     VEC(uint32_t) joining; /* replication groups whose data this region has yet to catch up on */
     VEC(struct prefix_home) homes;
     VEC(struct home_generation) turns;
-    /* The home region moves that were superseded by those in `homes`. Each one's `prefix` points to
-     * memory that its entry in `homes` owns. */
+    /* Earlier home region assignments that the ones in `homes` have superseded. The `prefix` of
+     * each points to memory owned by the entry in `homes` for the same prefix. */
     VEC(struct prefix_home) superseded;
-    bool keeps_superseded; /* see region_enable_losing_home_move_backup; not saved */
+    /* If true, the loser of two competing moves of a home region is kept, in case the winning move
+     * is discarded (region_enable_losing_home_move_backup). This field is not saved. */
+    bool keeps_superseded;
 };
 
 /* Looks up an error by its text code, because error numbers can differ between releases. */
@@ -161,9 +164,9 @@ bool writer_ids_are_of_same_region(uint64_t a, uint64_t b);
 void region_pause_writes_to_replicated_keys(struct regions *r, enum writer_retirement_reason why,
                                             int64_t now_ms);
 bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r);
-/* Switches this region to a new id for numbering its transactions, by activating the region table
- * that all regions have acknowledged. last_record_by_group[g] says which transactions under the
- * previous id remain valid in replication group g. */
+/* Switches this region to a new writer id for its replication records, by activating the region
+ * table that all regions have acknowledged. last_record_by_group[g] is the last record under the
+ * previous id that remains valid in replication group g. */
 void region_activate_new_writer_id(struct regions *r,
                                    const struct writer_final_position *last_record_by_group,
                                    struct arena *arena);
@@ -173,15 +176,15 @@ struct span region_name_of_rejoining_region(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
 void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
 
-/* True if the proposed region table `next` is unsafe while a prefix's keys are being copied from
- * one replication group to another. It is unsafe if a region that lacks the keys would be in both
- * groups. A region in both groups is assumed to have the keys: it answers reads during the copy,
- * and may have to finish the copy. */
+/* True if the proposed region table `next` must be refused because a prefix's keys are being copied
+ * from one replication group to another, and `next` would put a region that lacks those keys in
+ * both groups. Any region in both groups is assumed to have the keys: it answers reads during the
+ * copy, and may have to finish the copy. */
 bool region_table_adds_replica_without_data(const struct regions *r,
                                             const struct region_table *next);
 /* True if the change `c` only adds regions to a replication group that some prefix has moved out
- * of. Membership in a prefix's previous group suggests that a region has the prefix's keys, but the
- * added regions would not have them. */
+ * of. This matters because the members of a prefix's previous group are assumed to have the
+ * prefix's keys, and the added regions would not have them. */
 bool region_change_only_expands_old_group(const struct region_table *t,
                                           const struct region_change *c);
 
@@ -195,8 +198,9 @@ void region_add_home_move_to_history(struct regions *r, struct span prefix,
 /* Undoes the home region changes that the writer `writer_id` made after the given record number. */
 void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint64_t writer_id,
                                          uint64_t record_number);
-/* Drops the superseded home region moves of each prefix in the replication group, if the prefix's
- * current move is in `stable`, the version vector of records that all regions have. */
+/* Forgets the superseded home region moves of each prefix in the replication group, once all
+ * regions have the prefix's current move. `stable` is the version vector of the records that all
+ * regions have. */
 void region_prune_superseded_home_moves(struct regions *r, uint32_t group,
                                         const struct version_vector *stable);
 /* Forgets the home region, and its past moves, of each key prefix that the new region table `t`

@@ -225,8 +225,8 @@ static bool load_status(struct regions *r, struct span *s)
         in.bad = in.bad || report.place >= r->next.table.n_regions;
         VEC_PUSH(&r->reports, r->alloc, report);
     }
-    /* Load any superseded home moves that the checkpoint has. The cluster version normally decides
-     * whether they are kept, but it is applied only after loading. */
+    /* Load any superseded moves of home regions that the checkpoint contains. Whether they are kept
+     * normally depends on the cluster version, but that setting is applied only after loading. */
     r->keeps_superseded = true;
     region_decode_and_merge_home_region_assignments(r, &in);
     r->keeps_superseded = false;

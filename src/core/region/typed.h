@@ -8,7 +8,8 @@
 #include "core/region/state_int.h"
 
 /* Upper bounds on the bytes that an operation adds to a replication record besides its key and
- * value. A part of a CRDT value also carries a set element, two ids and up to two region names. */
+ * value. The bound is larger for one stored part of a CRDT value, which also carries a set element,
+ * two ids and up to two region names. */
 enum { OP_OVERHEAD_BYTES = 40, PART_OVERHEAD_BYTES = REGION_ELEMENT_MAX + 256 };
 
 /* The kinds of part that a CRDT value consists of. Stored in the parts' names. */
@@ -20,9 +21,10 @@ enum crdt_tag {
     TAG_TRANSFER = 'g',
     TAG_MEMBER = 'm', /* an element of a set, held in `text` */
     TAG_TOTAL = 'n',  /* a counter's total: `amount` sums one writer's additions */
-    /* A counter is the sum of one running total per writer id, so a region that has changed its id
-     * can have several. A reset cancels one such total. `id` identifies the total's writer, and
-     * `amount` and `serial` are copied from the total at the time of the reset. */
+    /* Resets one writer's running total of a counter. A counter is the sum of one total per writer
+     * id, and a region that has changed its id can have several totals. `id` identifies the writer
+     * whose total is canceled. `amount` and `serial` are that total's values at the time of the
+     * reset. */
     TAG_RESET = 'r',
     TAG_VALUE = 'v', /* one writer's value for the key, kept until a later write replaces it */
 };
@@ -82,16 +84,16 @@ struct span crdt_format_concurrent_value_id(const struct crdt *crdt, const struc
 /* Computes a CRDT key's value from all regions' contributions, for example by summing a counter's
  * totals. Stores the value and its type in `out`. Returns false if the key does not exist. */
 bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, struct kv_put *out);
-/* A CRDT key's value is computed from several stored entries, such as a set's elements. This
- * function makes sure that it is computed only once when a command changes many of them. Call it
- * before storing an entry of `next_key`, and with an empty span at the end of the command. If the
- * previous call named a different key, that key's value is now computed and stored. */
+/* Recomputes and stores the value of the CRDT key from the previous call, if `next_key` is a
+ * different key. A CRDT key's value is derived from several stored entries, such as a set's
+ * elements, and this avoids recomputing it for each entry that a command changes. Call it before
+ * storing an entry of `next_key`, and with an empty span at the end of the command. */
 void crdt_flush_pending_value_if_key_differs(struct region_state *s, struct span next_key);
-/* A CRDT value is stored as several internal entries, such as one counter total per region. This
- * rewrites `loser`, such an entry that lost a conflict, as a client operation like {"add": 5},
- * which users can read and redo from the conflict list. Returns false if there is nothing to
- * report. Set `may_exist_elsewhere` if other regions may still have the entry although `winner` is
- * empty. */
+/* A CRDT value is stored as several internal entries, such as one counter total per region. `loser`
+ * is such an entry that has lost a conflict. This function rewrites it as a client operation like
+ * {"add": 5}, which users can read in the conflict list and apply again. Returns false if there is
+ * nothing to report. Set `may_exist_elsewhere` if other regions may still have the entry although
+ * `winner` is empty. */
 bool crdt_convert_loser_to_client_op(struct region_state *s, struct region_entry *loser,
                                      const struct region_entry *winner, bool may_exist_elsewhere);
 

@@ -159,8 +159,8 @@ static struct region_entry value_entry(struct region_state *s, const struct crdt
     return e;
 }
 
-/* On a first-writer-wins key, the losing puts were acknowledged to their clients, so they are kept
- * as conflicts. */
+/* Records the losing puts of a first-writer-wins key as conflicts. They must not be dropped
+ * silently, because they were acknowledged to their clients. */
 static void record_losing_writers(struct region_state *s, const struct crdt *t)
 {
     for (size_t i = 1; i < t->n; i++) {
@@ -196,9 +196,9 @@ void crdt_flush_pending_value_if_key_differs(struct region_state *s, struct span
 static void write_lost_operation(const struct crdt_part *p, struct span writer, int64_t kept,
                                  bool exact, struct jsonw *w)
 {
-    /* Compute how much of a counter was lost. If a region's discarded total is 10 and its surviving
-     * total (`kept`) is 7, then 3 was lost. If `exact` is false, we do not know how far the two
-     * overlap, so report all 10. */
+    /* Compute how much of a region's contribution to a counter was lost. If its discarded total is
+     * 10 and its surviving total (`kept`) is 7, then 3 was lost. If `exact` is false, we do not
+     * know how much of the 10 the surviving total includes, so report all 10. */
     int64_t amount = (int64_t)((uint64_t)p->amount - (exact ? (uint64_t)kept : 0));
     jsonw_object(w);
     if (p->tag == TAG_TOTAL) {
@@ -219,8 +219,8 @@ static void write_lost_operation(const struct crdt_part *p, struct span writer, 
 }
 
 /* A CRDT value, such as a set, is stored as several entries. Returns true if the entry `gone` was
- * deleted only because the same region stored a newer one in its place, as when a set element is
- * added again. The conflict list must not show that as a removal, because restoring the removal
+ * deleted only because the same region stored a newer entry in its place, as when a set element is
+ * added again. The conflict list must not show such a deletion, because an operator who restored it
  * would undo the newer write. */
 static bool was_replaced(struct region_state *s, struct span key, const struct crdt_part *gone,
                          const struct region_entry *lost)
@@ -234,8 +234,9 @@ static bool was_replaced(struct region_state *s, struct span key, const struct c
 }
 
 /* A replicated counter stores a running total for each writer id. `lost` is a discarded version of
- * one such total, and `won` is the version that survives. Returns true if `lost` was reached by
- * adding to `won`. The amount lost is then exactly their difference. */
+ * one such total, and `won` is the version that survives. Returns true if `lost` is the result of
+ * further additions to `won`. In that case the amount that was lost is exactly the difference
+ * between the two. */
 static bool continues_winner(const struct region_state *s, const struct region_entry *lost,
                              const struct region_entry *won)
 {

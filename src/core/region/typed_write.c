@@ -5,7 +5,8 @@
 #include "core/region/typed.h"
 #include "wire/jdoc/jdoc.h"
 
-/* JavaScript's largest exact integer; it also keeps sums within 64 bits. */
+/* Limit on the magnitude of a counter's total. Up to this size JavaScript represents integers
+ * exactly, and sums of totals stay within 64 bits. */
 #define TOTAL_MAX (INT64_C(1) << 53)
 
 struct operation {
@@ -69,8 +70,8 @@ static enum err transfer_share(struct operation *o, struct span from, struct spa
 
 /* A bounded counter's value is divided among the regions of a replication group. Returns true if
  * this region may take over the amount held by `from`, a region that has left the group. Only the
- * region listed first in the group may do so. It must first have applied all writes of removed
- * regions that were not discarded. */
+ * group's first region may do so, and only after it has applied every write of the removed regions,
+ * except for the writes that were discarded. */
 static bool may_reclaim(const struct region_state *s, uint32_t group, struct span from)
 {
     const struct region_table *t = state_table(s);
@@ -228,8 +229,9 @@ enum err region_rewrite_crdt_put_as_merged_value(struct region_state *s, struct 
 {
     if (!region_get_crdt_type_of_key(s->table, put->key))
         return ERR_OK;
-    /* Refuse the write while this region may still lack the key's stored parts. Otherwise it could
-     * overwrite an earlier part from this region, such as its counter total. */
+    /* A CRDT value is stored as one part per region. Refuse the write while this region may not
+     * have received all parts of the key yet. The write could otherwise overwrite this region's own
+     * earlier part, such as its counter total. */
     if (region_key_awaits_resync(s, put->key))
         return ERR_REGION_JOINING;
     struct crdt *t = crdt_load_state_of_key(s, put->key, arena);

@@ -89,9 +89,9 @@ static void check_key_deletion(struct check *j, struct span key)
     size_t parts = type ? crdt_count_state_components_of_key(j->state, key) : 0;
     j->out->ops += parts;
     j->out->bytes += parts * (PART_OVERHEAD_BYTES + key.len);
-    /* Do not count the server's own deletions of AppRole secret IDs and revocation records against
-     * the limit on mass deletion. The limit must not block logins, which use up secret IDs, or
-     * logouts. */
+    /* Exempt the server's own deletions of AppRole secret IDs and revocation records from the limit
+     * on mass deletion. Logins and logouts cause such deletions, and the limit must not block
+     * them. */
     bool exempt = j->out->by_server && (span_starts(key, SPAN(KEYS_SECRET_IDS)) ||
                                         span_starts(key, keys_prefix(KEYS_REVOKED)));
     j->out->deletions += check_key(j, key, false) && !exempt;
@@ -227,10 +227,10 @@ struct search {
     bool leases, found;
 };
 
-/* Scan callback that looks for any store key under the searched prefix, or for one with a lease if
- * search.leases is set. It skips keys that are never replicated. It also skips the seal's records
- * (KEYS_SEAL): every cluster creates those when it is unsealed, and the home region's will replace
- * them. */
+/* Scan callback that looks for any store key under the searched prefix or, if search.leases is set,
+ * for one with a lease. It skips keys that are never replicated. It also skips the seal's records
+ * (KEYS_SEAL), because every cluster creates its own when it is unsealed, and those of the home
+ * region will replace them. */
 static bool search_key(void *context, struct span key, const struct kv_version *v)
 {
     struct search *x = context;

@@ -1,10 +1,11 @@
-/* Before anti-entropy copies from a region that is ahead of us, verifies that its history includes
- * the transactions that we have applied. Sequence numbers do not prove that, because a region whose
- * disk was rolled back reuses them.
+/* Before anti-entropy copies from a region that is ahead of us, this file verifies that the
+ * region's history includes the transactions that we have applied. Sequence numbers do not prove
+ * that, because a region whose disk was rolled back reuses them.
  *
- * So for each writer we compare the cumulative hash up to our last transaction. We ask the region
- * that we copy from, and then the writing region. This must come first, because anti-entropy
- * overwrites our hash, which is the last evidence of a difference. */
+ * So for each writer we compare the cumulative hash of its transactions, up to the last one that we
+ * have applied. We request that hash first from the region that we copy from, and then from the
+ * writing region. The check must precede the copy, because anti-entropy overwrites our hash, which
+ * is the last evidence of a difference. */
 #include "core/region/sync_int.h"
 
 /* How many times to request the hash of a region's write history, which shows whether our copy has
@@ -50,9 +51,9 @@ void anti_entropy_switch_back_to_source(struct region_sync *sync, const struct f
     x->serial = check->source_serial;
 }
 
-/* Checks that the transactions which we have from the writer h->origin match another region's, by
- * requesting their cumulative hash. Returns false while waiting for a reply. `answer` is the hash
- * in the last reply, or 0. */
+/* Checks that our copy of the transactions from the writer h->origin matches another region's copy,
+ * by requesting that region's cumulative hash of them. Returns false while waiting for a reply.
+ * `answer` is the hash in the last reply, or 0. */
 static bool verify_stream(struct region_sync *y, struct fork_check *v, const struct head *h,
                           uint64_t answer)
 {
@@ -61,10 +62,10 @@ static bool verify_stream(struct region_sync *y, struct fork_check *v, const str
         h->origin, version_vector_get(region_applied_version_vector(s, v->group), h->origin)
     };
     uint64_t chain = region_get_checksum_of_applied_log(s, v->group, h->origin);
-    /* The check is finished if the hash in the reply matches ours. It is unnecessary if the region
-     * that we copy from is not ahead of us, or if all regions have confirmed our last transaction
-     * from this writer. It is also unnecessary if our hash is 0, which means that we have already
-     * found a mismatch and discarded the transactions. */
+    /* The check of this writer is done in four cases: the source region is not ahead of us; our
+     * hash is 0, because we have already found a mismatch and discarded the transactions; the hash
+     * in the reply matches ours; or all regions have confirmed our last transaction from this
+     * writer. */
     if (last.number >= h->applied.number || !chain || answer == chain || is_stable(y, v, last))
         return true;
     if (!v->attempts) {

@@ -6,9 +6,9 @@ uint64_t region_next_hlc(const struct region_state *s)
 {
     uint64_t clock = region_hlc(s->clock_ms);
     uint64_t cut = state_table(s)->cut;
-    /* `cut` is the timestamp of the last change to how any key prefix is shared between regions.
-     * Such a change replicates the prefix's existing keys again, and cut + 1 is reserved for those
-     * copies (reshare.c). So a new write needs a timestamp above both. */
+    /* `cut` is the timestamp of the last change to any prefix's sharing rule. After such a change,
+     * the prefix's existing keys are replicated again with the reserved timestamp cut + 1
+     * (reshare.c). A new write must therefore get a timestamp above cut + 1. */
     cut += cut && region_has_copy_recovery(s);
     uint64_t last = s->last_hlc > cut ? s->last_hlc : cut;
     return clock > last ? clock : last + 1;

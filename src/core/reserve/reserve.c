@@ -11,7 +11,8 @@
 
 /* Bytes by which a stored record may grow when one boolean or timestamp field changes. */
 enum { FIELD_BYTES = 32 };
-/* Enough for the response to a login. Larger ones would quickly use up the space for logins. */
+/* Size limit for a wrapped Vault response that may use the log space reserved for logins. It is
+ * enough for a login response; larger responses would quickly use up that space. */
 enum { WRAPPED_BYTES_MAX = 8 << 10 };
 
 /* One put of the transaction that is being classified. */
@@ -52,8 +53,9 @@ static bool deletes_any_key(const struct kv *kv, const struct kv_delete *d, stru
     return kv_range(kv, &range, arena, &found) == ERR_OK && found.count;
 }
 
-/* Like revokes_mount_tokens, but false if the auth method was disabled before and has no keys left
- * to delete. Otherwise a client could repeat the request until the reserve is used up. */
+/* True if the write disables a Vault auth method, as for revokes_mount_tokens. But false if the
+ * method was disabled before and has no keys left to delete, because a client could otherwise
+ * repeat the request until the space reserve is used up. */
 static bool disables_mount(const struct write *w)
 {
     if (!revokes_mount_tokens(w))
@@ -66,16 +68,17 @@ static bool disables_mount(const struct write *w)
     return !w->old;
 }
 
-/* True if the put counts one use of an AppRole's secret ID. */
+/* True if the put updates an AppRole's secret ID to record that it was used once more. */
 static bool uses_secret_id(const struct write *w)
 {
     return span_starts(w->put->key, SPAN(KEYS_SECRET_IDS)) && changes_a_field(w);
 }
 
-/* True if the transaction only stores a Vault wrapping token and the small response from an auth
- * method that it wraps. Responses from other paths must not qualify, because the default policy
- * lets every token wrap data of its choice. Rewrapping must not qualify either: a client can repeat
- * it, and it deletes a token, which gives it the highest log priority. */
+/* True if the transaction stores nothing but a Vault wrapping token and the small auth method
+ * response that the token wraps. Responses from other paths are excluded, because the default
+ * policy lets every token wrap arbitrary data. Rewrapping is excluded too: a client can repeat it
+ * at will, and because it deletes a token, it would get the highest priority for reserved log
+ * space. */
 static bool wraps_response(const struct write *w)
 {
     const struct kv_op *first = &w->txn->success[0];
@@ -87,9 +90,9 @@ static bool wraps_response(const struct write *w)
            span_starts(token.path, SPAN("auth/"));
 }
 
-/* True if the put changes an existing user, role or configuration of a Vault auth method. The key
- * that marks a secret as imported (SECRETS_IMPORT_MARK) has the same prefix, and also matches. That
- * is harmless, because the put of the secret itself must still qualify under its own rule. */
+/* True if the put changes an existing user, role or configuration of a Vault auth method. The
+ * prefix test also matches the key that marks a secret as imported (SECRETS_IMPORT_MARK). That is
+ * harmless, because the put of the secret itself is still checked against the rule for secrets. */
 static bool edits_auth_method(const struct write *w)
 {
     return w->old && span_starts(w->put->key, SPAN("confman/vault/data/"));
@@ -209,8 +212,8 @@ static bool is_being_rolled_out(const struct kv *kv, struct span key, struct are
 }
 
 /* True if a put that switches a flag off is redundant, because the flag is already off. A flag has
- * several fields that can switch it off. The put is not redundant if it uses one more of them, or
- * if it ends a rollout of the flag. */
+ * several fields that can each switch it off. The put is not redundant if it sets such a field that
+ * the stored flag has not set, or if it ends a rollout of the flag. */
 static bool was_off(const struct write *w)
 {
     if (!w->old || !flagset_is_flag_switched_off(kv_value(w->old), w->arena))
@@ -239,8 +242,8 @@ static bool changes_only_versions(const struct write *w)
            secret_read(w->put->value, &s[1]) == ERR_OK && secret_has_same_settings(&s[0], &s[1]);
 }
 
-/* True if `value`, a secret's new record, deletes or destroys a version that is not already in that
- * state in `stored`. */
+/* True if the secret's new record `value` deletes or destroys a version, compared with its current
+ * record `stored`. */
 static bool withdraws_version(const struct kv_version *stored, struct span value,
                               struct arena *arena)
 {
@@ -281,14 +284,15 @@ static bool ends_rollout(const struct write *w)
     return false;
 }
 
-/* True if the put reports a failed gate, which a region does at most once for each rollout. */
+/* True if the put stores a region's rollout report with a failed gate. A region reports such a
+ * failure at most once per rollout. */
 static bool reports_failed_gate(const struct write *w)
 {
     return rollout_report_has_failed_gate(w->put->value, w->arena);
 }
 
-/* True if the put pauses a running rollout. Such writes cannot keep growing the store, because a
- * rollout's state logs at most ROLLOUT_LOG_MAX events. */
+/* True if the put pauses a running rollout. Repeating such writes cannot grow the store without
+ * limit, because a rollout's state keeps at most ROLLOUT_LOG_MAX events. */
 static bool pauses_rollout(const struct write *w)
 {
     struct span paused = SPAN("{\"state\":\"paused\"");
@@ -338,8 +342,9 @@ static const struct rule {
     { KEYS_MESH_REVOKED, always, RESERVE_EMERGENCY, true },
     { KEYS_CLUSTER_CA, overwrites, RESERVE_EMERGENCY, true },
     { KEYS_SERVICE, deregisters, RESERVE_EMERGENCY, true },
-    /* Maintenance mode gets a lower class than an emergency. Any service can toggle it
-     * indefinitely, which could use up the space that kill switches need. */
+    /* Maintenance mode gets a lower priority for reserved space than emergency writes. Any service
+     * can toggle it indefinitely, which could otherwise use up the space that kill switches
+     * need. */
     { KEYS_MAINTENANCE, always, RESERVE_UPKEEP, true },
     { KEYS_SERVICE, adds_host_for_maintenance, RESERVE_UPKEEP, false },
     { KEYS_SERVICE, reports_status, RESERVE_UPKEEP, true },
@@ -359,8 +364,8 @@ static const struct rule {
     { KEYS_TOKEN, always, RESERVE_LOGIN, false },
     { KEYS_CUBBYHOLE, wraps_response, RESERVE_LOGIN, false },
     { KEYS_VAULT, uses_secret_id, RESERVE_LOGIN, true },
-    /* These edits may revoke access, but get the lowest class because a client can repeat them
-     * indefinitely. */
+    /* These edits may revoke access. Even so they get the lowest priority for reserved space,
+     * RESERVE_LOGIN, because a client can repeat them indefinitely. */
     { KEYS_APPROLE, overwrites, RESERVE_LOGIN, false },
     { KEYS_VAULT, edits_auth_method, RESERVE_LOGIN, false },
     { KEYS_POLICY, edits_policy, RESERVE_LOGIN, false },
@@ -400,9 +405,9 @@ static enum reserve_class class_of_account_edit(const struct write *w, const str
     return revoked || replaces_key ? RESERVE_UPKEEP : RESERVE_LOGIN;
 }
 
-/* Returns the reserve class of a put that matches `rule`. An edit that a client can repeat gets a
- * lower class than the rule's, because every put adds a version to the store, even if the record
- * does not grow. */
+/* Returns the class that decides how much of a full store's reserve space a put may use. It is
+ * normally the class of the matching `rule`. An edit that a client can repeat gets a lower class,
+ * because every put adds a version to the store, even if the record does not grow. */
 static enum reserve_class class_of_put(const struct write *w, const struct rule *rule,
                                        const struct machine *m, const struct request *r)
 {
@@ -484,7 +489,7 @@ int64_t emergency_space_limit_for_write_priority(enum reserve_class class)
     return RESERVE_BYTES / 4 * quarters[class];
 }
 
-/* ---- log space on a full disk ---- */
+/* ---- which writes get the remaining log space when the disk is full ---- */
 
 static enum log_priority priority_of_delete(const struct kv *kv, const struct kv_delete *d,
                                             struct arena *arena)
@@ -511,9 +516,9 @@ static enum log_priority priority_of_delete(const struct kv *kv, const struct kv
 static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_txn *t,
                                          enum log_priority of_puts, struct arena *arena)
 {
-    /* If the write qualifies for the reserve, use the priority of its success branch even if its
-     * compares would fail now. The write is retried after a failed compare, but only if it gets
-     * into the log first. */
+    /* If the write may use the space reserved for emergencies, take the priority from its success
+     * branch, even if its compares would fail now. A write whose compare fails is retried, but it
+     * has to be admitted to the log before the compare can fail. */
     bool succeeds = of_puts != LOG_PRIORITY_OTHER || kv_compares_hold(kv, t);
     enum log_priority best = LOG_PRIORITY_OTHER;
     for (size_t i = 0; i < (succeeds ? t->n_success : t->n_failure); i++) {
@@ -531,8 +536,9 @@ static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_tx
     return best;
 }
 
-/* Replication records get emergency priority, because a region that is out of space proposes
- * another region's records only if they include an emergency write. */
+/* A command that applies another region's replication record gets emergency priority. That is
+ * justified because a region that is out of space proposes such records only if they include an
+ * emergency write. */
 static enum log_priority priority_of_region_command(const struct region_command *c)
 {
     if (c->kind == REGION_DO_RECORD)
@@ -545,9 +551,10 @@ static bool may_reduce_access(const struct auth_goal *g)
     return g && (g->deletes_user || g->exact || g->n_taken || g->n_roles_taken);
 }
 
-/* True if the state machine would deny the request. Such a request still uses log space, because it
- * is authorized only when it is applied. The additional rules for raw writes are skipped here,
- * because the member that received the request has checked them. */
+/* True if the state machine would deny the request for lack of permission. A denied request still
+ * uses space in the Raft log, because it is authorized only when it is applied. The extra rules for
+ * writes through the key-value API (r.plain) are skipped, because the member that received the
+ * request has checked them. */
 static bool is_denied(const struct machine *m, struct request r)
 {
     r.plain = false;
@@ -578,9 +585,9 @@ enum log_priority emergency_space_compute_log_priority(const struct machine *m,
     };
     if (is_denied(m, *r))
         return LOG_PRIORITY_OTHER;
-    /* A change of users or roles (r->goal) that may reduce access is an emergency. Skip this test
-     * if the request has a class: the class of a service account edit already takes r->goal into
-     * account. */
+    /* A change of users or roles (r->goal) that may reduce access gets emergency priority. Skip
+     * this test if the request has a reserve class, because the class of a service account edit
+     * already takes r->goal into account. */
     if (!class && may_reduce_access(r->goal))
         return LOG_PRIORITY_EMERGENCY;
     if (r->type == REQUEST_DELETE)

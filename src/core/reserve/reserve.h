@@ -25,12 +25,13 @@ int64_t emergency_space_limit_for_write_priority(enum reserve_class class);
  * value is the amount of that space that the command must leave free for more urgent commands, in
  * units of 1/LOG_PRIORITY_PARTS of a log segment. */
 enum log_priority {
-    LOG_PRIORITY_OTHER = 40, /* includes the commands that are denied or delete nothing */
+    LOG_PRIORITY_OTHER = 40, /* also used for denied commands, and for deletes that match nothing */
     LOG_PRIORITY_DELETE = 32,
     LOG_PRIORITY_LOGIN = 24,
     LOG_PRIORITY_UPKEEP = 16,
     LOG_PRIORITY_RECOVERY = 8,
-    LOG_PRIORITY_EMERGENCY = 1, /* leaves space for elections and membership changes */
+    /* May use all but the space kept for elections and membership changes. */
+    LOG_PRIORITY_EMERGENCY = 1,
 };
 enum { LOG_PRIORITY_PARTS = 64 };
 

@@ -5,8 +5,9 @@
 
 enum { ERROR_MAX = 512, USER_SHIFT = 16, USER_MASK = 255 };
 
-/* Encodes a client's error as "USER: ERROR" and returns the length of USER, which is sent in the
- * client's flag bits. An older member that does not know this convention shows the whole text. */
+/* Encodes the error that a client reported as "USER: ERROR". Returns the length of USER, which the
+ * caller sends in the client's flag bits so that the receiver can split the text. An older member
+ * does not split it, and shows the whole text. */
 static size_t put_error(const struct rollout_client *c, struct buf *out)
 {
     uint8_t text[ERROR_MAX];
@@ -90,8 +91,9 @@ static uint8_t sort_digit(const struct rollout_client *x, int shift)
     return (uint8_t)(((uint64_t)x->place.bucket << 32 | x->process) >> shift);
 }
 
-/* True if record b makes record a of the same process redundant. A subscription supersedes a poll.
- * A read of the new values supersedes an older read. An open connection supersedes a closed one. */
+/* True if the client record `b` makes the record `a` of the same process redundant. A subscription
+ * supersedes a poll, a poll that fetched the new values supersedes an earlier poll, and an open
+ * connection supersedes a closed one. */
 static bool is_superseded(const struct rollout_client *a, const struct rollout_client *b)
 {
     if (!(a->flags & ROLLOUT_HAS_PROCESS) || a->place.bucket != b->place.bucket ||
@@ -203,8 +205,9 @@ static void count_client(const struct rollout_client *x, struct rollout_counts *
         k->a_critical = x;
 }
 
-/* Counts the client groups that have shut down since clients were last added to the wave. left[1]
- * counts those with the new values, and left[0] the rest. */
+/* Counts the client groups (sets of clients that switch to the new values together) whose clients
+ * have all shut down since the rollout's wave last grew. left[1] counts the groups that had the new
+ * values, and left[0] the rest. */
 static void count_left_units(const struct rollout_state *s, const struct rollout_census *c,
                              int64_t left[2])
 {

@@ -202,9 +202,10 @@ static void set_goal(struct step_context *x, int64_t goal)
     x->s->final_goal = stop < goal ? goal : 0;
 }
 
-/* Lets a paused rollout wave grow to its full size. A wave pauses so that no environment skips a
- * smaller wave. For example, if an environment had no clients during the 10% wave, the 50% wave
- * pauses for observation once 10% of that environment's clients have the new values. */
+/* Lets a rollout wave that was paused partway grow to its full size. Such pauses ensure that every
+ * environment goes through the smaller waves. For example, if an environment had no clients during
+ * the 10% wave, the 50% wave pauses for observation once 10% of that environment's clients have the
+ * new values. */
 static bool continue_wave(struct step_context *x)
 {
     set_goal(x, x->s->final_goal);
@@ -212,9 +213,10 @@ static bool continue_wave(struct step_context *x)
     return true;
 }
 
-/* Takes the next wave's clients from another region's report. Clients get the new values in the
- * order of their label hashes, and the result is the hash threshold that includes the reported
- * clients. Returns 0 if the report is outdated, or if the wave matches no client in that region. */
+/* Adopts the clients that another region's report proposes for the next wave. Clients get the new
+ * values in the order of their label hashes, so this returns the hash threshold that includes the
+ * proposed clients. Returns 0 if the report is outdated, or if the wave matches no client in that
+ * region. */
 static int64_t adopt_wave(struct step_context *x, const struct rollout_region_report *report)
 {
     if (report->wave != (int64_t)x->s->n_waves || report->bound != rollout_current_wave_bound(x->s))
@@ -224,9 +226,10 @@ static int64_t adopt_wave(struct step_context *x, const struct rollout_region_re
     return report->goal;
 }
 
-/* Adds a canary from each other region to the next wave. A canary is a client group that sends
- * acknowledgements, and each region names one in its report. The wave reaches only clients whose
- * label hash is below `goal`. Returns `goal`, raised if necessary to include the canaries. */
+/* Adds one canary from each other region to the next wave. A canary is a group of clients that send
+ * acknowledgements; each region names one in its report. `goal` is the wave's hash threshold: only
+ * clients whose label hash is below it get the new values. Returns that threshold, raised if
+ * necessary to include the canaries. */
 static int64_t pick_remote_canaries(struct step_context *x, int64_t goal)
 {
     struct rollout_selection *all = &x->s->selection;
@@ -265,17 +268,18 @@ static bool open_wave(struct step_context *x)
     return true;
 }
 
-/* Selects the current wave's clients again as if it started now, keeping those that it has. Stores
- * the resulting state in *grown. Returns false if that adds no clients. */
+/* Selects the clients of the rollout's current wave again, as if the wave started now. Clients that
+ * are already in the wave stay in it. Stores the resulting state in *grown. Returns false if no
+ * client is added. */
 static bool reselect_wave(const struct step_context *x, struct rollout_state *grown)
 {
     int64_t bound = rollout_current_wave_bound(x->s);
     *grown = *x->s;
     grown->n_waves--;
     grown->goal = rollout_select_next_wave_clients(&x->r->plan, grown, x->f->census);
-    /* Raise the wave's hash bound by at least 1, even if the added clients are below it. Timers,
-     * guards and other regions detect that a wave has gained clients only by a change of the
-     * bound. */
+    /* A wave covers the clients whose hash is below its threshold (`bound`). Raise the threshold by
+     * at least 1, even if the added clients are already below it. A change of the threshold is the
+     * only way for timers, guards and other regions to detect that the wave has gained clients. */
     if (grown->goal <= bound)
         grown->goal = bound + 1;
     grown->bounds[grown->n_waves++] = grown->goal;
@@ -283,13 +287,13 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
            rollout_count_client_groups(grown, x->f->census).in > x->k->in;
 }
 
-/* When clients leave the current wave, others are selected to replace them. This function limits
- * how many are added at once, so that not too many restart together. `grown` is the rollout's state
- * with all replacements selected. Returns its selection, reduced as needed.
+/* Limits how many replacement clients join the current wave at once, so that not too many restart
+ * together. Replacements are selected when clients leave the wave. `grown` is the rollout's state
+ * with all replacements selected; the result is its selection, reduced as needed.
  *
- * Normally fill_wave paces restarts by slowly raising the hash threshold below which selected
- * clients get the new values. That does not help here, because a replacement may already be below
- * the threshold. */
+ * A selected client gets the new values once its hash is below a threshold, and fill_wave normally
+ * paces restarts by raising that threshold slowly. That does not pace replacements, because their
+ * hashes may already be below the threshold. */
 static struct rollout_selection limit_refill(const struct step_context *x,
                                              struct rollout_state grown)
 {
@@ -327,10 +331,10 @@ static bool refill_wave(struct step_context *x)
     return fill_wave(x);
 }
 
-/* Called when none of a rollout wave's clients sends acknowledgements. Returns true if something
- * else blocks the rollout too: an unresponsive member, another region's report or a gate. A
- * Prometheus gate that uses the host lists $in or $out does not count while no host runs the new
- * values, because it cannot have a result then. */
+/* True if the rollout is blocked by something other than the lack of acknowledgements from the
+ * wave's clients: an unresponsive member, another region's report or a gate. Called when none of
+ * the wave's clients sends acknowledgements. A Prometheus gate that uses the host lists $in or $out
+ * is ignored while no host runs the new values, because it cannot have a result then. */
 static bool is_blocked_besides_silence(const struct step_context *x)
 {
     if (x->f->census->silent.len ||
@@ -347,9 +351,10 @@ static bool is_blocked_besides_silence(const struct step_context *x)
     return false;
 }
 
-/* If the wave has only polling clients and none has read the new values, adds a client group that
- * sends acknowledgements. Returns true if it did. The polling clients may be long gone: they cannot
- * announce a shutdown, so they stay listed after they have exited. */
+/* Extends the current wave with clients that send acknowledgements, if the wave has only polling
+ * clients and none of them has read the new values. Returns true if it extended the wave. A polling
+ * client cannot announce its shutdown and stays listed after it has exited, so the wave might
+ * otherwise wait for clients that no longer exist. */
 static bool replace_departed_pollers(struct step_context *x)
 {
     if (!x->k->wave_untried || is_blocked_besides_silence(x))
@@ -362,9 +367,10 @@ static bool replace_departed_pollers(struct step_context *x)
     return true;
 }
 
-/* Resets the observation period if a client with the new values has restarted in any region,
- * because it has not yet shown that it can run for the whole period. Also resets it while a region
- * cannot report, so that a failure there has time to arrive afterwards. */
+/* Restarts the wave's observation period (bake time) if a client with the new values has restarted
+ * in any region, because the client has not yet shown that it can run for the whole period. The
+ * period also restarts while a region cannot report, so that a failure in that region can still be
+ * reported before the period ends. */
 static void rebake_after_restarts(struct step_context *x)
 {
     uint32_t rebakes = x->s->roster.rebakes;

@@ -10,8 +10,8 @@ const char *rollout_verdict_name(enum rollout_verdict v)
     return names[v];
 }
 
-/* Control characters are replaced, because reasons quote untrusted text and are shown on
- * terminals. */
+/* Builds a gate's result, with a formatted reason. Control characters in the reason are replaced,
+ * because it can quote untrusted text and is shown on terminals. */
 struct rollout_gate_result rollout_make_gate_result(enum rollout_verdict verdict,
                                                     const char *format, ...)
 {
@@ -38,12 +38,12 @@ static int64_t duration_true_ms(int64_t *since_ms, bool holds, int64_t now_ms)
     return holds ? now_ms - *since_ms : -1;
 }
 
-/* True if the rollout seems to make clients disconnect: client groups with the new values
- * disconnect at a higher rate than those with the old.
+/* True if the rollout seems to make clients disconnect. Normally that means that client groups with
+ * the new values disconnect at a higher rate than those with the old values.
  *
- * If all groups have the new values, either of two signs counts instead. More than 10% of them have
- * disconnected. Or a client process has vanished, and the disconnects, failures and restart loops
- * together exceed the plan's errors_max. */
+ * If all groups have the new values, there is nothing to compare with. The result is then true if
+ * more than 10% of the groups have disconnected. It is also true if a client process has vanished,
+ * and the disconnects, failures and restart loops together exceed the plan's errors_max. */
 static bool has_excess_disconnects(const struct rollout *r, const struct rollout_counts *k)
 {
     const struct rollout_state *s = &r->state;
@@ -139,8 +139,8 @@ static struct rollout_gate_result evaluate_health(const struct rollout *r,
         return rollout_make_gate_result(
             worst->critical_ms >= r->plan.unhealthy_s * 1000 ? ROLLOUT_BREAKS : ROLLOUT_PENDING,
             CLIENT_FORMAT " turned critical after its change", CLIENT_ARGS(worst));
-    /* Tolerate a missing registration for at least ROLLOUT_RECONNECT_MS, because a process
-     * registers only shortly after it has acknowledged. */
+    /* Tolerate a missing service registration for at least ROLLOUT_RECONNECT_MS, because a process
+     * acknowledges the new values shortly before it registers. */
     if (unregistered >= 0)
         return rollout_make_gate_result(
             unregistered >= r->plan.away_s * 1000 && unregistered >= ROLLOUT_RECONNECT_MS

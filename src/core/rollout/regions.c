@@ -80,12 +80,13 @@ void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
         *worst = by;
 }
 
-/* Finds a client group in this region that must be added to the next wave, so that some client
- * acknowledges the new values. Without an acknowledgement, the rollout would be put on hold.
+/* A rollout is put on hold unless some client acknowledges the new values, but not all clients send
+ * acknowledgements. This finds a client group in this region that does, so that it can be added to
+ * the next wave.
  *
- * Waves take matching groups in hash order. Returns the hash bucket + 1 of the first one that sends
- * acknowledgements. Returns 0 if there is none, or if it is the very first group, which the wave
- * takes anyway. */
+ * A wave takes its matching groups in hash order. Returns 1 plus the hash bucket of the first
+ * matching group that sends acknowledgements. Returns 0 if there is no such group, or if it comes
+ * first in that order, because the wave then takes it anyway. */
 static int64_t find_canary(const struct rollout_state *s, const struct rollout_census *c)
 {
     struct rollout_client_group u;
@@ -123,9 +124,9 @@ struct span rollout_build_region_report(const struct rollout *shared,
         s->units += fewer;
         if (inputs->tracks)
             rollout_start_client_crash_tracking(s, inputs, arena);
-        /* Tracking starts with the processes that are connected now, so it misses the clients that
-         * have disappeared since this region's last report. If there are any, mark the list as
-         * incomplete. */
+        /* Crash tracking starts from the client processes that are connected now. If clients have
+         * disappeared since this region's last report, its list of processes (`roster`) lacks them,
+         * so mark the list as incomplete. */
         s->roster.partial = s->roster.partial || fewer;
         k = rollout_count_client_groups(s, inputs->census);
     }
@@ -177,8 +178,9 @@ struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout 
             rollout_keep_worse_gate_result(
                 &all,
                 rollout_make_gate_result(ROLLOUT_HOLDS, "region %.*s is silent", SPAN_ARG(name)));
-        /* A blocked region puts the rollout on hold. But if it has no report yet, the result is
-         * only pending, because it may be about to write its first one. */
+        /* A region that is unable to update its report puts the rollout on hold. If the region has
+         * never reported, the result is only "pending", because its first report may be about to
+         * arrive. */
         if (seen->blocked)
             rollout_keep_worse_gate_result(
                 &all, rollout_make_gate_result(seen->revision ? ROLLOUT_HOLDS : ROLLOUT_PENDING,

@@ -36,7 +36,7 @@ enum {
     ROLLOUTS_MAX = 50, /* maximum number of rollouts active at the same time */
     ROLLOUT_CHANGES_MAX = 120,
     ROLLOUT_WAVES_MAX = 20, /* maximum waves for configs, and separately for flags */
-    /* Config waves plus flag waves in a stored plan. */
+    /* Maximum number of waves in a stored plan, for configs and flags together. */
     ROLLOUT_ALL_WAVES_MAX = 2 * ROLLOUT_WAVES_MAX,
     ROLLOUT_GATES_MAX = 8,
     ROLLOUT_BY_MAX = 8, /* Maximum number of labels by which clients are grouped into units. */
@@ -62,7 +62,9 @@ enum {
     ROLLOUT_PENDING_MAX_MS = 30000,
     /* Time for the clients of a failed member to reconnect elsewhere. */
     ROLLOUT_RECONNECT_MS = 10000,
-    ROLLOUT_PICKS_MAX = 256,  /* maximum client groups that waves select individually */
+    /* The most client groups that a rollout's waves can select individually instead of by hash
+     * range. A client group is a set of clients that switch to the new values together. */
+    ROLLOUT_PICKS_MAX = 256,
     ROLLOUT_ROSTER_MAX = 250, /* maximum client processes that a rollout tracks */
     /* A crash loop is this many restarts, each within ROLLOUT_CRASH_LOOP_MS of the previous one. */
     ROLLOUT_CRASH_LOOP_RESTARTS = 3,
@@ -105,8 +107,9 @@ struct rollout_wave {
     /* Selects clients by label: maps each label to a value or a list of values. NULL selects
      * all. */
     const struct jdoc *where;
-    /* Size of the wave, as a number of client groups or a share of them. At most one is set; if
-     * neither is, the wave covers all matching clients. */
+    /* Size of the wave, as a number or a share of the client groups (clients that get new values
+     * together). At most one of the two is set. If neither is, the wave covers all matching
+     * clients. */
     int64_t count, share;
     struct span each; /* in requests only: expands to one wave per value of this label */
     /* True if the wave selects end users of feature flags instead of client processes. */
@@ -221,10 +224,12 @@ struct rollout_tracked_processes {
     const struct rollout_process *items;
     size_t n;
     struct span region; /* the region whose clients these are */
-    /* When clients were last added to the current wave; 0 if processes are not being tracked. */
+    /* The time at which clients were last added to the rollout's current wave. It is 0 if the
+     * rollout is not tracking client processes for restarts and disconnects. */
     int64_t grown_ms;
     uint32_t restarts, disconnects;
-    uint32_t rebakes; /* counts the process restarts that reset the wave's observation period */
+    /* Number of process restarts that started the wave's observation period over. */
+    uint32_t rebakes;
     /* True if this list is incomplete: some client processes have the new values but are not in
      * it. */
     bool partial;
@@ -244,7 +249,7 @@ struct rollout_selection {
     uint64_t limited; /* bit i is set if limits[i] applies to wave i */
     int64_t limits[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_pick {
-        uint32_t wave, bucket; /* a wave's index, from 0, and a client group's hash */
+        uint32_t wave, bucket; /* a wave's index, from 0, and the hash of the picked clients */
     } picks[ROLLOUT_PICKS_MAX];
     size_t n_picks;
 };
@@ -259,17 +264,17 @@ struct rollout_state {
      * small steps. */
     int64_t goal;
     /* If nonzero, the current wave grows in two stages. It first covers the clients whose hash is
-     * below `goal`, waits a full observation period, and then covers those below this value. An
-     * environment that had no clients during an earlier, smaller wave thus still starts with only a
-     * few clients. */
+     * below `goal`, waits a full observation period, and then covers those whose hash is below this
+     * value. That way, the rollout starts with only a few clients even in an environment that had
+     * no clients during the earlier, smaller waves. */
     int64_t final_goal;
-    /* Numbers of connected client groups with the new values (units) and without them (others) when
-     * the current wave last grew. */
+    /* The connected client groups, counted when the current wave last grew: `units` had the new
+     * values, and `others` did not. */
     int64_t units, others;
     struct rollout_tracked_processes roster;
     int64_t since_ms; /* when the phase began */
-    /* The reason for the phase, and the name of the gate that holds the rollout or rolled it
-     * back. */
+    /* `why` is the reason for the current phase. `gate` names the gate that put the rollout on hold
+     * or rolled it back. */
     struct span why, gate;
     bool skip;                                    /* an operator asked to skip to the next wave */
     struct span approvals[ROLLOUT_APPROVALS_MAX]; /* users who approved the next wave */
@@ -366,9 +371,10 @@ struct rollout_view {
 };
 struct rollout_view rollout_make_client_view(const struct rollout_set *s, const struct kv *kv,
                                              int64_t revision, struct span labels);
-/* Returns the version that the caller gets instead of the stored version of a config or flag. A
- * NULL version, as argument or result, means that the key does not exist. In all functions that
- * take a view, it may be NULL if no rollout is active. */
+/* Returns the version of a config or flag that the caller gets, which during a rollout can differ
+ * from the stored version. A NULL version, as argument or result, means that the key does not
+ * exist. The view may be NULL if no rollout is active, here and in all other functions that take
+ * one. */
 const struct kv_version *rollout_select_key_version_for_client(const struct rollout_view *v,
                                                                struct span key,
                                                                const struct kv_version *stored);
@@ -406,7 +412,7 @@ struct rollout_version_info {
      * the rollout creates the key. */
     int64_t number;
     bool staged;     /* true if the new value was served */
-    bool local;      /* true if this region's override, which switches the flag off, was served */
+    bool local;      /* true if the flag was served as off because of a region-local override */
 };
 struct rollout_version_info rollout_get_served_version_info(const struct rollout_view *v,
                                                             const struct kv_version *served);
@@ -432,8 +438,9 @@ void rollout_index_apply_changes(struct rollout_index *index, const struct kv *k
                                  struct span region, const struct kv_change *changes, size_t n);
 /* Returns the active rollouts. Valid until the next change. */
 const struct rollout_set *rollout_active_set(const struct rollout_index *index);
-/* Returns the rollouts that a write must be validated against. It leaves out those that a direct
- * write has ended, which stay in the active set until the leader records their end. */
+/* Returns the rollouts that a write must be validated against. A direct write to one of a rollout's
+ * keys ends that rollout, but the rollout stays in the active set until the leader records its end.
+ * Such rollouts are left out of the result. */
 const struct rollout_set *rollout_active_set_excluding_ended(const struct rollout_index *index);
 /* Returns the rollouts that were active before the last rollout_index_apply_changes. The pointer
  * equals that of rollout_active_set if they did not change. */
@@ -446,9 +453,9 @@ int64_t rollout_active_set_mod_revision(const struct rollout_index *index);
 const struct rollout_set *rollouts_active_at_revision(const struct rollout_index *index,
                                                       const struct kv *kv, int64_t revision,
                                                       struct arena *arena);
-/* A rollout can change the definition that is served for a flag without writing the flag's key.
- * Sets *out to a change event, without a value, for each flag to which the latest revision did
- * that. Returns their number. */
+/* Sets *out to one change event, without a value, for each flag whose served definition a rollout
+ * changed in the latest revision. Returns their number. The events must be synthesized, because a
+ * rollout does not write the flag's own key. */
 size_t rollout_synthesize_flag_change_events(const struct rollout_index *index, const struct kv *kv,
                                              struct arena *arena, struct kv_change **out);
 /* Says whose registrations to trust when a rollout looks up one of its clients in the service
@@ -497,7 +504,8 @@ enum rollout_client_flag {
     ROLLOUT_HAS_BOOT_ID = 1 << 11,
     ROLLOUT_LEFT = 1 << 12,        /* the client is gone after an orderly shutdown */
     ROLLOUT_LEFT_LATELY = 1 << 13, /* the client shut down after the wave last gained clients */
-    /* The client is registered and not critical, whether it has the old or the new values. */
+    /* The client is in the service registry and not critical. This is set for clients with the old
+     * values too. */
     ROLLOUT_HEALTHY = 1 << 14,
     ROLLOUT_POLLS = 1 << 15,    /* the client reads configs without subscribing */
     ROLLOUT_HAS_READ = 1 << 24, /* a polling client has read, or failed to read, the new values */
@@ -563,8 +571,8 @@ struct rollout_counts {
     /* Client groups that have disconnected since clients were last added to the wave. `away` counts
      * those with the new values, and `others_away` the rest. */
     int64_t away, others_away;
-    /* Client groups that only poll, and so cannot disconnect. `polling` counts those with the new
-     * values, and `others_polling` the rest. */
+    /* Numbers of client groups whose clients only poll, and so have no connection to lose.
+     * `polling` counts the groups with the new values, and `others_polling` the rest. */
     int64_t polling, others_polling;
     int64_t newest; /* client groups in the current wave */
     /* Counts of client groups (clients that get new values together). `looping` counts those in a
@@ -575,18 +583,19 @@ struct rollout_counts {
     int64_t unnamed, registered, health_unknown;
     /* True if the current wave has clients, but none of them sends acknowledgements. */
     bool wave_silent;
-    /* True if no client in the wave sends acknowledgements, but probably only because none has
-     * fetched the new values yet. That is assumed if the wave has polling clients, none of them has
-     * read the values, and no client group has failed or disconnected. */
+    /* True if the wave seems to lack acknowledgements only because none of its clients has fetched
+     * the new values yet. That is assumed if the wave has polling clients, none of them has read
+     * the values, and no client group has failed or disconnected. */
     bool wave_untried;
     const struct rollout_client *a_failed, *a_pending, *a_critical;
 };
 struct rollout_counts rollout_count_client_groups(const struct rollout_state *s,
                                                   const struct rollout_census *c);
 
-/* Counts the client groups in a wave or a zone. A group (unit) is a set of clients that get the new
- * values together. rollout_count_client_groups_per_wave counts each group under the first wave that
- * includes it. For future waves, it assumes that the clients stay the same. */
+/* The numbers of client groups in one wave or zone. A client group (also called a unit) is a set of
+ * clients that get the new values together. rollout_count_client_groups_per_wave counts each group
+ * only under the first wave that includes it, and assumes for future waves that the clients stay
+ * the same. */
 struct rollout_client_group_counts {
     struct span name; /* name of the zone or region */
     int64_t units, in, running, failed;
@@ -651,11 +660,11 @@ struct rollout_leader_state {
     int64_t bound;  /* at the last timer reset, the wave covered clients with a hash below this */
     int64_t seen_ms, unsettled_ms, baking_ms, pending_ms, away_ms, losing_ms;
     int64_t census_ms, empty_ms, unregistered_ms;
-    /* The sum of all regions' rollout_tracked_processes.rebakes at the previous step. When the sum
-     * changes, a client has restarted and the observation period starts over. */
+    /* A count of client restarts: the sum of all regions' rollout_tracked_processes.rebakes, as of
+     * the previous step. When the sum changes, the wave's observation period starts over. */
     uint32_t rebakes;
     struct rollout_gate_result gates[ROLLOUT_BUILTIN_GATES + ROLLOUT_GATES_MAX];
-    int64_t asked_ms[ROLLOUT_GATES_MAX]; /* when the latest result was requested */
+    int64_t asked_ms[ROLLOUT_GATES_MAX]; /* for each gate, when its latest result was requested */
     bool outside[ROLLOUT_GATES_MAX];     /* the query's latest result was outside its thresholds */
 };
 
@@ -706,9 +715,9 @@ struct rollout_region_report {
     /* The rollout's progress when the report was made: the number of started waves, and the hash
      * value below which the current wave's clients get the new values. */
     int64_t wave, bound;
-    /* How many of the reporting region's client groups had the new values (`units`), and how many
-     * did not (`others`), when clients were last added to the wave. A client group is a set of
-     * clients that switch to the new values together. */
+    /* The reporting region's client groups, counted when clients were last added to the wave:
+     * `units` had the new values, and `others` did not. A client group is a set of clients that
+     * switch to the new values together. */
     int64_t units, others;
     /* Waves select clients by a hash of their labels. The clients that the next wave would select
      * in the reporting region all have hashes below this value. It is 0 if the wave matches no
@@ -734,8 +743,9 @@ struct span rollout_region_report_key(struct span region, int64_t id, struct are
 struct rollout_region_report rollout_region_report_load(const struct kv *kv, struct span region,
                                                         int64_t id, int64_t revision,
                                                         struct arena *arena);
-/* Evaluates the local clients in a region other than the home region, which is the only one that
- * advances the rollout. Returns the report to write, or an empty span if there is none. */
+/* Evaluates this region's clients and builds a report for the home region, which alone advances the
+ * rollout. Call it only outside the home region. Returns the report to write, or an empty span if
+ * there is nothing to write. */
 struct span rollout_build_region_report(const struct rollout *r,
                                         const struct rollout_region_report *last_local_report,
                                         struct rollout_leader_state *leader,

@@ -69,21 +69,22 @@ bool rollout_update_client_crash_tracking(const struct rollout_plan *plan, struc
  * wave. */
 void rollout_start_client_crash_tracking(struct rollout_state *s,
                                          const struct rollout_inputs *inputs, struct arena *arena);
-/* Adds to `counts` what is known from `r`, the client processes that the rollout watches for
- * restarts and disconnects. Returns the number of client groups in which a process has disappeared
- * without a clean shutdown. */
+/* Updates `counts` with the restarts and disconnects of the client processes that the rollout
+ * tracks in `r`. Returns the number of client groups in which a process has disappeared without a
+ * clean shutdown. */
 int64_t rollout_count_crashing_and_vanished_clients(const struct rollout_tracked_processes *r,
                                                     const struct rollout_census *c,
                                                     struct rollout_counts *counts);
 
 /* ---- selection.c ---- */
 
-/* True if the client is one of those that the rollout wave will reach. It may not have the new
- * values yet. That also requires its hash (bucket.bucket) to be below the wave's rising threshold
- * in s->bounds, which this function does not check. */
+/* True if the rollout wave will eventually reach the client. This does not mean that the client
+ * already has the new values. It gets them only once the wave's threshold in s->bounds has risen
+ * above the client's hash (bucket.bucket), which is not checked here. */
 bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,
                                   struct rollout_client_bucket bucket);
-/* These two functions read and write the JSON fields "limits" and "picks". */
+/* These two functions decode and encode which clients a rollout's waves select, as the JSON fields
+ * "limits" and "picks". */
 bool rollout_decode_client_selection(const struct jdoc *parent, struct rollout_selection *out);
 void rollout_encode_client_selection(struct jsonw *w, const struct rollout_selection *s);
 
@@ -135,8 +136,9 @@ void rollout_apply_local_region_report(struct rollout *r,
 /* Replaces *worst with the candidate if the candidate's verdict is worse. */
 void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
                                     struct rollout_gate_result candidate);
-/* Combines the other regions' reports into one verdict. `local_failures` is the number of client
- * groups in this region that report errors. */
+/* Combines the other regions' reports on a rollout into one gate result. `local_failures` is the
+ * number of client groups in this region that report errors. It is added to the other regions'
+ * counts, and the total is compared with the plan's errors_max. */
 struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout *r,
                                                            const struct rollout_inputs *inputs,
                                                            int64_t local_failures);

@@ -322,8 +322,9 @@ static struct span variant_of(struct span definition, int user)
     return result.reason == FLAG_FAILED ? SPAN("failed") : result.variant;
 }
 
-/* Merges each pair of flag definitions as an old and a new one. The merged flag must evaluate like
- * the new definition for users in the rollout, and like the old one for all others. */
+/* Builds a mixed flag from each pair of flag definitions, with one as the old definition and the
+ * other as the new. The mixed flag must evaluate like the new definition for users in the rollout,
+ * and like the old one for all others. */
 TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
 {
 #define ON_OFF "\"variants\":{\"on\":true,\"off\":false}"

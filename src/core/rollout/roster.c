@@ -13,7 +13,9 @@
 
 enum {
     NAME_BYTES_MAX = 80,
-    DISCONNECTED_MS = 500, /* a shorter absence counts as reconnecting to another member */
+    /* A client counts as disconnected after this long. A shorter absence is treated as a move to
+     * another member. */
+    DISCONNECTED_MS = 500,
 };
 
 /* ---- stored form: each process is an array of eight numbers and its name ---- */
@@ -254,9 +256,9 @@ static void on_gone(struct update *u, struct rollout_process *p, const struct ro
     }
 }
 
-/* If a newer process in the same client group has replaced the process at index `at`, merges the
- * two entries and counts a restart. The new process can connect before the old connection's end is
- * noticed. */
+/* Merges the process at index `at` with a newer process of the same client group that has replaced
+ * it, if there is one, and counts a restart. A restarted client can have two entries, because its
+ * new process can connect before the old connection is noticed to be closed. */
 static void merge_with_successor(struct update *u, size_t at)
 {
     struct rollout_process *p = &u->items[at];
@@ -298,8 +300,9 @@ static void add(struct update *u, const struct rollout_client *c, uint32_t flags
     u->changed = true;
 }
 
-/* Handles a process that is not tracked yet. If a process of the same client group is missing, this
- * counts as its restart. Otherwise it is a new process. */
+/* Handles a client process that the rollout does not track yet. If a tracked process of the same
+ * client group has disappeared, this one counts as a restart of that process. Otherwise it counts
+ * as new. */
 static void on_unknown(struct update *u, const struct rollout_client *c, bool any_absent)
 {
     bool undecided = false;
@@ -311,7 +314,7 @@ static void on_unknown(struct update *u, const struct rollout_client *c, bool an
             continue;
         undecided = u->f->census->silent.len && !s.gone && !p->left_ms;
         if (undecided)
-            continue; /* a member did not report, and the process may be connected to it */
+            continue; /* `p` may still be connected to a member that did not report its clients */
         p->id = c->process;
         count_restart(u, p);
         on_connected(u, p, c);

@@ -216,10 +216,10 @@ const char *rollout_apply_command(const struct rollout *r, enum rollout_verb ver
         log_event(next, event);
         if (paused)
             return "it is paused: resume it first";
-        /* The gate name "write" means that the rollout is on hold because the transaction for its
-         * next step was refused. Skipping ahead cannot override that. Accept the user's first skip
-         * request anyway, because it triggers a new check of the guards, which may allow the step
-         * by now. Refuse only a repeated request. */
+        /* A hold by the gate "write" means that the transaction for the rollout's next step was
+         * refused, and a skip cannot override that. Accept the user's first skip request anyway: it
+         * makes the guards be checked again, and they may allow the step by now. Refuse only a
+         * repeated request. */
         if (r->state.skip && next->phase == ROLLOUT_HELD && span_is(next->gate, "write"))
             return "its next step is refused, and that cannot be skipped: confman rollout status "
                    "shows the reason";

@@ -232,7 +232,7 @@ void rollout_parse_key_environment_and_name(struct span key, struct span *enviro
     *environment = span_cut(name, '/');
 }
 
-/* ---- flags: one definition for all users, with a rule that picks old or new ---- */
+/* ---- flags in a rollout: one definition, whose rule picks the old or new value per user ---- */
 
 /* Writes the targeting rule that selects a wave's users. A user without a targeting key cannot be
  * hashed, and matches only waves that have no percentage. */

@@ -23,7 +23,8 @@ static bool is_region(const struct rollout_wave *w)
     return w->where && w->where->n == 1 && span_is(w->where->items->name, "region");
 }
 
-/* Returns how many client groups the rollout wave should include: its fixed count, or else its
+/* Returns how many client groups (sets of clients that switch to the new values together) the
+ * rollout wave should include. That is the wave's fixed count if it has one, and otherwise its
  * percentage of `all`, rounded up. `all` is the number of groups that match the wave. */
 static int64_t planned_units(const struct rollout_wave *w, int64_t all)
 {
@@ -31,9 +32,9 @@ static int64_t planned_units(const struct rollout_wave *w, int64_t all)
 }
 
 /* A rollout wave covers the client groups whose hash is below a threshold. Returns the threshold
- * that gives the next wave its planned number of groups. It is raised until the wave includes a
- * client that sends acknowledgements, since other clients cannot confirm that the new values
- * work. */
+ * that gives the next wave its planned number of groups. If necessary, the threshold is raised
+ * until the wave includes a client that sends acknowledgements, because only such a client can
+ * confirm that the new values work. */
 static int64_t bound_for_units(const struct rollout_plan *p, const struct rollout_state *s,
                                const struct rollout_census *c)
 {
@@ -58,9 +59,10 @@ static int64_t bound_for_units(const struct rollout_plan *p, const struct rollou
 
 /* ---- guarded environments ---- */
 
-/* A wave uses the same hash threshold and limit in all environments. They are chosen so that no
- * environment gets more clients than the plan allows. If an environment gets fewer than planned, it
- * catches up in steps during later waves. */
+/* A rollout can affect clients in several environments, but each wave selects clients with a single
+ * hash threshold and limit. These two values are chosen so that no environment has more clients in
+ * the wave than the plan allows. An environment that gets fewer than planned catches up step by
+ * step in later waves. */
 
 /* Advances the client list's filter (c->only) to the next environment. Returns false after the last
  * one. */
@@ -88,8 +90,9 @@ static int64_t lowest_bound(const struct rollout_plan *p, const struct rollout_s
     return lowest ? lowest : bound_for_units(p, s, c);
 }
 
-/* Returns the hash value at which the next wave must stop in order not to exceed its planned size.
- * For a wave of 3 client groups, that is the hash of the 4th matching group. Returns
+/* A rollout wave covers the client groups (sets of clients that switch together) whose hash is
+ * below a threshold. Returns the highest threshold at which the next wave does not exceed its
+ * planned size. For a wave of 3 groups, that is the hash of the 4th matching group. Returns
  * ROLLOUT_BOUND_ALL if all matching groups fit. */
 static int64_t limit_for_units(const struct rollout_wave *w, const struct rollout_state *s,
                                const struct rollout_census *c)
@@ -102,10 +105,10 @@ static int64_t limit_for_units(const struct rollout_wave *w, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-/* Selects individual client groups for the next wave until it has its planned size, and lists them
- * in s->selection.picks. If none of the wave's groups sends acknowledgements, also adds the first
- * group that does, as a canary. A quarter of `picks` is reserved for canaries. Returns false if a
- * group did not fit. */
+/* Adds individual client groups to the next wave until it has its planned size, and lists them in
+ * s->selection.picks. If none of the wave's groups sends acknowledgements, it also adds the first
+ * group that does, called a canary. A quarter of the capacity of `picks` is reserved for canaries.
+ * Returns false if a group did not fit into `picks`. */
 static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
                        const struct rollout_census *c)
 {
@@ -131,9 +134,10 @@ static bool pick_units(const struct rollout_wave *w, struct rollout_state *s,
 }
 
 /* Selects the client groups for a rollout's next wave. The wave takes all matching groups whose
- * hash is below a threshold. That threshold is raised as far as possible, without passing `limit`
- * or exceeding the wave's planned size in any environment. Environments that are still short get
- * further groups, which are listed one by one. Returns false if that list is full. */
+ * hash is below a threshold. That threshold is raised as far as possible without passing `limit` or
+ * exceeding the wave's planned size in any environment. Where an environment is still below its
+ * planned size, further groups are added to a list of individually picked groups. Returns false if
+ * that list is full. */
 static bool select_units(const struct rollout_wave *w, struct rollout_state *s,
                          const struct rollout_census *c, int64_t limit)
 {
@@ -162,9 +166,9 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     if (!c->limits || w->flags || rollout_wave_targets_all_clients(w) || (!w->count && !w->share) ||
         !count_matching_units(c, s->n_waves))
         return lowest_bound(p, s, c);
-    /* Clients whose hash is below s->bounds already have the new values. x->limits caps the hashes
-     * that the wave selects. If the wave has no cap yet, start it at that bound, because a lower
-     * cap would take the new values away from some clients. */
+    /* A wave selects clients by hash, up to the cap in x->limits. If this wave has no cap yet,
+     * start with its current bound (s->bounds). Clients below that bound already have the new
+     * values, and a lower cap would take the values away from some of them. */
     if (!(x->limited >> s->n_waves & 1))
         x->limits[s->n_waves] = s->bounds[s->n_waves];
     size_t n_picks = x->n_picks;
@@ -181,12 +185,11 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
     return bound;
 }
 
-/* Finds where the current wave should pause. Clients get the new values in hash order, and the
- * result is the hash value at which `want` client groups have them. Only groups that match a wave
- * in the bit mask `waves` count. If possible, they include one that sends acknowledgements.
- *
- * Returns ROLLOUT_BOUND_ALL if no pause is needed: enough groups have the values already, or the
- * wave would end there anyway. */
+/* Finds where the current wave should pause. Clients get the new values in order of their hash, so
+ * the result is the hash threshold at which `want` client groups have the new values. A group
+ * counts only if it matches a wave in the bit mask `waves`. If possible, the threshold includes a
+ * group that sends acknowledgements. Returns ROLLOUT_BOUND_ALL if no pause is needed, because
+ * enough groups have the values already or the wave would end at that threshold anyway. */
 static int64_t bound_to_reach(const struct rollout_state *s, const struct rollout_census *c,
                               uint64_t waves, int64_t want)
 {
@@ -223,9 +226,9 @@ int64_t rollout_wave_size_at_next_observation_pause(const struct rollout_plan *p
         for (size_t i = 0; i + 1 < s->n_waves; i++) {
             const struct rollout_wave *w = &p->waves[i];
             int64_t want = planned_units(w, count_matching_units(&one, i));
-            /* Keep this environment from skipping the earlier wave i: pause once as many of its
-             * clients have the new values as that wave planned. If that wave has no size, or
-             * matches none of these clients, pause after one client group. */
+            /* This environment must not skip the earlier wave i. So pause once the number of its
+             * clients with the new values reaches the size planned for wave i. If wave i has no
+             * size, or matches none of this environment's clients, pause after one client group. */
             int64_t bound = want && count_matching_units(&one, i)
                                 ? bound_to_reach(s, &one, UINT64_C(1) << i, want)
                                 : bound_to_reach(s, &one, UINT64_MAX, 1);
@@ -238,8 +241,9 @@ int64_t rollout_wave_size_at_next_observation_pause(const struct rollout_plan *p
 
 struct application {
     int64_t units, down;
-    /* Identify the group of clients that was last counted in `units` and in `down`, so that a group
-     * with several clients counts once. Each is the group's hash bucket plus 1. */
+    /* `last` and `last_down` identify the client group that was most recently counted in `units`
+     * and in `down`, respectively, so that a group with several clients is counted once. Each holds
+     * the group's hash bucket plus 1. */
     int64_t last, last_down;
 };
 
@@ -302,8 +306,8 @@ struct wave_builder {
     struct span label; /* the client label whose distinct values fill the `zones` array */
     struct rollout_client_group_counts zones[ROLLOUT_WAVES_MAX];
     struct rollout_wave waves[ROLLOUT_ALL_WAVES_MAX];
-    /* `n` is the number of items in `waves`, and `end` is the most that it may currently reach.
-     * `end` is set once for the config waves and again for the flag waves. */
+    /* `n` is the number of items in `waves`, and `end` is the current limit for `n`. The limit is
+     * set once for the config waves and again for the flag waves. */
     size_t n_zones, n, end;
     bool over;
 };
@@ -378,7 +382,8 @@ static void find_zones(struct wave_builder *x)
         x->zones[i].name = x->regions.names[i];
 }
 
-/* True if the wave could match in another region, whose clients are unknown before the start. */
+/* True if the wave's label selector could match clients in another region. Those clients are not
+ * known until the rollout has started. */
 static bool may_match_elsewhere(const struct wave_builder *x, const struct rollout_wave *w)
 {
     const struct jdoc *want = jdoc_get(w->where, "region");
@@ -396,9 +401,10 @@ static bool groups_by(const struct rollout_plan *p, const char *label)
     return false;
 }
 
-/* True if the rollout assigns clients to waves by labels, such as "zone", and the client `x` has
- * none of them apart from its name (the label "client"). Only the hash of the client's labels is
- * available here. So this tests whether the name alone gives the same hash. */
+/* True if the rollout assigns clients to waves by labels, such as "zone", but the client `x` has
+ * none of those labels, except possibly its name (the label "client"). Only the hash of the
+ * client's labels is available here, so the function compares it with the hash of a client that has
+ * the same name and no other labels. */
 static bool lacks_unit_labels(const struct rollout_plan *p, const struct rollout_client *x,
                               struct arena *arena)
 {
@@ -412,9 +418,9 @@ static struct span host_or_instance(const struct rollout_client *x)
     return x->host.len ? x->host : x->instance;
 }
 
-/* True if the first wave should reach only some clients, but the plan's "by" labels cannot tell the
- * hosts apart. That happens if no client has those labels, or if there is one region and all its
- * clients have the same values. */
+/* True if the first wave should reach only some clients, but the labels by which the plan groups
+ * clients (its "by" field) do not distinguish the hosts. That happens if no client has those
+ * labels, or if there is one region and all its clients have the same label values. */
 static bool hosts_are_inseparable(const struct wave_builder *b,
                                   const struct rollout_client *clients, size_t n)
 {
@@ -436,8 +442,9 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
         }
         spans_hosts = spans_hosts || !span_equal(host_or_instance(x), host_or_instance(unit));
     }
-    /* Equal labels on all local clients are a problem only if there is no other region. The clients
-     * of other regions are not known here, and may have different labels. */
+    /* Report a problem if the clients span several hosts but their labels cannot separate them,
+     * because the labels are missing or all equal. Equal labels count only if there is no other
+     * region, whose clients are not known here and may have different labels. */
     return spans_hosts && (missing || (equal && b->regions.n <= 1));
 }
 
@@ -469,10 +476,10 @@ static const char *add_for_configs(struct wave_builder *x)
     return NULL;
 }
 
-/* Makes sure that flags start with a small wave if a guard requires the rollout. This is needed
- * when the plan's first wave applies only to configs. Adds a flag wave with the same percentage,
- * but at most 1%. Adds nothing if `next_share`, the size of the next flag wave, is already that
- * small. */
+/* Makes sure that flags are also rolled out with a small first wave, if a guard requires the
+ * rollout and the plan's first wave applies only to configs. Adds a flag wave with the percentage
+ * of that first wave, but at most 1%. Adds nothing if `next_share`, the size of the next flag wave,
+ * is already that small. */
 static void replace_first_wave(struct wave_builder *x, int64_t next_share)
 {
     if (!x->asked->guarded || !x->asked->n_waves)

@@ -8,8 +8,8 @@
 
 #define RESERVED SPAN("confman/")
 
-/* Returns false for the credentials of Vault's auth methods. They are stored like transit keys, but
- * encrypt nothing. */
+/* True if the store key holds a Vault transit key. The credentials of Vault's auth methods do not
+ * count: they are stored like transit keys, but encrypt nothing. */
 bool store_key_holds_vault_transit_key(struct span key)
 {
     return span_starts(key, SPAN(SECRET_TRANSIT)) &&
@@ -100,7 +100,8 @@ bool keyring_update_drops_versions(struct span before, struct span after, struct
         return false;
     if (secret_keys_read(after, arena, &is) != ERR_OK)
         return true;
-    for (size_t i = 0; i < is.n && found < was.n; i++) /* both are sorted by number */
+    /* Both key lists are sorted by version number. */
+    for (size_t i = 0; i < is.n && found < was.n; i++)
         found +=
             keyring_key_fingerprint(&is.items[i]) == keyring_key_fingerprint(&was.items[found]);
     return found < was.n;
@@ -136,7 +137,7 @@ struct keyring_loss keyring_find_keys_lost_in_conflict(struct span ring_key, str
     if (secret_keys_read(won, arena, &winner) != ERR_OK)
         winner.n = 0;
     out.only_keys = winner.n && has_same_settings(ring_key, &loser, &winner);
-    for (size_t i = 0; i < loser.n; i++) { /* both are sorted by number */
+    for (size_t i = 0; i < loser.n; i++) { /* both key lists are sorted by version number */
         while (next < winner.n && winner.items[next].number < loser.items[i].number)
             next++;
         if (next == winner.n || !is_same_key(&loser.items[i], &winner.items[next]))
@@ -151,9 +152,10 @@ struct keyring_loss keyring_find_keys_lost_in_conflict(struct span ring_key, str
  * numbers from its own range, so that two regions never use the same one. `failover_epoch` is the
  * index of that range (core/region/era.h).
  *
- * Some Vault clients store a version in 32 bits, so numbers should stay below 2^31. Therefore only
- * the first WIDE_ERAS ranges have the full size, and later ones have NARROW_VERSIONS numbers each.
- * A key that uses up a small range continues in a full-size range above 2^31. */
+ * Some Vault clients store a version in 32 bits, so numbers should stay below 2^31. To fit more
+ * ranges below that limit, only the first WIDE_ERAS ranges have the full size, and later ones have
+ * NARROW_VERSIONS numbers each. A key that uses up a small range continues in a full-size range
+ * above 2^31. */
 int64_t keyring_next_version(int64_t last, int64_t failover_epoch)
 {
     enum { WIDE_ERAS = 10000, NARROW_VERSIONS = 1000 };

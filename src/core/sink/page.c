@@ -89,8 +89,8 @@ static int64_t time_of(const struct kv_version *v)
     return kv_updated_ms(v) > 0 ? kv_updated_ms(v) : 0;
 }
 
-/* Appends a change to the page. `alone` is true if v is the only write of its revision. The change
- * then has no reason, because a reason would be a second write in that revision. */
+/* Appends a change to the page. `alone` is true if v is the only write of its revision. A change
+ * reason is stored as a second write in the same revision, so such a change cannot have one. */
 static void add_change(struct page_builder *f, const struct kv_version *v, bool alone)
 {
     struct feed_change c = { .deleted = v->tombstone,
@@ -196,7 +196,7 @@ static enum err add_snapshot(struct page_builder *f, struct span from, struct sp
     return ERR_OK;
 }
 
-/* Like add_snapshot, but adds the newest deletion of each key, if that deletion comes after the
+/* Adds to the page the newest deletion of each key in the range, if that deletion comes after the
  * query's cursor. */
 static void add_deletions(struct page_builder *f, struct span from, struct span end,
                           struct arena *arena)

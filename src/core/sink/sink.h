@@ -10,9 +10,9 @@
 
 enum {
     SINK_STATUS_BYTES_MAX = 4096,
-    /* Soft limits on a page of changes. Once one is reached, the page ends after the current
-     * revision. A page ends within a revision only at FEED_CHANGES_MAX changes, or at SINK_SPLIT
-     * times the limit on bytes or writes. */
+    /* Soft limits on the size of a page of changes. Once a limit is reached, the page ends after
+     * the current revision. A revision is split across pages only if the page reaches
+     * FEED_CHANGES_MAX changes, or SINK_SPLIT times the limit on bytes or writes. */
     SINK_PAGE_CHANGES = 3840,
     SINK_PAGE_BYTES = 1 << 20,
     SINK_PAGE_WRITES = 20000, /* writes scanned, including those out of scope */
@@ -31,7 +31,7 @@ struct sink_query {
      * compacted. */
     bool deletions;
     bool created;              /* look up when each key was created, which doubles the cost */
-    struct feed_cursor cursor; /* for a snapshot: its revision, or 0 for the newest */
+    struct feed_cursor cursor; /* for a snapshot, holds the revision to read; 0 means the newest */
     struct span from;          /* for a snapshot: the key at which the previous page stopped */
 };
 

@@ -474,8 +474,9 @@ void timeline_add_journal_entries(struct timeline *t, const struct journal *j)
 {
     if (t->ask->prefix.len || t->ask->has_scope)
         return;
-    /* An entry's rank is its position among the entries with the same revision. Its index in the
-     * journal would not do, because that changes when old entries are dropped. */
+    /* Identify a journal entry by its revision and its rank among the entries with that revision.
+     * Its index in the journal cannot be used, because the index changes when old entries are
+     * dropped. */
     struct timeline_position place = { 0 };
     for (size_t i = 0; i < journal_count(j); i++) {
         struct journal_entry l = journal_get_entry(j, i);

@@ -66,8 +66,9 @@ typedef bool timeline_allows(void *context, struct span key);
  * reason for a change. */
 struct timeline_callbacks {
     timeline_allows *may;
-    /* Decides whether the caller may see the error text of a rollout's client; see
-     * core/rollout/client_error.h. */
+    /* Returns true if the caller may read the key range. It is used to decide whether the caller
+     * may see the error text that a client reported during a rollout
+     * (core/rollout/client_error.h). */
     bool (*may_read_range)(const void *context, struct span key, struct span end);
     void *context;
     struct span (*why)(const struct kv *kv, const struct kv_version *v);
@@ -86,7 +87,8 @@ const char *timeline_kind_name(const struct timeline_change *c);   /* for exampl
 const char *timeline_action_name(const struct timeline_change *c); /* for example "changed" */
 
 struct secret;
-/* Returns true if this write of a secret is known to have added its newest version. Use it when the
- * previous write is not available for comparison. Reads the write's record into *record. */
+/* True if this write of a secret is known to have added the secret's newest version, rather than
+ * changing a setting or deleting a version. Use it when the previous write is not available for
+ * comparison. Also decodes the written record into *record. */
 bool timeline_is_new_secret_version(const struct kv *kv, const struct kv_version *write,
                                     struct secret *record);

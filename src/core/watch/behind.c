@@ -1,18 +1,20 @@
-/* Catches up unsynced watchers. They either wait for buffer space or read history in a run, which
- * is a set of watchers that share one read position.
+/* Catches up watchers that are behind the current revision (unsynced watchers). Each of them either
+ * waits for buffer space or belongs to a run: a set of watchers that read history together from one
+ * position.
  *
- * A past change is matched against a run's index just as a new change is matched against the index
- * of synced watchers. So history is read once per run, and each watcher costs only the events that
- * it receives. A watcher at a distant revision joins another run, or waits until a run is free. */
+ * A run has its own index of watchers. A past change is matched against that index, just as a new
+ * change is matched against the index of synced watchers. So history is read once per run, and each
+ * watcher costs only the events that it receives. A watcher whose revision is far from a run's
+ * position joins another run, or waits until a run is free. */
 #include "base/check.h"
 #include "core/watch/watch_int.h"
 
 enum {
-    /* A lagging watcher can share a scan of the history (struct run) with other watchers, if the
-     * scan is at most this many revisions behind it. Waiting for that scan is cheaper than starting
-     * another. */
+    /* A lagging watcher joins an existing scan of the history (struct run) if that scan is at most
+     * this many revisions behind the watcher. Waiting for the scan to arrive is then cheaper than
+     * starting another. */
     JOIN_DISTANCE_MAX = 10000,
-    MOVE_MAX = 500, /* watchers moved between indexes per step */
+    MOVE_MAX = 500, /* The most watchers that one step moves from one watcher index to another. */
     INITIAL_STEP = 128,
     LONG_STEP = 2000, /* changes read per step from a revision that is too large for one step */
     /* If a step yields more events than this, the next step reads less history. */

@@ -221,7 +221,7 @@ void watch_match_changes(struct watch_hub *hub, const struct kv_change *changes,
     watch_matcher_build_event_batches(m, revision, out, n_out);
 }
 
-/* ---- many changes, in runs of ascending keys ---- */
+/* ---- matching many changes at once, as runs of ascending keys ---- */
 
 struct runs {
     struct watch_matcher *match;

@@ -32,8 +32,9 @@ enum { RUNS = 4 };
 struct watch_hub {
     struct alloc *alloc;
     struct index index; /* synced watchers */
-    /* Unsynced watchers that are waiting to read history. Each one continues from its own
-     * next_revision. Watchers that are reading history (struct run) share one position instead. */
+    /* Unsynced watchers that are waiting for their turn to read history. Each has its own position,
+     * next_revision. In contrast, watchers that are already reading history do so in groups (struct
+     * run) that share a position. */
     struct index waiting;
     struct entry *turn; /* the next watcher to serve in the circular list of waiting ones */
     struct run runs[RUNS];
@@ -60,8 +61,8 @@ void watch_remove_unsynced_watcher(struct watch_hub *hub, struct entry *e);
 
 /* ---- match.c ---- */
 
-/* Collects which watchers of an index match a sequence of changes, then returns a batch per
- * watcher. */
+/* Finds the watchers in an index that match a sequence of changes, and groups the changes into one
+ * batch per watcher. */
 struct watch_matcher;
 /* Makes room for one more item in an arena array, doubling its capacity if needed. */
 void *watch_matcher_grow_array(struct arena *arena, void *items, size_t n, size_t *cap,
