@@ -7,7 +7,8 @@
 #include "node/call/admit.h"
 #include "node/call/call_int.h"
 
-/* Each kind of message is held back once all queues together use this percentage of
+/* Limits for three kinds of stream message: a new client's initial state, a full state update, and
+ * individual changes. A kind is delayed once all send queues together use its percentage of
  * --queue-bytes-max. The thresholds differ so that new clients cannot delay established ones, and
  * the large updates of flagd and xDS cannot delay watches. */
 enum { INITIAL_STATE_PERCENT = 100, FULL_STATE_PERCENT = 150, CHANGES_PERCENT = 200 };
@@ -15,9 +16,10 @@ enum { INITIAL_STATE_PERCENT = 100, FULL_STATE_PERCENT = 150, CHANGES_PERCENT = 
  * aborted, even if the client is still reading. */
 enum { STREAM_DRAIN_S = 60 };
 
-/* True if the send queues use at most `percent` of --queue-bytes-max. Memory outside the queues is
- * measured on each tick, and any growth since then is attributed to the queues. That other memory
- * must not count, or it could pause the streams forever. */
+/* True if the send queues use at most `percent` of --queue-bytes-max. Their size is estimated as
+ * the total memory use minus the memory outside the queues, which is measured on each tick. Any
+ * growth since the last tick thus counts as queue memory. The memory outside the queues is
+ * subtracted because it could otherwise keep the streams paused forever. */
 static bool queues_are_below(const struct serve *s, size_t percent)
 {
     return net_memory_used_bytes(s->net) <= s->non_queue_bytes + s->queue_bytes_max * percent / 100;

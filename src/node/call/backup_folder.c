@@ -100,7 +100,7 @@ enum err backup_folder_find_newest(struct backup_folder *f, int64_t now_s, int64
                        : storage_format_system_error(e, f->why);
 }
 
-/* ---- leaving space for the member ---- */
+/* ---- deleting backups when the data directory needs the disk space ---- */
 
 static uint64_t size_of(const char *path)
 {
@@ -113,7 +113,7 @@ static uint64_t size_of(const char *path)
     return e == ERR_OK ? size : 0;
 }
 
-/* This function adds up the sizes of the files that it deletes instead of measuring the free space
+/* The freed space is computed by adding up the sizes of the deleted files. It is not measured
  * again, because some file systems report freed space only after a delay. */
 enum err backup_folder_free_up_space(struct backup_folder *f, int64_t now_s, uint64_t wanted_bytes,
                                      bool may_delete, size_t *deleted)
@@ -166,7 +166,7 @@ static enum err copy(struct backup_folder *f, const struct storage_source *sourc
     return e == ERR_OK ? e : storage_format_system_error(e, f->why);
 }
 
-/* Reads the file back from the disk, bypassing the page cache; see FILE_READ. */
+/* Verifies a backup by reading it back from the disk, bypassing the page cache (see FILE_READ). */
 static enum err verify(struct backup_folder *f, const char *path)
 {
     struct storage_load l;
@@ -193,7 +193,7 @@ enum err backup_folder_create_backup(struct backup_folder *f, const struct stora
         e = verify(f, part);
     if (e != ERR_OK) {
         enum err left = file_remove(part);
-        (void)left; /* the next attempt removes the file */
+        (void)left; /* ignore errors: the next attempt removes the file */
         return e;
     }
     e = file_rename(part, f->path);

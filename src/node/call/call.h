@@ -94,7 +94,8 @@ struct call {
     bool begun;          /* the response headers have been sent */
     bool ended;          /* the response is complete */
     bool pushes;         /* the call is a push stream; admit_stream.c limits its send queue */
-    /* Seconds for which memory has been short since the push stream's send queue was last empty. */
+    /* For a push stream: the number of seconds, since its send queue was last empty, during which
+     * the member was short of memory. */
     uint8_t undrained_s;
     bool input_over;
     bool watches_health;
@@ -102,7 +103,7 @@ struct call {
     /* True if the call's write to the service registry was accepted provisionally: on this member
      * only, without a Raft commit. */
     bool provisional;
-    bool unsaved;  /* that provisional write could not be saved on disk */
+    bool unsaved;  /* the provisional write could not be saved on disk */
     bool proposed; /* a write was submitted and may still be committed */
     bool writes;   /* True if the request is a write, so its refusal goes to the audit log. */
     /* True if the raw write bypasses a guard with the "override" permission. */
@@ -277,8 +278,9 @@ void call_handle_mcp_request(struct call *call, const struct http_request *r);
 void call_dispatch_rest(struct call *call);
 void call_send_rest_to_store(struct call *call); /* dispatches call->rest->request */
 void call_answer_rest(struct call *call, const struct reply *reply);
-/* Authorizes call->rest->request for a handler that does not send it to the store, or that sends
- * the response headers first. Returns false if the call has been refused. */
+/* Checks the caller's permissions for call->rest->request. A handler needs this if it does not send
+ * the request to the store, or if it sends the response headers before it does. Returns false if
+ * the call has been refused. */
 bool call_authorize_rest(struct call *call);
 /* Starts an event stream as the response: a gRPC stream, a WebSocket or server-sent events. on_text
  * receives WebSocket messages and may be NULL. Returns false if the call has been refused. */
@@ -293,8 +295,8 @@ void snapshot_handle_rest(struct call *call);
 void call_flagd_send_ready(struct call *call, struct span user);
 void call_flagd_send_changes(struct call *call, struct span user, const struct watch_batch *batch);
 struct flagset_period;
-/* Tells a flagd client that the flags whose schedule starts or ends within the period `elapsed`
- * have changed. If `elapsed` is NULL, all flags are reported as changed. */
+/* Notifies a flagd client of changed flags: those whose schedule starts or ends within the period
+ * `elapsed`. If `elapsed` is NULL, all flags are reported as changed. */
 void call_flagd_send_names(struct call *call, struct span user,
                            const struct flagset_period *elapsed);
 

@@ -35,9 +35,9 @@ enum {
     DESCRIPTORS_KEPT = 128, /* reserved for files, peers and other non-client use */
 };
 
-/* The time that the current event loop iteration may spend on requests (share.c). */
+/* The state for limiting how long one event loop iteration spends on requests (share.c). */
 struct share {
-    int64_t ends_us; /* 0 before the iteration's first request */
+    int64_t ends_us; /* when the time runs out; 0 before the iteration's first request */
     bool spent;
     bool timers_began; /* a request's timer has fired in this iteration */
     unsigned etcd_calls;
@@ -129,8 +129,8 @@ struct listener {
     struct tcp_address address; /* as configured */
     bool tls, local;            /* local is true for a unix socket */
     bool both;                  /* accepts TLS and plain text, told apart by the first byte */
-    /* True for a non-loopback listener without client certificates, which is safe only while
-     * authentication is enabled. */
+    /* True if the listener is safe only while authentication is enabled, because it is not on
+     * loopback and requires no client certificates. */
     bool asks;
     unsigned serves;
     const struct subsystem *own; /* the subsystem that owns this listener, or NULL */
@@ -419,8 +419,8 @@ enum err call_apply_read_consistency_level(struct call *call, struct request *r)
 
 /* ---- call_validate.c: validation of REST writes ---- */
 
-/* Retries a write whose validation rules changed before it was applied. Returns true if it handled
- * the reply. */
+/* Retries a write if the rules that it was validated against changed before it was applied. Returns
+ * true if this function has handled the reply. */
 bool call_retry_if_stale(struct call *call, const struct reply *reply);
 /* A direct key-value write, such as an etcd Put, is checked against the guards before it is
  * proposed. If it then failed because a concurrent write made that check outdated, this checks and

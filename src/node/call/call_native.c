@@ -13,8 +13,9 @@ static bool is_write_with_conditional_header(const struct call *call,
             http_header_find(head, "if-none-match", &value));
 }
 
-/* Saves the request headers that are needed when the gRPC message arrives: a marker for metadata
- * that must be refused, and X-Confman-Client, which determines the client's wave in a rollout. */
+/* Saves what is needed from the request headers until the gRPC message arrives. That is
+ * X-Confman-Client, which determines the client's wave in a rollout, and a note of any dry run or
+ * conditional header, for which the call must be refused. */
 void call_native_grpc_on_headers(struct call *call, const struct http_request *head)
 {
     struct span client;

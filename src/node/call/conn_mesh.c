@@ -8,8 +8,8 @@ static void on_close_timer(void *context)
     net_close_after_flush(context);
 }
 
-/* Closes the connection if its mesh certificate has been revoked. From now on, its calls are sent
- * no further changes. The closing itself is left to a timer, because the request that revoked the
+/* Closes the connection if its mesh certificate has been revoked. Its streams stop receiving
+ * changes at once. The socket is closed later by a timer, because the request that revoked the
  * certificate may be using this connection. */
 static void close_if_revoked(struct conn *c)
 {

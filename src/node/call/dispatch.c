@@ -70,13 +70,13 @@ static void run_held_messages(struct call_request *request)
         call_gateway_resume(call);
 }
 
-/* True if the gRPC call must wait for a read index before it starts. This concerns watches, flagd
+/* True if the gRPC call must wait for a read index before it starts. This applies to watches, flagd
  * streams, snapshots and Status, which use this member's state directly. They wait if the client's
- * consistency level or staleness limit requires it. Without a leader, dispatch() refuses a watch or
- * snapshot that exceeds its limit at once.
+ * consistency level or staleness limit requires it. If there is no leader, a watch or snapshot that
+ * exceeds its staleness limit does not wait, and dispatch() refuses it at once.
  *
- * Status does not wait for the level "home", because clients may send that with every call only to
- * have their writes forwarded. */
+ * Status does not wait for the consistency level "home", because clients may send that level with
+ * every call only to have their writes forwarded. */
 static bool method_needs_barrier(struct call *call)
 {
     enum grpc_kind kind = call->method->kind;
@@ -104,13 +104,14 @@ bool call_buffer_message_until_read_index(struct call *call, struct span message
     return held != NULL;
 }
 
-/* ---- denials on a member that may have missed a grant ---- */
+/* ---- retrying a denied request, in case this member has not yet applied a new permission ---- */
 
-/* Waits for a read index, and then retries the gRPC messages that were denied, since this member
- * may have missed a newly granted permission.
+/* Retries gRPC messages that were denied, after waiting for a read index, because this member may
+ * not have applied a newly granted permission.
  *
- * If the first message is denied again, that is final. Any further messages are lease keep-alives
- * on the same stream. They may have arrived after the read index, so they may wait for another. */
+ * If the first message is denied again, the denial is final. Any further messages are lease
+ * keep-alives on the same stream. They may have arrived after the read index was obtained, so each
+ * may wait for another read index if it is denied. */
 static void run_denied_messages(struct call_request *request)
 {
     struct call *call = request->call;
@@ -127,11 +128,12 @@ static void run_denied_messages(struct call_request *request)
     }
 }
 
-/* Called for a request that this member's permissions deny. The member may not have applied a grant
- * that the caller has seen acknowledged, so it catches up and then dispatches the message again.
- * Without a quorum, it decides on its own state. Returns false if the denial is already final.
+/* Handles a request that this member's current permissions deny. The caller may have been granted
+ * the permission by a commit that this member has not applied yet. So the member catches up with
+ * the leader and then dispatches the message again. Without a quorum, it decides on the state that
+ * it has. Returns false if the denial is already final.
  *
- * This concerns only etcd's API. REST writes catch up earlier, in call_http.c. */
+ * Only etcd's API uses this. REST writes catch up earlier, in call_http.c. */
 static bool retry_after_catching_up(struct call *call, const struct request *r, struct span message)
 {
     static const struct call_ops ops = { .run = run_denied_messages, .gone = free_held_messages };
@@ -268,9 +270,9 @@ static void store_read(struct call *call, const struct request *r, struct span m
         store_barrier(call, message);
 }
 
-/* Starts a write to the store. A raw write that a guard could cover is checked on this member, so
- * the member first waits for a read index. It has then applied every guard and reference that was
- * committed before the write arrived. */
+/* Starts a write to the store. A raw write (through the key-value API) that a guard could apply to
+ * is checked on this member. The member therefore first waits for a read index, so that it has
+ * applied every guard and reference that was committed before the write arrived. */
 static void store_write(struct call *call, const struct request *r, struct span message)
 {
     struct node *n = call->node;
@@ -381,7 +383,8 @@ void call_renew_lease(struct call *call, int64_t lease)
         leasing_renew_lease(n, &call->waiter, lease);
     else if (call_lacks_leader(call))
         call_end(call, ERR_NO_LEADER);
-    /* Answer here, because forward_await_read_index treats lease ID 0 as a read, not a renewal. */
+    /* Answer a renewal of lease ID 0 here, because forward_await_read_index would mistake it for a
+     * read. */
     else if (lease == 0)
         call_postpone(call, answer_renewal_of_lease_zero, ERR_OK);
     else
@@ -396,8 +399,8 @@ static bool is_raw(const struct call *call)
 }
 
 /* Starts a write of etcd's Lock or Election service. Write permissions are checked when the request
- * is applied. But a client that joins the queue also reads the other waiters' keys, and this member
- * checks that permission itself. */
+ * is applied. A client that waits for a lock or for leadership also reads the other waiters' keys,
+ * and this member checks that read permission beforehand. */
 static void store_lock(struct call *call, const struct request *r, struct span message,
                        bool may_catch_up)
 {

@@ -18,7 +18,9 @@ struct encode_job {
     call_encoded_fn *done;
     call_store_encoded_fn *store; /* NULL unless the result is cached */
     void *context;
-    bool holds_call; /* If set, the job is finished even if its client leaves. */
+    /* True if the job keeps the call allocated, so that it can finish even if the client
+     * disconnects. */
+    bool holds_call;
     struct alloc heap;
     struct arena arena;
     struct encoded result;

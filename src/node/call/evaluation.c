@@ -61,8 +61,8 @@ static void free_evaluation(struct evaluation *e)
     mem_free(&n->alloc, e, sizeof(*e));
 }
 
-/* True if the caller can join this evaluation. A finished one is reused only while it is
- * current. */
+/* True if the caller can share the result of the flag evaluation `e` instead of starting its own. A
+ * finished evaluation is shared only while its result is still current. */
 static bool can_share(const struct evaluation *e, bool flagd, struct span environment,
                       struct span text, uint64_t generation)
 {

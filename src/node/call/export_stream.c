@@ -8,8 +8,8 @@
 struct export_stream {
     struct work work;
     struct call *call;
-    /* The user whose share of the concurrent export streams this one counts against; may be
-     * empty. */
+    /* Concurrent export streams are limited per user, and this stream counts against this user. May
+     * be empty. */
     struct span user;
     struct rest_export *text;
     bool whole; /* the pages are collected in `file` instead of being streamed */

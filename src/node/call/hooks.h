@@ -62,8 +62,8 @@ struct bearer_token;
 struct http_api {
     bool (*has_path)(struct span path);
     void (*request)(struct call *call, const struct http_request *r);
-    /* If a call is refused before `request` runs, the fields `protocol` and `problem` of this
-     * struct give the API's name for the audit log and its error encoder. */
+    /* Used for a call that is refused before `request` runs. Its field `protocol` is the API's name
+     * for the audit log, and `problem` is the API's error encoder. */
     struct work_ops refusal;
 };
 

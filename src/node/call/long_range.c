@@ -12,7 +12,7 @@ struct range_part {
     size_t measured, size;
     /* The encoded parts of the response that come before and after the key-value pairs. */
     struct span head, tail;
-    size_t made; /* pairs encoded so far */
+    size_t made; /* key-value pairs encoded so far */
 };
 
 struct long_range {
@@ -167,7 +167,8 @@ static bool has_to_wait(const struct node *n)
 static bool measure(struct long_range *x, struct range_part *p, enum err *e)
 {
     const struct kv_range_result *r = kv_range_cursor_result(p->work);
-    /* The range's limit has dropped pairs that were already counted, so start the sum over. */
+    /* Applying the request's limit has dropped key-value pairs whose size was already counted, so
+     * count again from the start. */
     if (p->measured > r->n)
         p->measured = p->size = 0;
     size_t left = r->n - p->measured;

@@ -112,7 +112,7 @@ void call_set_request_user_from_login(struct call_request *request)
         request->credential_error = e;
 }
 
-/* ---- route, read barrier ---- */
+/* ---- the pipeline steps "route" and "read barrier" ---- */
 
 static void route(struct call_request *request)
 {
@@ -155,9 +155,9 @@ static bool pass_barrier(struct call_request *request, enum call_consistency con
     }
     request->stage = CALL_AT_BARRIER;
     request->barrier = consistency;
-    /* Set the deadline for getting a read index from a leader that is slow but reachable. An
-     * ordinary read waits only for patience_ms, which is below CALL_CONFIRM_MS, and then uses
-     * possibly stale data. Other requests may wait up to CALL_SLOW_LEADER_MS. */
+    /* Set the deadline for getting a read index from a leader that is slow but reachable. For an
+     * ordinary read, patience_ms is below CALL_CONFIRM_MS; the read waits only that long and then
+     * uses possibly stale data. Other requests may wait up to CALL_SLOW_LEADER_MS. */
     request->barrier_limit_ms =
         loop_now_ms(n->loop) + (patience_ms < CALL_CONFIRM_MS ? patience_ms : CALL_SLOW_LEADER_MS);
     if (consistency == CALL_AVAILABLE)
@@ -244,7 +244,7 @@ enum err call_reserve_response_memory(struct call *call, size_t bytes)
     return admit_reserve_memory(call, bytes - call->answer_bytes);
 }
 
-/* ---- the steps in their order ---- */
+/* ---- the stages of a request, in the order in which they run ---- */
 
 static void advance(struct call_request *request)
 {
@@ -303,8 +303,8 @@ static bool raise_quota_alarm(struct call *call)
     n->metrics.quota_refused++;
     bool proposed = !alarm_is(&n->machine.alarms, which) &&
                     replica_propose(n, &raise, &call->waiter, 0) == ERR_OK;
-    /* The audit record of the alarm's proposal does not cover the refused write. Clear the flag, so
-     * that the write gets its own record. */
+    /* Proposing the alarm may have marked the call as audited, but that audit record does not cover
+     * the refused write. Clear the flag, so that the write gets its own record. */
     call->audited = false;
     return proposed;
 }
@@ -323,10 +323,10 @@ static bool refuse_over_quota(struct call *call, const struct request *r)
     return true;
 }
 
-/* True if a member built the write from its own state, or checked it against guards. Such a
- * write fails if that state changes first. If it keeps failing, the leader briefly holds back
- * competing writes of this kind (node/replica/write_turn.h). Other key-value writes and lock
- * operations are never held back. */
+/* True if the write depends on state that a member has read: the member built the write from that
+ * state, or checked it against guards. Such a write fails if that state changes before it commits.
+ * If it keeps failing, the leader briefly delays competing writes of the same kind
+ * (node/replica/write_turn.h). Other key-value writes and lock operations are never delayed. */
 static bool is_planned(const struct call *call, const struct request *r)
 {
     bool keys = r->type == REQUEST_TXN || r->type == REQUEST_PUT || r->type == REQUEST_DELETE;
@@ -343,10 +343,12 @@ static enum err send_proposal(struct call *call, const struct request *r, bool p
 }
 
 /* True for the two writes with which a process takes over running a sink: granting its lease, and
- * putting the sink's lock key with that lease. A full store must accept them, or the sink could not
- * export a flag that has been switched off. Only this member's child processes qualify, because no
- * other client is known to run a sink. Their status reports do not qualify, because one report per
- * second would use up the reserve space. */
+ * putting the sink's lock key with that lease. A full store must accept them from its reserve
+ * space, or the sink could not export a flag that has been switched off.
+ *
+ * Only writes from this member's child processes qualify, because no other client is known to run a
+ * sink. A sink's status reports do not qualify, because one report per second would use up the
+ * reserve space. */
 static bool takes_over_sink(const struct call *call, const struct request *r)
 {
     if (!call->from || !call->from->child)
@@ -384,8 +386,9 @@ static enum err propose(struct call *call, const struct request *r)
     if (r->type == REQUEST_COMPACT && r->compact.physical)
         call_await_physical_compaction(call);
     /* `fence` holds compares that fail the write if the data that the guards checked has changed
-     * since. They use this region's revision numbers, which mean nothing elsewhere. So attach them
-     * only now that the write is known not to be forwarded to another region. */
+     * since. The compares use this region's revision numbers, which mean nothing in another region.
+     * They are therefore attached only at this point, where it is certain that the write will not
+     * be forwarded to another region. */
     if (fence) {
         fenced = *r;
         fenced.fence = fence;
@@ -558,8 +561,9 @@ void call_suspend(struct call_request *request, int64_t timeout_ms)
 
 void call_resume(struct call_request *request)
 {
-    /* A waiting request is normally woken by a committed change, and stays linearizable without a
-     * new read index. If there is no leader, something else has woken it, so it needs a new one. */
+    /* A waiting request is normally woken by a committed change, and then stays linearizable
+     * without a new read index. If there is no leader, a commit cannot be what woke the request, so
+     * it needs a new read index. */
     if (request->stage == CALL_WAITING && !replica_leader_id(request->call->node))
         expire_read_index(request);
     if (request->stage == CALL_RUNNING || request->stage == CALL_WAITING)
@@ -586,7 +590,7 @@ void call_reauthorize_suspended_requests(struct node *n)
             login_recheck_before_first_message(s->calls.items[i]);
 }
 
-/* ---- entering and leaving ---- */
+/* ---- starting and ending a request ---- */
 
 static void release(struct call_request *request)
 {

@@ -38,8 +38,8 @@
 
 enum {
     CALL_CATCH_UP_MS = 250, /* How long a CALL_AVAILABLE read waits for its read index. */
-    /* How long a CALL_AVAILABLE write or call_pass_or_await_read_barrier waits for its read
-     * index. */
+    /* How long a write with CALL_AVAILABLE consistency waits for its read index. The same limit
+     * applies in call_pass_or_await_read_barrier. */
     CALL_CONFIRM_MS = 1000,
     /* While this member still receives messages from the leader, the wait for a read index is
      * extended from CALL_CONFIRM_MS up to this limit. */
@@ -69,8 +69,9 @@ bool status_is_ready_or_electing(const struct node *n);
 
 enum call_consistency {
     CALL_STRICT, /* Sees every acknowledged write, or fails. */
-    /* Linearizable while there is a quorum; without one, reads this member's possibly stale
-     * state. A stalled member refuses a write if the other members have a quorum. */
+    /* Linearizable while there is a quorum. Without one, the request uses this member's possibly
+     * stale state. If this member is stalled while the other members have a quorum, it refuses
+     * writes. */
     CALL_AVAILABLE,
     /* Uses this member's state. The request can still wait, for example to meet the client's
      * staleness limit, so its handler may run after call_submit has returned. */
@@ -147,8 +148,9 @@ struct call_request {
     bool credential_optional;
     /* True for an unseal request. It needs no permissions, so it may run before they are loaded. */
     bool unseals;
-    /* call_commit normally records the caller as the author, even of a write with the server's own
-     * permissions (REQUEST_BY_NODE). If true, such a write keeps the author that it already has. */
+    /* call_commit normally records the caller as a write's author, even if the write uses the
+     * server's own permissions (REQUEST_BY_NODE). If this is set, such a write keeps the author
+     * that is already in its request. */
     bool keeps_author;
 
     /* The pipeline sets the following fields before it runs the callbacks in `ops`. */
@@ -231,10 +233,10 @@ void call_resume(struct call_request *request);
 /* Applies the rate limits to a request that was exempt from them, as when a heartbeat turns out to
  * change something. Fails with ERR_RATE_LIMITED or ERR_TOO_MANY_REQUESTS. */
 enum err call_apply_rate_limits(struct call_request *request) MUST_CHECK;
-/* Charges the write `r` to the rate limits of its key prefixes, at most once. Use it if the keys
- * were not yet known at the pipeline's admit step. `counted` is the request that was charged at
- * that step, or NULL; the limits that it was charged to are skipped. Fails with
- * ERR_RATE_LIMITED. */
+/* Charges the write `r` to the rate limits of its key prefixes, at most once. This is for writes
+ * whose keys were not yet known when the pipeline admitted the request. `counted` is the request
+ * that was charged at admission, or NULL; limits that were charged then are not charged again.
+ * Fails with ERR_RATE_LIMITED. */
 enum err call_rate_limit_write(struct call_request *request, const struct request *counted,
                                const struct request *r) MUST_CHECK;
 /* Like call_rate_limit_write, but takes a list of keys, for a write that spans many transactions.
@@ -251,8 +253,9 @@ enum err call_rate_limit_forwarded_request(struct call *call) MUST_CHECK;
  * write's keys. Fails with ERR_RATE_LIMITED. */
 enum err call_rate_limit_delegated_write(struct call *call, struct span user,
                                          const struct request *r) MUST_CHECK;
-/* Counts a login against the rate limit of the user whose credential it has just verified, unless
- * the request was admitted as that user. Fails with ERR_RATE_LIMITED. */
+/* Counts a login against the rate limit of `user`, whose credential the login has just verified.
+ * Does nothing if the request was already counted against that user on admission. Fails with
+ * ERR_RATE_LIMITED. */
 enum err call_rate_limit_login(struct call_request *request, struct span user) MUST_CHECK;
 /* If --rate-limit-streams is set, counts the opening of a stream against the rate limits of the
  * calling user (r->author) and of the key prefixes that `r` accesses. Fails with

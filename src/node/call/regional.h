@@ -59,7 +59,8 @@ struct regional_hooks {
     /* Called before a batch deletes `count` configs or flags. It may refuse the call as a mass
      * deletion. */
     bool (*deletes)(struct call *call, size_t count);
-    /* Returns the call's confirm_deletions, from its query or else from its headers. */
+    /* Returns the number of deletions of shared keys that the caller has confirmed with
+     * confirm_deletions, in the query or else in a header. */
     int64_t (*confirmed_deletions)(const struct call *call);
     /* Validates the dry run of a request that overrides flags in one region only
      * (rest->override_region). Such a request is allowed to switch flags off and nothing else. */
@@ -93,7 +94,8 @@ void call_take_request_id(struct call *call, const struct http_request *r);
 /* A pseudo HTTP method for a relayed gRPC call, whose message is the body. The response carries the
  * gRPC status, and its body is the message or the error text. */
 #define RELAY_GRPC "GRPC"
-enum { RELAY_GRPC_OK = 1000 }; /* offset added to the gRPC status */
+/* A relayed gRPC call's response status is this offset plus its gRPC status code. */
+enum { RELAY_GRPC_OK = 1000 };
 
 struct forwarded_call {
     /* Called exactly once, even if the node stops. The call is invalid afterwards. */

@@ -149,9 +149,9 @@ static void route_http(struct call *call, enum err e)
 
 void call_route_or_postpone(struct call *call, const struct http_request *r)
 {
-    /* Mark a postponed call as stateless, so that loading a checkpoint does not abort it: it may be
-     * a liveness probe. If it does need the store during the load, it is refused when it is
-     * routed. */
+    /* Mark a postponed call as stateless, so that loading a checkpoint does not abort it. The call
+     * has not been routed yet, and may be a liveness probe that needs no store. If it turns out to
+     * need the store during the load, routing refuses it. */
     static const struct work_ops unrouted = { .stateless = true };
     if (!call_must_yield_to_event_loop(call)) {
         call_route_http_request(call, r);

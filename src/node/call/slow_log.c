@@ -6,7 +6,7 @@
 #include "node/call/call_int.h"
 
 enum {
-    SLOW_LOG_LINES_MAX = 10, /* per second; further slow requests are only counted */
+    SLOW_LOG_LINES_MAX = 10, /* lines per second; further slow requests are only counted */
     /* For paths outside confman's REST API, only this many leading segments are logged, because
      * later ones can contain access tokens. */
     SAFE_SEGMENTS = 3,

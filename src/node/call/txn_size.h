@@ -3,8 +3,8 @@
 #pragma once
 #include "core/machine/machine.h"
 
-/* A transaction's results may be twice the size of the distinct data that it reads, plus this many
- * bytes. */
+/* Limits a transaction that reads the same keys repeatedly. Its results may be at most twice the
+ * size of the distinct data that it reads, plus this many bytes. */
 enum { TXN_REPEATED_BYTES_MAX = 64 << 20 };
 
 /* True if a transaction's response would be too large because its ranges return the same keys many

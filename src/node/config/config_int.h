@@ -67,7 +67,7 @@ struct pace {
 
 struct config {
     struct config_list_tags list_tags;
-    uint64_t changes; /* counts the changes of the store that can affect a list of configs */
+    uint64_t changes; /* number of store changes so far that can affect a list of configs */
     struct batches *batches;
     struct pace pace;
     struct audit *audit; /* NULL if the audit log is off */

@@ -1,5 +1,5 @@
-/* Throttles bulk writes such as imports and rollbacks: while other clients are being served, they
- * pause between steps.
+/* Throttles bulk writes, such as imports and rollbacks, by pausing between their steps while other
+ * clients are active.
  *
  * A request that arrives during a step has to wait until the step ends. Steps must therefore be
  * short, and rare enough that most requests never wait. */

@@ -169,8 +169,9 @@ static void respond_with_large_list(struct call_request *request)
 }
 
 /* Starts to answer a query whose response is large enough to be encoded on the worker thread. The
- * request may be suspended meanwhile, and resumes in its `run` callback. That callback is replaced,
- * because the usual one could make a blocking query wait for another catalog change. */
+ * request may be suspended meanwhile, and then resumes in its `run` callback. This function
+ * replaces that callback, because the usual one could make a blocking query wait again, for another
+ * catalog change. */
 static void begin_large_list(struct consul_query *q, uint64_t index)
 {
     static const struct call_ops ops = { .run = respond_with_large_list };
@@ -192,8 +193,8 @@ static bool encode_on_core_thread(struct consul_query *q, const struct catalog *
     struct consul_view view = consul_catalog_view_for_caller(q, c);
     view.first_attempt = true;
     consul_build_read_response(&q->call, &view, body, &q->owner->arena, out);
-    /* For these lists, status 400 can only mean that the filter ran out of the small step budget
-     * that it gets on the core thread. */
+    /* On the core thread, the request's ?filter may run only a few evaluation steps. For these
+     * lists, status 400 can only mean that it needed more, so the worker thread must try again. */
     return out->status != 400;
 }
 

@@ -182,10 +182,10 @@ static bool respond(struct config_poll *p, const struct config_poll_result *r)
     }
     int64_t index = config_poll_last_change_revision(p, r),
             known = ahead ? 0 : (int64_t)asked->index;
-    /* A restore with --bump-revision can revert the value that the client holds without leaving a
-     * newer change to report. That is possible if the client's index (`known`) is above the
-     * configs' last change, but below the revision of the checkpoint that this member loaded. So
-     * report the configs as changed in that case. */
+    /* A restore with --bump-revision can revert a config to an older value without creating a newer
+     * change, so the client would keep a value that no longer exists. That may have happened if the
+     * client's index (`known`) is above the configs' last change, but below the revision of the
+     * checkpoint that this member loaded. Report the configs as changed in that case. */
     int64_t loaded = call->node->state.consul->waits.loaded;
     if (!c->has_waited && index < known && known < loaded)
         index = loaded;

@@ -486,8 +486,8 @@ static const struct call_ops query_ops = {
     .run = run, .committed = committed, .refused = refused, .gone = gone
 };
 
-/* Maps Consul's consistency mode to the pipeline's. A blocking catalog query needs no read index,
- * because it waits for a change anyway. */
+/* Maps Consul's consistency mode to an enum call_consistency. In the default mode, a blocking
+ * catalog query needs no read index, because it waits for a change anyway. */
 static enum call_consistency consistency_of(const struct consul_call *c)
 {
     if (c->kind == CONSUL_LOCAL || c->consistency == CONSUL_STALE)
@@ -559,8 +559,8 @@ static void describe_lookup(struct consul_query *q)
     bool status = op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
     q->request.unmetered = servers || status;
     /* An anonymous client that connected before the mesh CA was loaded must normally reconnect, so
-     * that it can present a mesh certificate. Skip that for these requests, whose responses are the
-     * same for all callers. */
+     * that it can present a mesh certificate. Status and datacenter requests are served without
+     * that reconnect, because their responses are the same for all callers. */
     const struct call *call = q->owner;
     q->request.credential_optional = (status || op == CONSUL_CATALOG_DATACENTERS) &&
                                      call->from->predates_mesh_ca && !call->from->certificate.len &&

@@ -111,8 +111,8 @@ struct consul_blocking_queries {
     size_t gone_at;
     int64_t gone_since; /* The ring buffer `gone` holds every deletion after this revision. */
     int64_t newest_key; /* The revision of the last change of a Consul key. */
-    /* The store's revision when a checkpoint was last loaded; see
-     * consul_reset_key_change_tracking. */
+    /* The store's revision when a checkpoint was last loaded. Which keys changed before that
+     * revision is not known. */
     int64_t loaded;
     int64_t installed_ms; /* when a checkpoint from the leader was last installed; 0 if never */
 };
@@ -145,24 +145,26 @@ void consul_wake_queries_on_kv_changes(struct node *n, const struct machine_done
 /* Wakes the queries affected by the last change of `c`, which may be a copy of another region's
  * catalog. */
 void consul_wake_affected_queries(struct node *n, const struct catalog *c);
-/* Adjusts the X-Consul-Index for a read of the local copy of another region's catalog. The result
- * never exceeds the index of the store's revision. The copy's own revision can be higher, because
- * it rises with every key that is loaded. If that were reported, another member could later report
- * the same index for a different state, and a blocking query would miss the change.
+/* Returns the X-Consul-Index to report for a read of `c`, if `c` is this member's copy of another
+ * region's catalog. The copy's own revision rises with every key that is loaded, so it can exceed
+ * the store's revision. If such an index were reported, another member could later report the same
+ * index for a different state, and a blocking query would miss the change. The result is therefore
+ * capped at the index of the store's revision.
  *
- * The index of the service list is also raised to at least the revision at which the copy was
- * loaded. A service may have been deleted at any earlier revision, and a blocking query must not
- * miss that either. */
+ * For the list of services, the result is also at least the index of the revision at which the copy
+ * was loaded. A service may have been deleted at any earlier revision, and a blocking query must
+ * not miss that either. */
 uint64_t consul_clamp_remote_catalog_index(const struct consul_query *q, const struct catalog *c,
                                            uint64_t index);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
-/* Limits a blocking query's wait to the time since a checkpoint was installed, but not below 1 s.
+/* Shortens a blocking query's wait after this member has installed a checkpoint. The wait is
+ * limited to the time since the installation, or 1 s if that is longer.
  *
- * Loading a checkpoint ends all blocking queries, so they miss any permission changes in the
- * checkpoint. X-Consul-Index does not reflect permissions, so a retried query looks up to date and
- * would block. With this limit it returns the current result soon. Each further wait is then about
- * twice as long, until the limit has no effect. */
+ * The checkpoint may contain permission changes that alter the query's result. Loading it ends all
+ * blocking queries, and the clients retry. But X-Consul-Index does not reflect permissions, so a
+ * retried query looks up to date and blocks. The short wait makes it return the current result
+ * soon. Each further wait is about twice as long, until the limit has no effect. */
 int64_t consul_limit_wait_after_checkpoint(struct node *n, int64_t wait_ms);
 /* Wakes the blocking queries of users whose permissions have changed. Results are filtered by
  * permission, so they may differ now even though the data has not changed. */
@@ -197,7 +199,7 @@ struct consul_sessions {
 struct consul_session_checks {
     struct map checks;    /* struct session_check, by the hash of agent and check ID */
     VEC(uint64_t) due;    /* Checks to evaluate now. */
-    VEC(uint64_t) failed; /* Checks to evaluate again in a second. */
+    VEC(uint64_t) failed; /* Failed health checks, to evaluate again in a second. */
     struct buf cursor;    /* The next session to index during a rebuild; empty afterwards. */
     struct arena scratch;
 };
@@ -257,8 +259,8 @@ bool consul_kv_request_has_write(const struct consul_call *c);
 /* Sets the resources and consistency in q->request. */
 void consul_keys_set_acl_resources(struct consul_query *q);
 void consul_keys_handle_request(struct consul_query *q);
-/* True if the caller has used up its fair share of the `limit` keys that may exist below a prefix.
- * That is when it has written at least as many of them as can still be created. */
+/* At most `limit` keys may exist below `prefix`. Returns true if the caller has used up its fair
+ * share of them, which means that it has written at least as many keys as can still be created. */
 bool consul_caller_reached_key_quota(const struct consul_query *q, struct span prefix,
                                      size_t limit);
 bool consul_query_keys_may_have_changed(const struct consul_query *q);

@@ -2,8 +2,8 @@
 #include "base/check.h"
 #include "node/consul/consul_int.h"
 
-/* Marks an instance that has no address of its own (called a "follower" here). It uses its Consul
- * node's address and is updated when that changes. */
+/* Marks an instance that has no address of its own. Such an instance uses its Consul node's
+ * address, and is updated when that address changes. This file calls it a "follower". */
 #define FOLLOWS "node-address"
 
 enum stage { NODE, SERVICE, CHECKS, FOLLOWERS, DONE };
@@ -12,7 +12,9 @@ enum stage { NODE, SERVICE, CHECKS, FOLLOWERS, DONE };
 struct consul_registration {
     enum stage stage;
     size_t next;       /* index of the next check to write */
-    uint32_t follower; /* Where to resume the search for instances that use their node's address. */
+    /* Index at which to resume the search for instances that inherit their node's address and still
+     * have the old one. */
+    uint32_t follower;
     int64_t revoked;   /* the lease of the last session that a deregistration has ended */
     struct span agent;
     struct catalog_record record;
@@ -184,17 +186,18 @@ static bool node_is_unchanged(struct call *call)
            has_pairs(old.more, old.n_more, r->more, r->n_more);
 }
 
-/* True if a catalog registration should not write its Consul node. With SkipNodeUpdate, the node is
- * written only if it is new and the caller is allowed to write it. Otherwise, as in Consul, a
- * caller needs no permission on a node that the request does not change. */
+/* True if a catalog registration should skip writing its Consul node. With SkipNodeUpdate, the node
+ * is written only if it is new and the caller is allowed to write it. Without that option, the
+ * write is skipped if it would change nothing and the caller may not write the node. As in Consul,
+ * such a registration thus needs no permission on the node. */
 static bool skips_node(struct call *call)
 {
     const struct consul_entry *entry = consul_of(call)->call.entry;
     if (entry->skips_node)
         return agent_of(call) || !may_write_node(call);
-    /* Waive the permission on an unchanged node only if the request also registers a service or
-     * check. Otherwise anyone could test a guess of the node's address or metadata by seeing
-     * whether the request succeeds. */
+    /* If the request leaves the node unchanged, it does not need write permission on the node, but
+     * only if it also registers a service or check. Otherwise anyone could test a guess of the
+     * node's address or metadata by seeing whether the request succeeds. */
     bool writes_more = entry->has_service || entry->n_checks;
     return writes_more && !may_write_node(call) && node_is_unchanged(call);
 }
@@ -523,8 +526,9 @@ static bool may_put_instances(struct call *call)
 }
 
 /* Authorizes a registration and starts its writes. The check that compares the request with the
- * stored node must come last. If a different error could follow that check, the error would show
- * that the check had passed, and so confirm a guess of the node's address or metadata. */
+ * stored node must come last. If a later check could fail with a different error, the caller would
+ * learn that the comparison had passed, which would confirm a guess of the node's address or
+ * metadata. */
 static void register_if_allowed(struct call *call)
 {
     struct http_answer a;

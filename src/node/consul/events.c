@@ -3,9 +3,9 @@
 #include "base/check.h"
 #include "node/consul/consul_int.h"
 
-/* The events of each name are stored in SLOTS keys, which are reused. Only the newest LISTED_MAX
- * events are listed, so concurrent writers can each pick a different key that holds no listed
- * event. */
+/* The events of each name are stored in a fixed set of SLOTS keys, which are reused. Only the
+ * newest LISTED_MAX events are listed. The remaining keys are spare, so that concurrent writers can
+ * each pick a different key without overwriting a listed event. */
 enum { LISTED_MAX = 256, SLOTS = LISTED_MAX + 64 };
 /* When the event list is full, a new event evicts the oldest. A user who owns at least half of the
  * list may not evict another user's event that is younger than this. */

@@ -464,8 +464,9 @@ static bool validate_session_checks(struct consul_query *q)
     return true;
 }
 
-/* A user's share is used up once it has at least as many keys as can still be created. That cannot
- * happen while fewer than half of `limit` keys exist, so the user's keys are not counted then. */
+/* True if the caller has used up its share of the `limit` keys below `prefix`, which means that it
+ * owns at least as many keys as can still be created. That is impossible while fewer than half of
+ * `limit` keys exist, so the caller's keys are not counted in that case. */
 bool consul_caller_reached_key_quota(const struct consul_query *q, struct span prefix, size_t limit)
 {
     struct node *n = q->owner->node;

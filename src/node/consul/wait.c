@@ -107,8 +107,8 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
     q->prev = t->last;
     *(t->last ? &t->last->next : &t->first) = q;
     t->last = q;
-    /* Make a strict catalog query wait for a new read index when it wakes up. The catalog can
-     * change without a Raft commit, so being woken does not show that this member still has a
+    /* Make a linearizable catalog query wait for a new read index when it wakes up. The catalog can
+     * change without a Raft commit, so a wakeup does not prove that this member still has a
      * quorum. */
     if (q->call.kind != CONSUL_KEYS && q->request.consistency == CALL_STRICT)
         call->current = false;

@@ -16,7 +16,7 @@ enum {
 };
 
 struct seen {
-    size_t refused; /* the piece to reject, counted from 1; 0 for none */
+    size_t refused; /* The number of the checkpoint piece to reject, counted from 1; 0 for none. */
     size_t pieces, entries;
     uint32_t crc; /* checksum of everything received, in order */
     enum err err;

@@ -6,6 +6,6 @@ struct node;
 struct subsystem;
 
 extern const struct subsystem dns_subsystem,
-    geo_subsystem; /* must be listed after registry_subsystem */
+    geo_subsystem; /* geo_subsystem must come after registry_subsystem */
 
 const struct geo *dns_get_geo_map(const struct node *n); /* NULL without --geo-map */

@@ -18,7 +18,7 @@ enum {
     DNS_STREAM_BYTES = 4096,     /* maximum size of a query over TCP */
     DNS_LOG_INTERVAL_MS = 60000, /* minimum time between log lines about refused clients */
     DNS_RECURSORS_MAX = 8,
-    DNS_EXCHANGES_MAX = 256, /* different questions in flight to recursors; each has a socket */
+    DNS_EXCHANGES_MAX = 256, /* distinct queries in flight to recursors; each has a socket */
     DNS_WAITERS_MAX = 2048,  /* maximum number of client queries that wait for recursors */
 };
 

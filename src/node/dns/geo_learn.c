@@ -15,7 +15,7 @@
 #include "node/dns/geo_learn.h"
 
 enum {
-    SAMPLES_PER_SECOND = 256,    /* sampled from the newest connections */
+    SAMPLES_PER_SECOND = 256,    /* connections whose round-trip time is sampled, newest first */
     NETWORKS_LEARNED_MAX = 4096, /* most client networks that one member tracks */
     STEP_MS = 5,                 /* round-trip times are rounded down to a multiple of this */
     PUBLISH_MS = 10000,

@@ -18,7 +18,8 @@ struct geo_client_rtts {
 
 void geo_client_rtts_open(struct geo_client_rtts *rtts, struct node *n);
 void geo_client_rtts_close(struct geo_client_rtts *rtts);
-/* True if there are new measurements. */
+/* Samples the round-trip times of client connections. Periodically also publishes them and reads
+ * those of other members. Returns true if the published measurements have changed. */
 bool geo_client_rtts_sample_and_publish(struct geo_client_rtts *rtts);
 /* Adds the measurements to the map. May run on any thread, but not concurrently with
  * geo_client_rtts_sample_and_publish. Returns false if the map is full. */

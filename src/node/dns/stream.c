@@ -19,7 +19,8 @@ static void close_stream(struct dns_stream *s)
     mem_free(&d->node->alloc, s, sizeof(*s));
 }
 
-/* Returns false if the connection is broken. */
+/* Writes as much buffered output as the socket accepts. Returns false if the connection is
+ * broken. */
 static bool flush(struct dns_stream *s)
 {
     while (s->sent < s->out.len) {

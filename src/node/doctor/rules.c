@@ -365,9 +365,10 @@ static const char *advise_on_certificate(struct doctor_report *r, const struct d
                         x->option);
 }
 
-/* True if member `m` can be expected to renew the certificate that expires at `end_s` by itself, so
- * that no warning is needed. A near expiry alone does not show a problem, because `m` may have a
- * shorter --managed-tls-ttl than this member. If a renewal had failed, `m` would report it. */
+/* True if member `m` can be expected to renew its certificate, which expires at `end_s`,
+ * automatically, so that no warning is needed. A close expiry is not a problem in itself, because
+ * `m` may use a shorter --managed-tls-ttl than this member, and `m` would report a failed
+ * renewal. */
 static bool will_renew(const struct doctor_cluster *c, const struct doctor_member *m, int64_t end_s)
 {
     return m != c->self && end_s == m->managed_end_s && end_s < m->facts.peer_ca_end_s &&

@@ -119,7 +119,8 @@ struct doctor_cluster {
     /* names of the guards that raw key-value writes can bypass, because "refuse_raw" is not set */
     const struct span *open_guards;
     const struct doctor_region *regions;
-    struct span broken_ancestry; /* an environment whose ancestors form a cycle or are too many */
+    /* An environment whose chain of parents has a cycle or is too long. */
+    struct span broken_ancestry;
     /* The region alarms that any member has reported. */
     const struct peer_region_alarm *region_alarms;
     size_t n_sinks, n_open_guards, n_regions, n_region_alarms;
@@ -167,7 +168,7 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
 
 /* ---- report.c ---- */
 
-/* Writes the fields of the response. */
+/* Writes the JSON fields of the report that `confman doctor` requests. */
 void doctor_write_report(const struct doctor_report *r, struct jsonw *w);
 /* True if a certificate that expires at end_s is close enough to expiry for a warning. `f` holds
  * the facts of the member that uses the certificate. */

@@ -54,7 +54,7 @@ static void silence(struct doctor_member *m, enum doctor_state state, unsigned v
     m->version = version;
 }
 
-/* Applies the rules, and looks for the text in the response. */
+/* Runs the doctor rules, and returns true if their output contains the text. */
 static bool says(const char *text)
 {
     struct alloc heap;

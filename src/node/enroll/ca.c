@@ -405,9 +405,9 @@ static enum err store_ca(struct enroll_call *c, const struct enroll_ca *ca)
     return enroll_commit_and_respond(c, &t);
 }
 
-/* Checks that the CA may be changed. This must be the home region, and every other region must have
- * reported that it renews its own certificates. If `finish` is set, all regions must also have
- * certificates from the current CA. */
+/* Checks that the cluster CA may be changed. The request must run in the home region, and every
+ * other region must have reported that it renews its own certificates. If `finish` is set, all
+ * regions must also have certificates from the current CA. */
 static enum err check_regions(struct enroll_call *c, const struct enroll_ca *ca, bool finish)
 {
     const struct regions *regions = c->node->machine.regions;

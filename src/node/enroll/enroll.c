@@ -114,9 +114,9 @@ static void on_tick(struct node *n)
     if (!n->params.managed_tls_dir[0])
         return;
     enroll_renew_cert_if_due(n);
-    /* Let the member report ready, now that it has tried to renew its certificate. The listeners
-     * reload their files later in this tick. Do this even if the renewal failed, because a problem
-     * that needs an operator, such as missing unseal shares, must not block startup. */
+    /* The member has tried to renew its certificate, so let it report ready. Do this even if the
+     * renewal failed, because a problem that needs an operator, such as missing unseal shares, must
+     * not block startup. The listeners reload their certificate files later in this tick. */
     if (n->state.enroll->current && !seal_is_waiting_for_transit_or_kms(n))
         listen_set_awaits_certificate(n, false);
     enroll_reset_root_password_if_requested(n);

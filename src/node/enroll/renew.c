@@ -164,9 +164,8 @@ static bool report(struct renewal *r, int64_t until_s)
 }
 
 /* Clears the store key in which this member reports its certificate, so that a CA rotation cannot
- * finish until the member reports again. The key is set to an empty value instead of being deleted.
- * If no member of this region had such a key, the region would be treated as not having joined
- * yet. */
+ * finish until the member reports again. The key is emptied rather than deleted, because a region
+ * in which no member has such a key is treated as not having joined yet. */
 static void withdraw_report(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
@@ -234,9 +233,9 @@ static void renew_if_expired(struct renewal *r, struct span file, const char *ho
 /* Returns the comma-separated hosts to put in this member's renewed certificate. `file` is the
  * current certificate.
  *
- * After --advertise-peer changes, other members still dial the address in the membership, so that
- * address's host is included as well. This is done only if the current certificate covers the host.
- * Any other host might be a typo that the CA would reject. */
+ * After --advertise-peer changes, other members still dial the old address that is stored in the
+ * membership. That address's host is therefore included too, but only if the current certificate
+ * covers it. Otherwise the host might be a typo that the CA would reject. */
 static const char *needed_hosts(struct renewal *r, struct span file)
 {
     const struct member *self = cluster_find_member(r->node, r->node->header.member_id);

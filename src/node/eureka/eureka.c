@@ -265,9 +265,9 @@ static void read_list(struct eureka_query *q, const struct catalog *c)
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
     /* Invalidate the cached response when provisional (uncommitted) registry writes change the
-     * catalog. With revision 0, the blocking-query index depends only on such writes. If they are
-     * later dropped instead of committed, the index stays raised until the namespace's revision
-     * advances. */
+     * catalog. The blocking-query index for revision 0 serves that purpose, because it depends only
+     * on such writes. If the writes are later dropped instead of committed, the index stays raised
+     * until the namespace's revision advances. */
     state[1] ^= catalog_blocking_query_index(c, SPAN(CATALOG_NS), SPAN_NONE, 0) << 16;
     buf_open(&question, &n->alloc);
     write_cache_key(q, &question);
@@ -368,9 +368,9 @@ static void close(struct node *n)
     mem_free(&n->alloc, d, sizeof(*d));
 }
 
-/* Called when a checkpoint replaces the state. Clears the cached responses, and the (time,
- * revision) samples from which Eureka's delta response finds recent changes. It is not known when
- * the changes in the checkpoint were made. */
+/* Called when a checkpoint replaces the state. Clears the cached responses. Also clears the (time,
+ * revision) samples from which Eureka's delta response finds recent changes, because it is not
+ * known when the changes in the checkpoint were made. */
 static void reset_cache(struct node *n)
 {
     struct eureka_api *d = n->state.eureka;

@@ -63,10 +63,14 @@ struct eureka_query {
      * These are the other hosts whose copies this request has yet to change. */
     struct span *copies;
     size_t n_copies;
-    struct span copy; /* the host whose copy is being changed; empty during the first write */
-    /* For a status override: the host whose copy is changed first. */
+    /* The host whose copy of the instance is being changed. It is empty during the request's first
+     * write. */
+    struct span copy;
+    /* For a status override: the first host whose registration of the instance is changed. The same
+     * instance can be registered from several hosts. */
     struct span first_host;
-    /* Whether change_copies is running, and whether it can continue with the next copy. */
+    /* `changing_copies` is true while change_copies updates the instance's registrations from other
+     * hosts. `next_copy_due` is true if it can continue with the next one. */
     bool changing_copies, next_copy_due;
     /* The previously unused VIP addresses that this registration claims, separated by commas. */
     struct span claimed;

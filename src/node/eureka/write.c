@@ -48,11 +48,11 @@ static struct catalog_write make_write(struct eureka_query *q, const struct cata
 
 static void change_copies(struct eureka_query *q);
 
-/* Called after a status override has been written, with the result `e`, to the first of an
- * instance's per-host copies. Looks up the copies on other hosts. Doing so only now covers a
- * concurrent registration from a new host: its copy either exists already, or will inherit the
- * override (see moved_from). It is not an error if the first copy has been removed and others
- * exist. */
+/* An instance can be registered from several hosts, with one copy per host. This function is called
+ * after a status override was written to the first copy, with the result `e`, and looks up the
+ * copies on the other hosts. Looking them up after the write handles a concurrent registration from
+ * a new host: that copy either exists by now, or will inherit the override (see moved_from). It is
+ * not an error if the first copy has been removed, as long as others exist. */
 static enum err find_copies_after_override(struct eureka_query *q, enum err e)
 {
     if (e != ERR_OK && e != ERR_INSTANCE_NOT_FOUND)
@@ -72,7 +72,7 @@ static void finish(struct call *call, enum err e)
     if (eureka_of(call)->first_host.len && !eureka_of(call)->copy.len)
         e = find_copies_after_override(eureka_of(call), e);
     if (e == ERR_INSTANCE_NOT_FOUND && eureka_of(call)->copy.len)
-        e = ERR_OK; /* The copy has been removed since it was looked up. */
+        e = ERR_OK; /* The instance was removed from this host after the lookup. */
     if (e == ERR_OK && eureka_of(call)->n_copies)
         change_copies(eureka_of(call));
     else if (e == ERR_OK)
@@ -248,7 +248,8 @@ static bool is_foreign_vip(struct eureka_query *q, struct span vip)
     return false;
 }
 
-/* Returns false after responding with an error. */
+/* Checks that the caller may use each Eureka VIP address in `list`. If not, responds with an error
+ * and returns false. */
 static bool authorize_vips(struct eureka_query *q, struct span list)
 {
     size_t count = 0;
@@ -268,8 +269,9 @@ static bool authorize_vips(struct eureka_query *q, struct span list)
 }
 
 /* Returns the host from which the instance `previous` was registered, or an empty span if that is
- * the caller's own host. The result is also empty if the caller may not read the keys of
- * `previous`, because the write compares those keys, which needs read permission. */
+ * the caller's own host. Also returns an empty span if the caller may not read the keys of
+ * `previous`. The write's transaction would have compares on those keys, and a compare needs read
+ * permission. */
 static struct span previous_host(struct eureka_query *q, const struct catalog_instance *previous)
 {
     static const char *const compared[] = { CATALOG_SERVICES, CATALOG_MAINTENANCES };
@@ -427,8 +429,9 @@ static void override(struct eureka_query *q, const struct catalog_instance *i)
     ask.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
     if (ask.on)
         ask.text = span_text(eureka_status_text(q->call.status));
-    /* override_up may follow this write with a second one, which needs a quorum. In that case
-     * require a quorum for this write too. */
+    /* This write may be followed by a second one that stores or removes the status override UP
+     * (override_up). The second write needs a quorum, so in that case require a quorum for this
+     * write too. */
     ask.strict = !ask.on && changes_override_up(q, i);
     registry_submit_catalog_write(q->owner, &ask, ask.on ? finish : override_up);
 }
@@ -461,9 +464,9 @@ static void change(struct eureka_query *q, const struct catalog_instance *i)
     }
 }
 
-/* True if the request is a registration, and its caller is not allowed to remove the instance's
- * copy on the host q->copy. That copy is then kept without an error, because the registration
- * itself has already succeeded. */
+/* True if a registration must leave the instance's older entry on the host q->copy in place,
+ * because the caller is not allowed to remove that entry. This is not an error, since the
+ * registration itself has already succeeded. */
 static bool must_keep_copy(struct eureka_query *q)
 {
     if (q->call.op != EUREKA_REGISTER)
@@ -487,8 +490,9 @@ static void change_next_copy(struct eureka_query *q)
         finish(q->owner, ERR_OK);
 }
 
-/* Continues with the remaining copies. A write that changes nothing completes at once and calls
- * this function again. The outer call then continues, so that the stack does not grow. */
+/* Applies the request to the remaining copies of an instance that is registered from several hosts.
+ * A write that changes nothing completes at once and calls this function recursively. The inner
+ * call then returns and the outer call's loop continues, so that the stack does not grow. */
 static void change_copies(struct eureka_query *q)
 {
     q->next_copy_due = true;

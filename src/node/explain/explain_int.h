@@ -25,7 +25,7 @@ struct can_i_evaluation {
     struct node *node;
     struct arena *arena;
     const struct can_i_query *query;
-    const struct config_callbacks *caller; /* the permissions of the caller */
+    const struct config_callbacks *caller; /* checks the permissions of the caller */
     struct explain_action action;
     struct can_i_result result;
 };

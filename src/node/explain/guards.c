@@ -1,4 +1,4 @@
-/* Applies the guards to an action that the user's roles allow. */
+/* Explains whether guards would refuse an action that the user's roles allow. */
 #include "base/format.h"
 #include "core/config/explain.h"
 #include "node/config/config.h"

@@ -29,13 +29,13 @@ struct heartbeats {
     /* This member tells a new leader how long ago it received each TTL check's last heartbeat. The
      * reply is sent in pages, and this is the catalog position at which the next page starts. */
     struct buf told;
-    /* State while this member leads. */
+    /* The following fields are used only while this member is the leader. */
     enum heartbeat_phase phase;
     uint64_t term;
     /* When this leader began to ask the members for the time of each check's last heartbeat. */
     int64_t since_ms;
-    /* The earliest time since which any member has been recording heartbeats. If no member has seen
-     * a heartbeat for a check, its TTL is counted from this time. */
+    /* The earliest time at which any member began to record heartbeats. If no member has seen a
+     * heartbeat for a check, the check's TTL is counted from this time. */
     int64_t known_ms;
     /* While there is no quorum: when to next probe the ports of instances with overdue
      * heartbeats. */
@@ -79,12 +79,12 @@ struct contact { /* the leader's view of another member */
 
 struct probers {
     struct loop_timer timer;
-    struct buf found; /* results of this iteration, to send to the leader */
+    struct buf found; /* probe results of this loop iteration, to send to the leader */
     /* The key CATALOG_PROBERS determines which member runs which active checks. This is the last
      * revision of that key that this member has fully processed. */
     int64_t taken;
-    /* Where to continue the scan of the catalog that applies a new assignment of checks to
-     * members. */
+    /* When the assignment of health checks to members changes, the catalog is scanned in steps to
+     * apply it. This is the position at which that scan continues. */
     struct buf taken_to;
     int64_t looked_ms;   /* when the leader last checked which members are alive */
     struct contact contacts[RAFT_MEMBERS_MAX];

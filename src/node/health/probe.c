@@ -218,9 +218,10 @@ static void dial_redirect(void *context)
 {
     struct probe *p = context;
     const char *why = probe_resolve_target(p);
-    /* If `status_only` is set, the check's output must not quote responses, so hide the redirect's
-     * destination too. That flag is decided per address. Here it is the destination's flag if its
-     * address was resolved, and otherwise that of the host that sent the redirect. */
+    /* `status_only` means that the check's output must not quote responses, so the redirect's
+     * destination is hidden too. The flag depends on the probed address. Here it is the flag for
+     * the destination if its address was resolved, and otherwise for the host that sent the
+     * redirect. */
     struct span to = p->words.status_only ? SPAN("another address") : p->target.authority;
     if (p->resolving)
         loop_timer_set(p->node->loop, &p->lookup,
@@ -290,8 +291,8 @@ static void evaluate_alias(struct probe *p, const struct catalog_instance *i)
                      span_text(catalog_status_text(other->own)));
 }
 
-/* Parses the target from a copy of the record, because the stored one may be freed during the
- * probe. */
+/* Parses the probe's target from a copy of the instance's record, because the stored record may be
+ * freed during the probe. */
 static bool read_target(struct probe *p, const struct catalog_instance *i)
 {
     enum probe_kind kind = PROBE_TCP;

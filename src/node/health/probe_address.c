@@ -183,10 +183,10 @@ static bool target_was_chosen_by_root(const struct probe *p)
            !(own_host && p->owner.is_named);
 }
 
-/* True if the check's output may quote the response from address `a`. Otherwise a user could
- * register a check in order to read any server that this member can reach. The address from which
- * the check was registered is allowed. An address that the user merely declared for the instance or
- * node is not enough. */
+/* True if the check's output may quote the response from address `a`. Without this restriction, a
+ * user could register a check in order to read any server that this member can reach. Quoting is
+ * allowed for the address from which the check was registered, but not for an address that the user
+ * merely declared for the instance or node. */
 static bool may_show_response(const struct probe *p, const struct catalog_address *a)
 {
     struct catalog_address source;

@@ -35,8 +35,9 @@ struct probe {
     struct probe_options words;
     struct probe_owner owner;
     struct tcp_address address;
-    /* If root registered the check and chose its target, the target's address; otherwise all zeros.
-     * The check's output may quote responses from this address. */
+    /* The address of the check's target, if the user root registered the check and chose that
+     * target; otherwise all zeros. The check's output is allowed to quote responses from this
+     * address. */
     struct catalog_address root_choice;
     struct arena arena;
     struct loop_timer timer;

@@ -41,9 +41,10 @@ static bool is_ready_leader(const struct node *n)
 
 /* ---- running probes ---- */
 
-/* True if this member should run the health check. Normally the check must be assigned to this
- * member, or this member was chosen to confirm a timeout that another member has reported. A member
- * that is cut off from the quorum and accepts provisional writes runs all checks itself. */
+/* True if this member should run the health check. That is normally the case if the check is
+ * assigned to this member, or if this member was chosen to confirm a timeout that another member
+ * reported. A member that has lost the quorum and accepts provisional writes runs all checks
+ * itself. */
 static bool is_assigned_here(struct node *n, const struct catalog_check_timer *t)
 {
     const struct catalog *c = n->state.health->catalog;
@@ -285,7 +286,7 @@ static bool should_probe(struct node *n, uint64_t id)
            (knows && (!is_shared(n) || now - c->since_ms >= PROBERS_STEADY_MS));
 }
 
-/* ---- the leader: members whose address has changed ---- */
+/* ---- on the leader: moving the instances of a member whose address has changed ---- */
 
 /* Instances that are registered from a member's own host are stored under that member's address.
  * When the address changes, they are moved to the new one a few at a time. The list of probing
@@ -319,8 +320,8 @@ static void move_from(struct node *n, const struct catalog_agent *a, struct span
 }
 
 /* True if no cluster member has the address `a`. When a member changes its address, the instances
- * registered from its old address are moved to the new one. This is safe only if the old address is
- * now unused, because the instances could otherwise belong to the member that has it. */
+ * registered from its old address are moved to the new one. That is safe only if no other member
+ * has the old address, because the instances might belong to that other member. */
 static bool is_vacated(struct node *n, const struct catalog_address *a)
 {
     struct catalog_member m;

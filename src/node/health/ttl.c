@@ -14,8 +14,8 @@ enum {
      * heartbeat. */
     HEARTBEAT_COLLECT_MS = 3000,
     HEARTBEAT_RETRY_MS = 1000, /* delay before retrying an expiry that was not written */
-    /* Extra retry delay for each further check of an instance. The checks share one key, so
-     * simultaneous writes would conflict. */
+    /* The retry delay grows by this much for each further check of the same instance. The checks
+     * share one key, so simultaneous writes would conflict. */
     HEARTBEAT_STAGGER_MS = 30,
     HEARTBEAT_PROBE_MS = 2000, /* time allowed for a TCP probe of an instance's port */
     /* How long TTL expiry can be postponed while the instance's port accepts connections. */
@@ -65,7 +65,7 @@ static void note_connected_members(struct node *n)
     }
 }
 
-/* ---- members: sending ages to a new leader ---- */
+/* ---- on followers: sending the ages of the last heartbeats to a new leader ---- */
 
 struct page {
     struct node *node;

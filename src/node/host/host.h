@@ -57,7 +57,8 @@ struct subsystem {
     /* Called at shutdown. Closes the subsystem's connections, stops its threads, and ends any work
      * that is waiting for them. */
     void (*end)(struct node *n);
-    void (*close)(struct node *n); /* Frees memory, after all subsystems have ended. */
+    /* Frees memory. Called after `end` has run for all subsystems. */
+    void (*close)(struct node *n);
     /* Called after a command has changed keys, before its client is answered. d is valid only
      * during the call. */
     void (*changed)(struct node *n, const struct machine_done *d);

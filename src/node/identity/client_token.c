@@ -197,8 +197,9 @@ client_token_get_original_login_credential(struct node *n, const struct bearer_t
 static bool flush(struct node *n, struct txn *txn)
 {
     bool accepted = !txn->n_ops || replica_propose_txn(n, txn) == ERR_OK;
-    /* Add the number of deleted tokens to the metric. A deletion has two operations and one
-     * compare, and an update has one of each, so the difference is the number of deletions. */
+    /* Add the number of deleted tokens to the metric. Deleting a token takes two operations and one
+     * compare, and updating one takes one of each. So operations minus compares is the number of
+     * deletions. */
     if (accepted)
         n->metrics.vault_tokens_ended += txn->n_ops - txn->n_compares;
     txn->n_ops = txn->n_compares = 0;

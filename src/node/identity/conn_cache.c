@@ -50,9 +50,9 @@ enum err login_check_anonymous_request(struct call *call, const struct request *
         !call->caller.certificate || r->type == REQUEST_AUTHENTICATE || r->type == REQUEST_HEALTH)
         return ERR_OK;
     from->must_reconnect = true;
-    /* Two kinds of request are served even though the client has to reconnect. A Vault request may
-     * have a token, which is checked only later. REQUEST_AUTH_STATUS needs no login. That request
-     * type is also used for unsealing and for /v1/me, whose 401 response makes the web UI show its
-     * sign-in dialog. */
+    /* The client has to reconnect, but two kinds of request are still served. One is a Vault
+     * request, because it may have a token that is checked later. The other is REQUEST_AUTH_STATUS,
+     * which needs no login. That type is also used for unsealing and for /v1/me, whose 401 response
+     * makes the web UI show its sign-in dialog. */
     return call_vault(call) || r->type == REQUEST_AUTH_STATUS ? ERR_OK : ERR_UNHEALTHY;
 }

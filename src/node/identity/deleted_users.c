@@ -18,9 +18,9 @@ static void record(struct node *n, struct span user, int64_t revision)
         map_set(&n->state.identity->deleted_users, hash_bytes(user, 0), (void *)(intptr_t)revision);
 }
 
-/* Updates the index from entry `i` of the auth journal. A user's deletion invalidates the tokens
- * created before it. So does creating a deleted user again, because a login that was running during
- * the deletion may have stored its token after the deletion. */
+/* Updates the index of deleted users from entry `i` of the auth journal. Deleting a user
+ * invalidates all tokens created before then. Recreating a deleted user does so again, because a
+ * login that was running during the deletion may have stored its token afterwards. */
 static void record_line(struct node *n, size_t i)
 {
     struct journal_entry line = journal_get_entry(n->machine.journal, i);

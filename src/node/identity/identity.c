@@ -19,11 +19,11 @@ static bool open(struct node *n)
     return false;
 }
 
-/* True if the journal of auth changes is certain to be complete for the last token TTL.
+/* True if the journal is certain to contain every auth change made within the last token TTL.
  *
- * The journal drops entries when it is full, or when they are JOURNAL_DAYS_MAX older than its
- * newest entry. So an entry dated far in the future, by a wrong clock, may have pushed out recent
- * ones. */
+ * The journal drops entries when it is full, and drops those that are JOURNAL_DAYS_MAX older than
+ * its newest entry. Recent entries may therefore be missing if it is full, or if a wrong clock has
+ * dated an entry far in the future. */
 static bool journal_covers_token_lifetime(const struct node *n)
 {
     const struct journal *j = n->machine.journal;

@@ -45,7 +45,9 @@ enum {
     /* Maximum attempts of a password check that is repeated because users or roles have changed. */
     LOGIN_TRIES = 5,
     LOGIN_TRUST_MS = 1000, /* lifetime of a connection's cached credential */
-    LOGIN_SEEN_MS = 60000, /* cache lifetime of a signed token, or of an unused password */
+    /* The longest time that a verified signed token stays cached. A verified password stays cached
+     * until it has been unused for this long. */
+    LOGIN_SEEN_MS = 60000,
 };
 
 /* The last valid credential that a connection presented. */
@@ -54,8 +56,9 @@ struct proven {
     struct principal *who;
     uint64_t revision, generation, signing_key;
     int64_t until_ms;
-    /* True if the cached credential is a password. A token must never match it: wrong tokens are
-     * not throttled, so a client could guess passwords by sending them as tokens. */
+    /* True if the cached credential is a password. A token must never match such an entry. Wrong
+     * tokens are not throttled, so a client could otherwise guess passwords by sending them as
+     * tokens. */
     bool basic;
 };
 
@@ -76,7 +79,7 @@ struct origin {
     bool mesh;
     bool mesh_changed; /* the mesh CA has changed since the certificate was verified */
     bool mesh_revoked; /* the certificate was revoked, and the connection is about to close */
-    /* The connection was accepted before this member loaded the mesh CA that it now has. */
+    /* True if the connection was accepted before this member first loaded a mesh CA. */
     bool predates_mesh_ca;
     bool must_reconnect; /* the connection closes once its open requests have finished */
     struct buf mesh_serial;
@@ -183,7 +186,7 @@ bool login_credential_is_revoked(struct call *call, struct span user);
  * service account, or this region's copy of the users and roles is too stale to be trusted. */
 bool login_user_is_blocked(struct node *n, struct span user);
 /* True if the credential that opened this stream is no longer valid, but the stream has not been
- * ended yet. Until then it must be sent no data, as if its send queue were full. */
+ * ended yet. No data may be sent on such a stream; treat it as if its send queue were full. */
 bool login_stream_must_pause(struct call *call, struct span user);
 /* Finds the user of an HTTP request that is refused before authentication, for the audit log. It
  * never waits, so it does not check a password or an OIDC token. */

@@ -13,7 +13,8 @@ static struct login_throttle_place *find(const struct login_throttle_place (*pla
     return NULL;
 }
 
-/* Creates an entry for the client hash `who`, evicting the oldest entry of its set. */
+/* Creates an entry for the client whose hash is `who`. The table is set-associative, so this evicts
+ * the oldest entry in the set that the hash selects. */
 static struct login_throttle_place *
 insert_entry(struct login_throttle_place (*places)[THROTTLE_WAYS], uint64_t who)
 {

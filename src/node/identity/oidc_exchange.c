@@ -137,7 +137,8 @@ void oidc_send_userinfo_request(struct oidc_exchange *x, struct span access, int
     submit(x, x->node->state.identity->oidc->discovery.info_url, on_userinfo);
 }
 
-/* True if userinfo must be queried for more claims. The token has not been verified yet. */
+/* True if the issuer's userinfo endpoint must be queried for claims that the token lacks. The token
+ * has not been verified at this point. */
 static bool lacks_claims(const struct oidc_exchange *x)
 {
     struct node *n = x->node;

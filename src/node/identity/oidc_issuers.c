@@ -46,7 +46,8 @@ static const char *validate_settings(struct oidc *o)
     return fetch_load();
 }
 
-/* Returns NULL, or an error message if the settings are invalid. */
+/* Sets up the OIDC issuer at index `place`. Returns an error message if its settings are invalid,
+ * and otherwise NULL. */
 static const char *add_issuer(struct node *n, size_t place, struct oidc_settings is)
 {
     struct oidc *o = n->state.identity->issuers[place] = mem_zero(&n->alloc, sizeof(*o));

@@ -146,8 +146,9 @@ static void replace_keys(struct oidc *o, const struct oidc_key *keys, size_t n)
     size_t n_old = o->keys.n;
     uint64_t *old = ARENA_ARRAY(&o->node->turn, uint64_t, n_old + 1);
     bool some_withdrawn = false;
-    /* The full table of withdrawn keys can be cleared once no recheck of open streams is pending,
-     * because the streams that depended on those keys have then ended. */
+    /* If the table of withdrawn signing keys is full, clear it. That is safe only when no recheck
+     * of open streams is pending, because the streams that were authenticated with those keys have
+     * then ended. */
     if (withdrawn->n >= WITHDRAWN_KEYS_MAX && !l->look) {
         map_close(withdrawn);
         map_open(withdrawn, &o->node->alloc);

@@ -128,7 +128,7 @@ void oidc_handle_backchannel_logout(struct call *call)
  * to the issuer, which would otherwise ask the user to confirm. Keeping it in a cookie lets any
  * member build the redirect. The cookie is sent only to the logout path. */
 #define HINT_COOKIE "confman_hint"
-enum { HINT_MAX = 3800 }; /* browsers drop cookies above 4,096 bytes */
+enum { HINT_MAX = 3800 }; /* limit on the token's length; browsers drop cookies above 4,096 bytes */
 
 void oidc_add_logout_hint_cookie(struct call *call, bool secure, struct http_answer *out)
 {

@@ -14,8 +14,9 @@
 #include "core/txn/txn.h"
 #include "node/identity/oidc_int.h"
 
-/* Tokens that repeat the recorded claims update the record only at this interval, to avoid a write
- * for each of a client's many tokens. */
+/* When a user's new OIDC token has the same claims as those already stored, the stored record is
+ * refreshed at most once per this interval. Otherwise each of a client's many tokens would cause a
+ * write. */
 enum { REFRESH_S = OIDC_SKEW_S };
 
 struct rule_state {
@@ -58,8 +59,9 @@ static void load_record(const struct oidc *o, struct span user, struct record *r
     struct span rest = v ? kv_value(v) : SPAN("0");
     r->expires_ms = cut_number(&rest, ' ');
     for (size_t i = 0; i < o->n_rules; i++) {
-        /* A record written by an earlier release has only an expiry. Assume that every rule has
-         * matched whose role the user currently has. */
+        /* A record written by an earlier release has only an expiry, and no state for each rule. In
+         * that case, assume that a rule has matched if the user currently has the role that it
+         * grants. */
         bool covered = !rest.len && auth_has_role(n->machine.auth, user, o->rules[i].role);
         r->rules[i] = (struct rule_state){ .id = rule_id(n, &o->rules[i]),
                                            .until_s = covered ? r->expires_ms / 1000 : 0 };
@@ -92,9 +94,9 @@ static void propose_record(const struct oidc *o, const struct record *r)
              slog_quote(err_text(e)));
 }
 
-/* Records in `s` whether the token with the claims `c` matches rule i. Normally the token is
- * ignored if a newer token disagrees with it; `decides` overrides that. Returns true if the change
- * must be stored. */
+/* Records in `s` whether the OIDC token with the claims `c` matches rule i. The token is ignored if
+ * a newer token had the opposite result, unless `decides` is set. Returns true if the change must
+ * be stored. */
 static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t i, bool decides,
                        int64_t now_s)
 {
@@ -106,8 +108,9 @@ static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t
         /* Claims from the userinfo endpoint are current, however old the token's "iat" is. */
         if (!decides && !c->from_userinfo[i])
             return false;
-        /* Advance the recorded "iat", so that the token that set it counts as older. Otherwise that
-         * token would undo this change the next time it is verified. */
+        /* This change overrides a newer token, whose "iat" is the recorded one. Advance the
+         * recorded time, so that the newer token counts as outdated. Otherwise it would undo this
+         * change the next time it is verified. */
         if (s->issued_s < now_s)
             s->issued_s++;
     }
@@ -121,10 +124,11 @@ static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t
            s->until_s - before.until_s > REFRESH_S;
 }
 
-/* A record written by an earlier release does not say which rule granted a role, so load_record
- * assumes that all rules for that role matched. This drops those assumptions for `role`. As in that
- * release, a token that has the claim of any one of these rules then decides whether the user keeps
- * the role. Returns true if the record has changed. */
+/* A record written by an earlier release does not say which OIDC rule granted a role, so
+ * load_record assumes that all rules for that role matched. This function drops those assumed
+ * matches for `role`. Whether the user keeps the role is then decided by the next token that has
+ * the claim of any of these rules, as it was in that release. Returns true if the record has
+ * changed. */
 static bool drop_assumed_matches(const struct oidc *o, struct record *r, struct span role)
 {
     bool changed = false;
@@ -147,8 +151,9 @@ static bool merge_token(const struct oidc *o, struct record *r, const struct oid
     int64_t ends_ms = (c->expires_s + OIDC_SKEW_S) * 1000;
     bool changed = false, outlives = c->expires_s * 1000 > r->expires_ms;
     int64_t now_s = loop_wall_ms(o->node->loop) / 1000;
-    /* An additional (named) issuer serves workloads, whose claims can describe a job and not its
-     * user. The token of a newer job must then not override the token of an older job. */
+    /* Normally a token is ignored if a newer token disagrees with it. Lift that rule for an
+     * additional (named) issuer too. Such an issuer serves workloads, whose claims can describe a
+     * job and not its user, so a newer job's token must not override an older job's token. */
     bool decides = by_login || o->is.name[0];
     for (size_t i = 0; i < o->n_rules; i++) {
         if (!c->there[i] && !by_login)
@@ -192,7 +197,8 @@ int64_t oidc_plan_roles(struct call *call, const struct oidc_claims *c, bool rec
     struct record r;
     *goal = (struct auth_goal){ .user = goal->user, .roles = grants, .roles_taken = revocations };
     load_record(o, goal->user, &r);
-    /* The record is proposed first, so a member that has the new roles also has the record. */
+    /* Propose the record of which rules the user matched before the role changes, so that any
+     * member that has applied the new roles also has the record. */
     if (merge_token(o, &r, c, call->caller.by_login) && records)
         propose_record(o, &r);
     for (size_t i = 0; i < o->n_rules; i++) {

@@ -113,10 +113,12 @@ static bool origin_is_valid(struct call *call, struct span user, struct span tex
 
 /* Verifies a ticket and returns its user, or an empty span if the ticket is invalid.
  *
- * A stream that is already open is not ended when its ticket expires. The client's reconnection
- * would be refused, after which OpenFeature's web provider stays STALE and, if it has a polling
- * interval, does not open another stream. A ticket that does not name its credential (ORIGIN) is
- * the exception, because its stream would outlast that credential indefinitely. */
+ * Expiry is normally checked only when a stream is opened. If an open stream were ended, the
+ * client's reconnection would be refused. OpenFeature's web provider would then stay STALE and, if
+ * it has a polling interval, never open another stream.
+ *
+ * The exception is a ticket that does not name its credential (ORIGIN). Its stream does end when it
+ * expires, because the stream could otherwise outlast the credential indefinitely. */
 static struct span verify_ticket(struct call *call, struct span ticket, struct span environment,
                                  bool opening)
 {

@@ -2,17 +2,18 @@
  * token contains the auth revision at which it was issued. Comparing the two lets a token stay
  * valid when only other users or roles change.
  *
- * The table is in memory, and covers only the changes since this member started. For a token from
- * before the start, login.c compares the password ID in the token with the ID of the user's current
- * password. If such a token has no password ID, it is rejected if any user or role changed between
- * its issue and the start. */
+ * The table is in memory, and covers only the changes since this member started. For a token that
+ * was issued before then, login.c compares the password ID in the token with the ID of the user's
+ * current password. If such a token has no password ID, it is rejected if any user or role changed
+ * between the token's issue and this member's start. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
 #include "base/map.h"
 #include "base/span.h"
 
-/* Most users tracked. Beyond this, the table is cleared. */
+/* Maximum number of users whose last password change or deletion is tracked. When the table is
+ * full, it is cleared. */
 enum { USER_AGES_MAX = 10000 };
 
 struct password_revisions {

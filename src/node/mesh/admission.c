@@ -144,8 +144,8 @@ const char *mesh_check_and_consume_join_token(struct mesh_call *c, struct txn *t
     if (mesh_now_s(n) >= join.until_s)
         return "the join token has expired";
     if (span_equal(join.last, request))
-        /* Accept a retry with the same CSR without counting a use; the response may have been
-         * lost. */
+        /* Accept a retry with the same CSR without consuming another use of the join token, because
+         * the first response may have been lost. */
         return NULL;
     if (!join.uses)
         return "the join token is used up";
@@ -173,7 +173,8 @@ void mesh_delete_expired_join_tokens(struct node *n)
 
 /* ---- Kubernetes projected service account tokens ---- */
 
-/* The public key files are read on every call, so that a new key needs no restart. */
+/* True if one of the configured Kubernetes public keys has signed the token. The key files are read
+ * on every call, so that a new key needs no restart. */
 static bool signed_by_kubernetes(struct mesh_call *c, const struct jwt_parts *parts)
 {
     struct span files = span_text(c->node->params.mesh_kubernetes_keys);

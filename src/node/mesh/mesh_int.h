@@ -105,7 +105,7 @@ struct mesh_call {
     struct buf answer;
     struct jsonw w; /* writes fields of the response object */
     const char *detail;
-    bool waits; /* set by a handler that has no response yet */
+    bool waits; /* set by the request's handler if its response is not ready yet */
     /* True while the request's final write is in flight. The prepared response is sent when that
      * write succeeds. */
     bool committing;

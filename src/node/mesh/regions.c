@@ -113,8 +113,9 @@ struct span mesh_get_current_crls(struct node *n, struct arena *wiped)
         all.items[i] = m->regions.items[i];
         complete &= sign_lists(n, &all.items[i], serials, wiped) == ERR_OK;
     }
-    /* The lists of the issuers that all regions share lack any revocations that the home region has
-     * not yet copied from the regions' own records. Sign new lists in that case. */
+    /* The stored revocation lists of the shared (all-region) issuers can be incomplete, because the
+     * home region may not yet have copied some revocations from the regions' own records. Sign new
+     * lists in that case. */
     struct ca_state ca = m->authority;
     for (size_t i = 0; serials.n > ca.n_revoked && i < ca_signer_count(&ca); i++)
         complete &= mesh_sign_crl(n, &ca.signers[i], serials, ca.version + 1, wiped) == ERR_OK;
@@ -229,7 +230,7 @@ void mesh_ensure_regional_issuer(struct node *n)
     arena_close(&arena);
 }
 
-/* ---- revoke --local, renew --local ---- */
+/* ---- `confman mesh revoke --local` and `confman mesh renew --local` ---- */
 
 static enum err renew(struct mesh_call *c, struct region_update *u)
 {

@@ -10,7 +10,7 @@
 enum {
     PUSH_GAP_MS = 10, /* minimum interval between the starts of two passes over all streams */
     PUSH_SLICE_US = 4000,
-    LOGGED_MAX = 10, /* rejections logged per second */
+    LOGGED_MAX = 10, /* limit on log messages per second about rejected xDS configs */
     GRPC_INVALID_ARGUMENT = 3,
     GRPC_RESOURCE_EXHAUSTED = 8,
 };

@@ -8,7 +8,7 @@ struct handshake {
     struct alloc *alloc;
     struct transport *_Atomic transport; /* NULL if the connection was closed meanwhile */
     struct tls *tls;
-    struct alloc heap; /* for the buffers, which the handshake thread grows */
+    struct alloc heap; /* allocator for the buffers below, which the handshake thread grows */
     struct buf in, clear, wire;
     enum err err;
     bool ended;

@@ -105,8 +105,8 @@ static struct net_stream *on_stream(struct net_conn *c)
 static void on_head(struct net_stream *s, const struct net_head *head)
 {
     s->id = h2_stream_id(s->h2);
-    /* Leave decompression to the core thread: one read could inflate to hundreds of megabytes in a
-     * batch. */
+    /* Leave decompression to the core thread. The data from one socket read could inflate to
+     * hundreds of megabytes, which would all be queued in the batch of events for that thread. */
     s->reader.keeps_gzip = true;
     ((struct io_thread_stream *)s)->method = head->method;
     add_stream_event(s, EVENT_HEAD)->head = net_batch_copy_request_head(batch_of(s->conn), head);
@@ -117,7 +117,8 @@ static void on_data(struct net_stream *s, struct span data)
     add_stream_event(s, EVENT_DATA)->data = net_batch_copy_span(batch_of(s->conn), data);
 }
 
-/* A message that cannot be decoded is passed on raw, and the core rejects it. */
+/* Passes a gRPC message to the core thread. A message that cannot be decoded is passed on as raw
+ * bytes, and the core thread rejects it. */
 static void on_message(struct net_stream *s, struct span message, struct request *decoded)
 {
     const struct grpc_method *method = ((struct io_thread_stream *)s)->method;
@@ -238,10 +239,11 @@ void io_thread_report_sent_bytes_to_core(struct net_conn *c)
     }
     /* Report to the core thread how much of the connection's output has been sent.
      *
-     * If the connection carries only HTTP/2 streams or complete HTTP/1.1 responses, `c->written`
-     * stays 0. To save events, unsent bytes are then reported in only two cases: they fill the
-     * output buffer, or the socket is full. In the second case they are waiting for the client to
-     * read, and so count against the memory limit of streams. */
+     * On a connection that carries only HTTP/2 streams or complete HTTP/1.1 responses, `c->written`
+     * stays 0, so the report consists only of the unsent bytes. To send fewer events between the
+     * threads, those are reported only if they fill the output buffer or if the socket is full. A
+     * full socket means that the client is not reading, so the bytes must count against the memory
+     * limit of streams. */
     size_t queued = net_conn_unsent_bytes(c);
     bool reports = c->written || queued >= OUTPUT_BYTES || c->transport->socket_full;
     int64_t taken = c->written - (int64_t)(reports ? queued : 0);

@@ -160,7 +160,7 @@ void net_tick(struct net *net);                    /* called every second; enfor
 void net_stop_accepting_requests(struct net *net); /* stops accepting new requests */
 void net_shut_down(struct net *net); /* closes all connections and joins all threads */
 
-/* Includes sockets that are in a lingering close (linger.c). */
+/* Returns the number of open sockets, including those in a lingering close (linger.c). */
 int64_t net_socket_count(const struct net *net);
 /* Bytes used by the node's allocator and the network threads. */
 size_t net_memory_used_bytes(const struct net *net);
@@ -213,7 +213,7 @@ enum { NET_STALL_S = 10 };
 enum net_eviction {
     NET_EVICT_NONE,
     NET_EVICT_STALLED, /* if the client has read nothing for NET_STALL_S */
-    NET_EVICT_UNSENT,  /* if any output is unsent */
+    NET_EVICT_UNSENT,  /* close the client if any output is unsent */
 };
 
 /* Call these once a second to track whether the client reads its output. They close the connection

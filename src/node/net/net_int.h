@@ -27,8 +27,8 @@ enum net_counter {
     NET_SENT_BYTES,
     NET_PROTOCOL_ERRORS,
     NET_TIMED_OUT,
-    NET_EVICTED, /* connections and streams that a stall check has ended */
-    NET_CLOSED, /* closed sockets */
+    NET_EVICTED, /* connections and streams closed because of unread output */
+    NET_CLOSED,  /* closed sockets */
     NET_COUNTERS,
 };
 
@@ -70,7 +70,8 @@ struct transport {
     struct net_loop *on;
     struct net_conn *conn;
     struct transport *next, *prev, *dirty_next;
-    http_error_encoder *encode_error; /* see struct net_socket */
+    /* Set if the listener serves a single API with its own error format. */
+    http_error_encoder *encode_error;
     int fd;
     int events; /* the poll events that are registered */
     enum protocol protocol;
@@ -89,13 +90,14 @@ struct transport {
     /* Data was written that the peer's TCP stack may not have acknowledged yet. While this is set,
      * the socket is checked for an unreachable peer. */
     bool unproven;
-    /* True if net_conn_evict_if_slow_reader has run since the last attempt to send. The next
-     * attempt then adds one second to `stall_clock`. */
+    /* True if the check for a slow reader (net_conn_evict_if_slow_reader) has run since the last
+     * attempt to send. The next attempt then adds one second to `stall_clock`, which measures how
+     * long the client has not read its output. */
     bool stall_check_pending;
     bool socket_full; /* the last attempt to send would have blocked */
-    /* A clock, in seconds, for measuring how long the client has not read its output. It advances
-     * only when net_conn_evict_if_slow_reader has run and we have then tried to send. A pause of
-     * this thread therefore does not count against the client. */
+    /* A clock, in seconds, that measures how long the client has not read its output. It advances
+     * only at a send attempt that follows a call of net_conn_evict_if_slow_reader. Time during
+     * which this thread is paused therefore does not count against the client. */
     uint32_t stall_clock;
     /* The values of `stall_clock` when output last made progress: on the socket, and on any HTTP/2
      * stream that net_stream_evict_if_slow_reader monitors. */

@@ -59,10 +59,11 @@ enum order_kind {
     ORDER_BEGIN_CHUNKS,
     ORDER_BEGIN_WEBSOCKET,
     ORDER_FORGET_REQUEST,
-    ORDER_TEXT, /* the record's `number` is the text's offset in the batch's buffer */
+    ORDER_TEXT, /* sends a chunk or WebSocket message; `number` is its offset in the batch */
     ORDER_END_TEXTS,
     ORDER_AWAIT_DRAIN,
-    ORDER_CHECK_STALL, /* for a connection or a stream; the record's `number` is `evict` */
+    /* Checks a connection or stream for a slow reader; `number` is an enum net_eviction. */
+    ORDER_CHECK_STALL,
     ORDER_SECRET,
     ORDER_GOAWAY,
     ORDER_HANG_UP,
@@ -199,7 +200,9 @@ struct net_thread {
     /* True if responses were handed to the network thread for encoding since the last ORDER_RECALL,
      * which asks it to confirm that it has encoded them. */
     bool lent;
-    int recalls;   /* unacknowledged ORDER_RECALL commands */
+    /* Number of ORDER_RECALL commands that the network thread has not acknowledged. An
+     * acknowledgement proves that the thread has encoded the responses handed to it earlier. */
+    int recalls;
     size_t credit; /* flow-control credit not yet sent to the network thread */
     /* Finished pre-parsed requests that have not yet been returned to the network thread. */
     struct preparsed_list spent;
@@ -215,7 +218,7 @@ struct net {
     int n_threads;
     int64_t adopted;
     /* `room` is set when a network thread reports that it has sent output, which frees buffer
-     * space. net_flush saves its value in `sent`. */
+     * space. `sent` is the value that `room` had in the last net_flush. */
     bool room, sent;
     bool ended;
     size_t threads_used, preparsed_bytes;

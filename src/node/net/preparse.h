@@ -4,7 +4,8 @@
 #pragma once
 #include "node/net/net.h"
 
-/* The core parses larger requests itself, after it has authenticated the caller. */
+/* The largest request body that a network thread parses in advance. The core thread parses larger
+ * requests itself, after it has authenticated the caller. */
 enum { PREPARSE_BODY_MAX = 4 << 10 };
 
 struct preparsed_list {

@@ -210,7 +210,8 @@ static void feed_once(struct transport *t, struct span *in)
     }
 }
 
-/* Input that cannot be parsed yet, such as a pipelined HTTP/1.1 request, is buffered. */
+/* Parses bytes received on the connection. Input that cannot be parsed yet, such as a pipelined
+ * HTTP/1.1 request, is buffered. */
 void transport_parse_input(struct transport *t, struct span in)
 {
     if (t->in.len) {

@@ -389,9 +389,9 @@ static void wipe_shared(struct net_loop *l)
     mem_wipe(l->output_spare.data, l->output_spare.cap);
 }
 
-/* Sends the output of the queued connections. Those with little output are limited by number
- * (SMALL_SENDS_MAX). Those with much output, and those being closed, take turns until the time
- * budget SEND_US is used up. Connections that were not served go first in the next loop
+/* Sends the output of the queued connections. At most SMALL_SENDS_MAX connections with little
+ * output are served per call. Connections that have much output or are being closed take turns
+ * until the time budget SEND_US is used up. Those that were not served go first in the next loop
  * iteration. */
 bool transports_flush(struct net_loop *l)
 {

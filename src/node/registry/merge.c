@@ -41,10 +41,12 @@ static void on_replied(struct waiter *t, const struct reply *reply)
     merging_of(n)->proposals--;
 }
 
-/* Lets a merge use the space reserve and exceed quotas. The merged writes were already acknowledged
- * to their clients. Until they are committed, their instance gets no health results and other
- * members cannot deregister it. A merge without a reserve class of its own gets the lowest,
- * RESERVE_LOGIN, which leaves the rest of the reserve to health changes and emergency writes. */
+/* A merge commits the registry writes that were accepted without a quorum. This function lets it
+ * use a full store's reserve space and exceed quotas, because those writes were already
+ * acknowledged to their clients. Also, until they are committed, their instance gets no health
+ * results and other members cannot deregister it. A merge that does not qualify for a reserve class
+ * gets the lowest one, RESERVE_LOGIN, which leaves the rest of the reserve to health changes and
+ * emergency writes. */
 static struct request_reserve reserve_for_merge(struct node *n, const struct request *r)
 {
     enum reserve_class class =
@@ -62,8 +64,8 @@ static void propose(struct node *n, const struct provisional_merge *m)
     *p = (struct merge_proposal){ { .ops = &ops }, n, m->newest, m->losers, m->group.len };
     memcpy(p->group, m->group.data, m->group.len);
     r.author = m->author.len ? m->author : r.author;
-    /* Do not use the space reserve while nothing can be committed, because each retry would only
-     * use up log space. */
+    /* A full store has reserve space for merges. Do not use it while the cluster cannot commit
+     * anything, because each retry would only use up log space. */
     if (request_cost(&r) && !replica_quorum_is_stalled(n))
         r.reserve = reserve_for_merge(n, &r);
     /* Below cluster version MACHINE_LEVEL_RESERVE, a quota or an alarm can refuse the merge, but
@@ -76,10 +78,10 @@ static void propose(struct node *n, const struct provisional_merge *m)
         mem_free(&n->alloc, p, sizeof(*p) + p->size);
 }
 
-/* Checks the permissions of a write again before it is committed. The write was accepted without a
- * quorum, but this member has obtained a read index since then
- * (provisional_writes_set_cutoff_for_next_merge). It therefore knows every revocation that was
- * acknowledged before the write was accepted. */
+/* Checks the permissions of a write that was accepted without a quorum, before the write is
+ * committed. This member has obtained a read index since it accepted the write
+ * (provisional_writes_set_cutoff_for_next_merge). The check therefore sees every revocation of
+ * access that was acknowledged before the write was accepted. */
 static enum err authorize(void *context, const struct provisional_access *a)
 {
     struct node *n = context;
@@ -221,9 +223,9 @@ static int64_t transit_ms(const struct peer_arrivals_dated *reply)
                                                             : (int64_t)round_trip_ms;
 }
 
-/* Records the ages in a reply that was in transit for `since_ms`. Ignores the reply if its round
- * trip took more than `limit_ms`. The limit is lower for a reply without a timestamp, whose transit
- * time is unknown. */
+/* Processes a peer's reply, which says how long ago the peer accepted certain writes. The reply was
+ * in transit for `since_ms`. It is ignored if its round trip took more than `limit_ms`. Callers
+ * pass a lower limit for a reply without a timestamp, because its transit time is unknown. */
 static void receive_ages(struct node *n, uint64_t from, const struct peer_arrivals *a,
                          int64_t since_ms, uint64_t limit_ms)
 {

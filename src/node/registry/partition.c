@@ -10,7 +10,8 @@ enum {
      * at this interval, so that old results fade. */
     HALF_LIFE_S = 10,
     ABSENT_MS = 5000, /* A member that is silent for this long counts as absent. */
-    /* Time allowed for a reconnected member to merge its provisional writes. */
+    /* Time that a reconnected member is given to commit the registry writes that it accepted
+     * without a quorum. */
     MERGE_MS = 10 * 60 * 1000,
 };
 
@@ -156,12 +157,13 @@ static bool may_be_delayed(struct node *n, int64_t round_trip_ms)
            (round_trip_ms <= state(n)->no_leader_ms || round_trip_ms <= state(n)->no_quorum_ms);
 }
 
-/* True if the frame must be dropped because it may have been delayed by a network partition. This
- * applies to frames in which a member reports a registry write's age ("I accepted this write 1 s
- * ago"). After a delay, the write would look newer than it is.
+/* True if the frame must be dropped because a network partition may have delayed it. This applies
+ * to frames in which a member reports a registry write's age ("I accepted this write 1 s ago"),
+ * because a delay makes the write look newer than it is.
  *
- * A reply to our own query is never dropped. Other reports are dropped only if merge.c will learn
- * the age anyway: it has already asked about this write, or has yet to send its query. */
+ * A reply to our own query is never dropped. An unsolicited report is dropped only if merge.c will
+ * learn the age anyway, because it has already asked about this write or has yet to send its
+ * query. */
 static bool has_delayed_ages(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type != PEER_ARRIVALS || f->arrivals.asked_ms)

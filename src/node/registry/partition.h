@@ -9,8 +9,8 @@ enum {
     /* How long a write waits for a quorum before it is accepted provisionally. */
     PARTITION_WAIT_MS = 1000,
     PARTITION_TICK_MS = 200,
-    /* A peer's reply that takes longer than this is ignored, and the request is sent again. A
-     * reply with a timestamp has a higher limit (merge.c). */
+    /* If another member takes longer than this to reply, the reply is ignored and the request is
+     * sent again. The limit is higher for a reply that carries a timestamp (merge.c). */
     PARTITION_REPLY_MS = 1000,
 };
 
@@ -27,11 +27,11 @@ struct registry_journal {
     struct node *node;
     struct worker *worker; /* NULL after shutdown */
     struct journal_wait *waits;
-    /* The journal file stores the registry writes that were accepted without a quorum. These are
-     * the values of two counters in provisional_stats that the file reflects once the running disk
-     * write ends. `newest` is the sequence number of the last write, and `merges` counts the merges
-     * of such writes into the store. If either counter has changed since, the file must be written
-     * again. */
+    /* The journal file stores the registry writes that were accepted without a quorum. These two
+     * counters are copied from provisional_stats, and describe the file as it will be when the
+     * running disk write ends. `newest` is the sequence number of the last registry write, and
+     * `merges` counts the merges into the store. If provisional_stats has different values, the
+     * file is outdated and must be written again. */
     uint64_t newest, merges;
     uint64_t size; /* file size; 0 makes the next job replace the file */
     struct buf batch;
@@ -85,9 +85,9 @@ struct partition {
     struct merging merging;
     struct partition_peer peers[RAFT_MEMBERS_MAX]; /* in the order of the cluster's members */
     struct loop_timer timer;
-    /* Reports that wait to be sent to the other members. Each says how long ago this member
-     * accepted a registry write, so that they can order the write against their provisional
-     * writes. */
+    /* Reports that are queued for the other members. Each says how long ago this member accepted a
+     * registry write, so that the receiver can tell whether that write is newer than its own
+     * provisional writes. */
     struct buf ages;
     /* A random ID, new for each start of the server. Other members copy the writes that we accept
      * without a quorum, and remember the number of the last one that they copied. They store this

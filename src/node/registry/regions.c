@@ -15,7 +15,9 @@ enum {
     /* Round-trip times are rounded to a multiple of this, so that jitter rarely reorders
      * regions. */
     DISTANCE_STEP_US = 10000,
-    AVOIDED_DISTANCE = 1000000, /* more than any round-trip time in those steps */
+    /* Added to the distance of a region that should get no traffic, so that it sorts last. It
+     * exceeds any round-trip time measured in DISTANCE_STEP_US. */
+    AVOIDED_DISTANCE = 1000000,
 };
 
 struct standing {
@@ -40,7 +42,8 @@ struct remote {
     struct node *node;
     struct mirror mirrors[REGIONS_MAX];
     struct catalog_region items[REGIONS_MAX];
-    /* Lists the first `view.n` mirrors; the others are still loading. */
+    /* The remote catalogs that queries may use: those of the first `view.n` mirrors. The other
+     * mirrors are still loading. */
     struct catalog_regions view;
     size_t n_mirrors;
     bool loaded;      /* The first load is complete. */
@@ -50,11 +53,11 @@ struct remote {
     /* A new leader scans all services to publish them to the other regions. This is the next key to
      * scan; empty when the scan is done. */
     struct buf scanning;
-    struct tree stale;   /* services to publish in the next second */
+    struct tree stale;   /* services to publish to the other regions in the next second */
     struct tree due;     /* services to publish in this second */
     size_t writes;       /* catalog records published in this second */
     bool leads;
-    bool joining; /* The result of awaits_first_copy at the last tick. */
+    bool joining; /* true if the initial copy of the catalogs was missing at the last tick */
     struct standing standing;
     int64_t opened_ms, settled_ms;
     struct arena scratch;
@@ -76,8 +79,9 @@ static const struct region_table *own_table(const struct node *n)
                                                                                           : NULL;
 }
 
-/* True if this region has not yet received its initial copy of the published catalogs. Any other
- * region can supply that copy, which includes the catalogs of regions that are unreachable. */
+/* True if this region has not yet received its initial copy of the service catalogs that the other
+ * regions publish. Any other region can supply that copy, including the catalogs of regions that
+ * are unreachable. */
 static bool awaits_first_copy(const struct node *n)
 {
     return region_key_awaits_initial_sync(n->machine.region, SPAN(CATALOG_PIECES));
@@ -326,7 +330,8 @@ static void rank(struct remote *r)
         enum region_health health = region_health_status(r->node, name).health;
         int64_t silence = region_ms_since_heartbeat(r->node, name);
         int64_t age = longer(silence, age_of_copy_ms(r, &r->mirrors[i]));
-        /* Replication lag does not affect the order, because its cause may be in this region. */
+        /* Rank the region without regard to replication lag, because the cause of the lag may be in
+         * our own region. */
         int64_t away = longer(silence, region_catalog_read_only_for_ms(r->node, name));
         int64_t distance =
             away > CATALOG_AWAY_MS ? away : region_round_trip_us(r->node, name) / DISTANCE_STEP_US;
@@ -383,8 +388,9 @@ static void open_mirrors(struct node *n, struct span self)
     buf_open(&r->loading, &n->alloc);
 }
 
-/* True if a region's published catalog may still date from before the region was removed. Only that
- * region can correct it, so it may list instances that were deregistered long ago. */
+/* True if the catalog that region `x` has published may date from before `x` was removed from the
+ * federation. Only `x` itself can update that catalog, so it may list instances that were
+ * deregistered long ago. */
 static bool predates_removal(struct node *n, const struct region_table *t,
                              const struct region_info *x)
 {

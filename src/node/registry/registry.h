@@ -11,10 +11,11 @@
 
 struct subsystem;
 
-/* Returns NULL if there is no state or the catalog is being built. Callers respond with 503 or
- * SERVFAIL. */
+/* Returns the service catalog, or NULL if this member has no state yet or is still building the
+ * catalog. On NULL, callers respond with HTTP 503 or DNS SERVFAIL. */
 const struct catalog *registry_catalog(const struct node *n);
-/* See catalog_expire_recent_uncommitted_values. */
+/* Call this periodically. The catalog keeps reporting an uncommitted value for a while after it was
+ * replaced, committed or dropped. This forgets each such value after `periods` calls. */
 void registry_expire_recent_uncommitted_values(struct node *n, unsigned periods);
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */
@@ -23,13 +24,13 @@ const struct catalog_regions *registry_remote_catalogs(const struct node *n);
  * although they do not list it. Either this member is still loading them, or this region is joining
  * and has not received all of their data. */
 bool registry_is_loading_remote_catalogs(const struct node *n);
-/* On the leader of a federation's only region, true until the leader has published the region's
- * services for the first time. This lasts at most 10 s, because the publishing never completes if
- * services keep changing. */
+/* True while the leader of a federation's only region is publishing the region's services for the
+ * first time. It stays true for at most 10 s, because the publishing never completes if services
+ * keep changing. */
 bool registry_initial_export_is_running(const struct node *n);
 /* Returns how stale the local copy of a region's catalog may be, in milliseconds. The copy has
- * everything that the region published before that point in time. The result also includes any time
- * for which the region has been unable to publish. */
+ * everything that the region published longer ago than that. If the region has been unable to
+ * publish its changes for some time, the result includes that time. */
 int64_t registry_remote_staleness_ms(struct node *n, struct span region);
 /* Returns the name that every protocol reports as the local datacenter: the region's name, or
  * --datacenter if this is not a region. */

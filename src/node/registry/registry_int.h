@@ -79,7 +79,7 @@ struct registry {
     struct catalog *catalog;
     /* Copies of the other regions' catalogs (regions.c); NULL if this cluster is not a region. */
     struct remote *remote;
-    bool state;     /* false while a checkpoint replaces the store */
+    bool state;     /* true if the store is usable; false while a checkpoint replaces it */
     bool lists_due; /* the hashes of the service lists must be recomputed */
     int64_t lists_again_ms;
     struct buf retired;      /* where housekeeping.c continues its scan of the catalog */
@@ -96,7 +96,8 @@ struct registry {
 bool registry_lookup_must_await_remote_catalogs(const struct node *n, struct span ns,
                                                 struct span service, const struct span *tags,
                                                 size_t n_tags);
-/* True if the named region, or any region for "*", has joined but is not mirrored yet. */
+/* True if the named region has joined, but this member has no copy of its service catalog yet. The
+ * name "*" stands for any region. */
 bool registry_lacks_catalog_of_region(const struct node *n, struct span name);
 /* Runs one short step of loading the other regions' catalogs. Returns true if they are fully
  * loaded. */

@@ -148,8 +148,8 @@ static void on_registered(struct call *call, enum err e)
 {
     const struct service_request *s = call->rest->service;
     struct http_answer a;
-    /* This is the result of the registration's second write (reset_ttl_check). There,
-     * ERR_INSTANCE_NOT_FOUND is no failure: the registration succeeded, and another service has
+    /* `e` can be the result of the registration's second write (reset_ttl_check). For that write,
+     * ERR_INSTANCE_NOT_FOUND is not a failure: the registration succeeded, and another service has
      * since taken over the instance ID. */
     if (e != ERR_OK && e != ERR_INSTANCE_NOT_FOUND &&
         (e != ERR_CHECK_NOT_FOUND || s->check.ttl_ms)) {
@@ -300,7 +300,7 @@ void services_handle_rest(struct call *call)
 
 /* ---- instance counts, gathered in steps and therefore slightly stale ---- */
 
-/* Instances counted each second. Counting this many takes about 2 ms. */
+/* The most service instances that are counted per second. Counting this many takes about 2 ms. */
 enum { SERVICES_COUNT_STEP = 50000 };
 
 static void count_one(void *context, const struct catalog_instance *i)

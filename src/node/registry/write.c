@@ -38,7 +38,7 @@ struct registry_work {
      * proposed to Raft and not rejected, or it is in this member's journal of writes to commit
      * later. */
     bool may_take_effect;
-    bool journaled; /* True once the write is in the journal's memory. */
+    bool journaled; /* True once the write is in the in-memory journal. */
 };
 
 /* Describes the write to the request pipeline. The instance's key is passed only to select rate
@@ -149,9 +149,10 @@ static void stored(struct journal_wait *wait, enum err e)
     finish(w, w->repeats_passing ? ERR_OK : e);
 }
 
-/* Makes a write wait until provisional writes are merged, because the journal is full or the write
- * must not overtake them. This member has a leader or lost it only recently, so the cluster may
- * just be slow. In that case the journal's entries are soon committed.
+/* Makes a registry write wait until the provisional writes in this member's journal are committed,
+ * because the journal is full or the write must not overtake them. Waiting is worthwhile because
+ * this member has a leader or lost it only recently: the cluster may just be slow, and then commits
+ * the journal's entries soon.
  *
  * If the wait takes too long, the error is ERR_TIMEOUT (outcome unknown), because the write may
  * already have been proposed and could still commit. */
@@ -175,9 +176,9 @@ static void add_to_journal(struct registry_work *w)
                                          .credential =
                                              credential_encode_id_for_revocation_check(w->call) };
     /* Record the time at which a write found no quorum. This may be the only sign of a short
-     * partition, which can heal before this member notices that it has lost its leader. Skip this
-     * if there is a quorum, and the write is journaled only so that it does not overtake the
-     * instance's earlier uncommitted writes. */
+     * partition, which can heal before this member notices that it has lost its leader. A write can
+     * also get here while there is a quorum, because it must queue behind the instance's earlier
+     * uncommitted writes. Record no time in that case. */
     if (!provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask) ||
         !replica_is_caught_up(n))
         n->state.registry->partition->no_quorum_ms = loop_lasting_ms();
@@ -253,8 +254,8 @@ static bool journals_repeat(const struct registry_work *w)
 }
 
 /* Validates and authorizes a write without a quorum, and adds it to this member's journal. A write
- * that changes nothing locally is normally journaled too, because members across the partition may
- * have changed the instance. */
+ * that changes nothing on this member is normally journaled too, because members on the other side
+ * of the partition may have changed the instance. */
 static void run_provisional(struct call_request *request)
 {
     struct registry_work *w = request->context;
@@ -303,8 +304,9 @@ static void submit(struct registry_work *w, struct call_request *request,
     call_submit(w->call, request);
 }
 
-/* Accepts the write on this member without a quorum, to be committed later. The original Raft
- * proposal may still commit too. In that case, committing the local copy changes nothing. */
+/* Accepts the registry write on this member without a quorum, and keeps a local copy to commit
+ * later. The original Raft proposal may still commit too; committing the copy then changes
+ * nothing. */
 static void accept_provisionally(void *context)
 {
     static const struct call_ops ops = { .describe = describe,
@@ -345,9 +347,10 @@ static bool must_be_provisional(const struct registry_work *w)
              provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask)));
 }
 
-/* True if the error `e` means that there is no quorum. ERR_NOSPACE does not count as long as the
- * members with full disks still commit entries. That error goes to the client, because accepting
- * the write provisionally would let every new registration use the space reserve. */
+/* True if the error `e` means that there is no quorum, so that the write can be accepted
+ * provisionally. ERR_NOSPACE counts only if other members' full disks keep the cluster from
+ * committing entries. Otherwise that error goes to the client, because accepting the write
+ * provisionally would let every new registration use the store's reserve space. */
 static bool found_no_quorum(const struct node *n, enum err e)
 {
     return e == ERR_NO_LEADER || e == ERR_TIMEOUT || e == ERR_LEADER_FAILED ||
@@ -374,9 +377,10 @@ static void refused(struct call_request *request, enum err e)
 static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
-    /* registry_timestamp_write_for_conflict_check must see only a registration that the client
-     * sent. One that the `revise` callback built from the stored instance may contain other checks.
-     * It may also point into the stored version that this write has just replaced. */
+    /* If the `revise` callback built the registration from the stored instance, do not pass it to
+     * registry_timestamp_write_for_conflict_check, which expects only what the client sent. The
+     * revised registration may contain other checks, and may point into the stored version that
+     * this write has just replaced. */
     if (w->revise)
         w->ask.record = NULL;
     if (w->ask.op != CATALOG_CHECK_UPDATE && registry_supports_writes_without_quorum(n) &&
@@ -397,8 +401,9 @@ static bool registered_duplicate(const struct registry_work *w)
     return a && catalog_agent_has_duplicate_instance_id(a, w->ask.id);
 }
 
-/* If a concurrent request registered the same ID under another service, runs this registration once
- * more. That removes the duplicate, as if this request had come second. */
+/* Called when the write has committed. If a concurrent request has registered the same instance ID
+ * under another service, this runs the registration once more. The second run removes the
+ * duplicate, as if this request had come last. */
 static void committed(struct call_request *request, const struct reply *reply)
 {
     struct registry_work *w = request->context;
@@ -440,26 +445,26 @@ static void commit(struct registry_work *w, const struct txn *t)
     call_commit(&w->commit, &r);
 }
 
-/* True if this member's state is recent enough to handle the heartbeat. Otherwise, records the
- * heartbeat's time and waits for a read index, because the check's status may have been changed
- * through another member. An up-to-date leader does not wait if the heartbeat reports "passing",
- * which is the common case. */
+/* True if this member's state is recent enough to handle the heartbeat. The state normally needs a
+ * read index, because the check's status may have been changed through another member. The function
+ * then records the heartbeat's time and starts waiting for one. An up-to-date leader needs no read
+ * index if the heartbeat reports "passing", which is the common case. */
 static bool heartbeat_is_current(struct registry_work *w)
 {
     struct node *n = w->call->node;
     if (w->call->current || (w->ask.status == CATALOG_PASSING && read_barrier_is_unnecessary(n)))
         return true;
-    /* A stalled member will refuse the heartbeat. If the heartbeat reports "passing", extend the
-     * TTL anyway, for the sake of clients that know no other member. If it reports a failure, do
-     * not extend the TTL, because that would keep the check passing. */
+    /* If this member is stalled, it will refuse the heartbeat. It still extends the TTL for a
+     * heartbeat that reports "passing", because the client may know no other member. It does not
+     * extend the TTL for a reported failure, because that would keep the check passing. */
     bool extends_ttl = w->ask.status == CATALOG_PASSING || !replica_is_stalled_but_quorum_is_not(n);
     if (extends_ttl && authorize_instance(w) == ERR_OK && !w->call->waiter.dry_run)
         record_heartbeat(n, &w->ask);
     return call_pass_or_await_read_barrier(&w->commit, CALL_AVAILABLE);
 }
 
-/* Plans a write of the new check output that a heartbeat reports. Returns false if no write was
- * planned. */
+/* Builds the transaction that stores a check's new output, as reported by a heartbeat. Returns
+ * false if there is nothing to write, or the write is not possible now. */
 static bool plan_output(struct registry_work *w, struct txn *out)
 {
     struct node *n = w->call->node;
@@ -485,8 +490,9 @@ static bool needs_journal(const struct registry_work *w, bool repeats_status)
     return (!repeats_status || (no_quorum && journals_repeat(w))) && must_be_provisional(w);
 }
 
-/* True if the write may not be accepted provisionally, and its instance has provisional writes that
- * must be committed first. Otherwise the write would be derived from uncommitted state. */
+/* True if the write must wait until its instance's provisional writes (those accepted without a
+ * quorum) are committed. This applies to a write that may not itself be provisional, because it
+ * would otherwise be derived from uncommitted state. */
 static bool must_await_merge(const struct registry_work *w)
 {
     struct node *n = w->call->node;
@@ -495,9 +501,9 @@ static bool must_await_merge(const struct registry_work *w)
            provisional_writes_exist_for_instance(registry_get_provisional_writes(n), &w->ask);
 }
 
-/* Makes a write wait until its instance's provisional writes are merged. That merge may itself be
- * waiting for a heartbeat from the instance. So this write is recorded as a sign that the instance
- * is alive, just as a provisional write would be. */
+/* Makes a write wait until the provisional writes for the same instance are committed. Their commit
+ * may in turn be waiting for a heartbeat from the instance. So that the two do not wait for each
+ * other, this write counts as proof that the instance is alive, as a provisional write would. */
 static void await_merge_of_instance(struct registry_work *w)
 {
     enum err e = authorize_instance(w);

@@ -25,9 +25,9 @@ void staleness_tracker_update_last_caught_up_time(struct staleness_tracker *t,
         t->at_ms = t->due.at_ms;
         t->due.at_ms = 0;
     }
-    /* Stop waiting for t->due.index if a more recent commit index is lower. A new leader's read
-     * index can name an entry that is never committed, and the next leader's log may never grow
-     * that long. */
+    /* Stop waiting for t->due.index to be applied if a more recently learned commit index is lower.
+     * The wait might never end: a new leader's read index can name an entry that is never
+     * committed, and the next leader's log may never grow that long. */
     if (known_commit.at_ms > t->due.at_ms && known_commit.index < t->due.index)
         t->due.at_ms = 0;
     if (t->due.at_ms || known_commit.at_ms <= t->at_ms)
@@ -60,10 +60,10 @@ void replica_request_periodic_read_index(struct node *n)
 
 /* ---- stalls ---- */
 
-/* Limits on a follower's staleness, in units of stall_unit_ms. A follower is "behind" if its state
- * is more than BEHIND units old. It is "stalled" if its state is more than STALLED units old and it
- * has been behind for BEHIND units. The second condition gives it time to catch up after an
- * election or a process pause. */
+/* Limits on how far a follower's state may lag the cluster's, in multiples of stall_unit_ms. A
+ * follower is "behind" if it lags by more than BEHIND units. It is "stalled" if it lags by more
+ * than STALLED units and has also been behind for at least BEHIND units of time. That grace period
+ * lets it catch up after an election or a process pause. */
 enum { BEHIND = 2, STALLED = 5 };
 
 static int64_t stall_unit_ms(const struct node *n)
@@ -95,8 +95,8 @@ bool replica_is_stalled(const struct node *n)
 }
 
 /* Detects that this leader cannot commit, because its followers respond but store no entries. The
- * leader is then reported as stalled. It keeps serving its state, because it may be the last member
- * that does. */
+ * leader is then reported as stalled, but keeps serving reads from its state, because it may be the
+ * only member that still does. */
 static void check_commit_progress(struct node *n, int64_t now_ms)
 {
     struct replica *r = n->state.replica;
@@ -128,8 +128,8 @@ void replica_check_for_stall(struct node *n)
         a->behind_ms = 0;
         a->stalled = false;
     } else if (!replica_has_caught_up_once(n) && n->state.replica->space.log_blocked) {
-        /* This member has restarted with a full disk, so a grace period would not help it to catch
-         * up. */
+        /* This member has restarted with a full disk and cannot catch up, so mark it as stalled
+         * without the usual grace period. */
         a->stalled = true;
     } else if (!a->behind_ms) {
         a->behind_ms = now;

@@ -12,8 +12,8 @@ TEST(age_advances_on_a_member_that_always_lags)
     EXPECT(t.at_ms == 1000);
 }
 
-/* A leader with uncommitted entries 11 to 100 confirms index 101 and fails. The next leader lacks
- * those entries, so its log ends at 11. */
+/* A leader whose entries 11 to 100 are uncommitted returns the read index 101, and then fails. The
+ * next leader lacks those entries, so its log ends at 11, far below that read index. */
 TEST(age_advances_after_a_read_index_that_is_never_committed)
 {
     struct staleness_tracker t = { .at_ms = 500 };

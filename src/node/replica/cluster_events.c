@@ -44,7 +44,8 @@ void cluster_record_restore_event(struct node *n)
     if (!replica_is_caught_up_leader(n) || n->machine.level < MACHINE_LEVEL_JOURNAL ||
         journal_get_cluster_id(n->machine.journal) == id)
         return;
-    /* This is not the backup's revision if the restore used --bump-revision. */
+    /* Report the store's current revision. It differs from the backup's revision if the restore
+     * used --bump-revision. */
     snprintf(revision, sizeof(revision), "continues at revision %lld",
              (long long)kv_revision(n->machine.kv));
     told.tell.more = span_text(revision);

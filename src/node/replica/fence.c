@@ -10,7 +10,9 @@ static void on_read_index(struct waiter *t, enum err e)
     CHECK(f->passed < f->asked);
     if (e == ERR_OK)
         f->passed = f->asked;
-    /* After a timeout, streams are still waiting, so the request is sent again. */
+    /* After an error, give up on the pending barriers, unless a newer one has been requested. A
+     * timeout is an exception: streams are still waiting then, so the read index request is sent
+     * again. */
     else if (e != ERR_TIMEOUT && f->wanted <= f->asked)
         f->wanted = f->passed;
     node_request_loop_iteration(f->node);

@@ -3,7 +3,8 @@
 #include "node/replica/replica_int.h"
 #include <stdlib.h>
 
-/* The leader has no peers, so member 2 is disconnected although its last report is recent. */
+/* The test's leader has no peer connections, so member 2 counts as disconnected although its last
+ * report is recent. */
 TEST(priority_of_a_disconnected_member_starts_no_transfer)
 {
     struct node *n = calloc(1, sizeof(*n));

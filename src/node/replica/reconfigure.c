@@ -475,7 +475,7 @@ static const struct waiter_ops waiter_ops = { .replied = on_reply, .read = on_re
 struct reconfigure *reconfigure_start_member_change(struct node *n, const struct request *r,
                                                     reconfigure_done *done, void *context)
 {
-    CHECK(done); /* A request without a callback counts as cancelled. */
+    CHECK(done); /* Required, because a NULL callback marks a request as cancelled. */
     struct reconfigure *x = mem_zero(&n->alloc, sizeof(*x));
     *x = (struct reconfigure){ .waiter = { .ops = &waiter_ops },
                                .node = n,

@@ -46,14 +46,14 @@ enum err replica_propose(struct node *n, const struct request *r, struct waiter 
  * leader delays competing writes while this member retries (write_turn.h). */
 enum err replica_propose_planned(struct node *n, const struct request *r, struct waiter *t,
                                  uint8_t conflicts) MUST_CHECK;
-/* Call this when a write that another region has planned fails its compares. If the write is
- * contended and this member has the turn (the leader is delaying competing writes for it, see
- * write_turn.h), this extends the turn. It then lasts until replica_on_cas_retry_received is called
+/* Call this when a write that another region has planned fails its compares. The leader may be
+ * delaying competing writes so that this member's contended write can commit; that period is called
+ * a turn (write_turn.h). If so, this extends the turn until replica_on_cas_retry_received is called
  * with the same nonzero ID, or until it times out. A turn is extended for one write only. */
 void replica_extend_cas_retry_window(struct node *n, uint64_t write_id, uint8_t conflicts);
 void replica_on_cas_retry_received(struct node *n, uint64_t write_id);
-/* True if an attempt of this duration can finish within the time for which the leader delays
- * competing writes (a turn, see write_turn.h). */
+/* When a write keeps conflicting, the leader briefly delays competing writes so that it can be
+ * retried (write_turn.h). Returns true if a retry that takes attempt_ms fits into that time. */
 bool replica_cas_retry_fits_in_window(int64_t attempt_ms);
 /* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of
  * replica_propose. A follower that cannot keep up with the log refuses with ERR_UNHEALTHY. It would

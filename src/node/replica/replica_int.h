@@ -26,7 +26,8 @@ enum {
     SPACE_CHECK_MS = 500,          /* interval between checks of disk and memory */
     /* Free disk space is also checked each time this many bytes were appended to the log. */
     SPACE_CHECK_BYTES = 1 << 20,
-    /* Proposals allowed beyond pending-max for lease expiries, revocations and TTL checkpoints. */
+    /* Number of extra proposals, beyond the limit pending-max, that are allowed for lease expiries,
+     * revocations and TTL checkpoints. */
     PENDING_RESERVE = 10000,
 };
 
@@ -50,7 +51,8 @@ struct disk_job {
     uint32_t next_segment_bytes, unused_segment_bytes;
     uint64_t number;          /* number of the newest Raft update in the batch */
     bool spare_used, waiting; /* waiting: the disk was full, so the batch must be retried */
-    /* True if the batch that found the disk full may be retried. Each disk space check sets it. */
+    /* True if the log write that failed on a full disk may be retried. Each periodic check of the
+     * disk space sets this. */
     bool may_retry;
     int64_t took_us;
     enum err err;
@@ -83,8 +85,9 @@ struct staleness_tracker {
 struct age {
     /* All entries that were committed by this time have been applied here. */
     struct staleness_tracker confirmed;
-    /* Like `confirmed`, but a follower dates each commit index by its arrival, ignoring the time in
-     * transit. This shows whether the member applies entries as fast as it receives them. */
+    /* Like `confirmed`, except that a follower treats a commit index as current at the time when it
+     * arrives from the leader, ignoring network delay. The result shows whether the member applies
+     * entries as fast as it receives them. */
     struct staleness_tracker reported;
     /* The last read index received from a leader, and the time at which we requested it. */
     struct raft_known read_index;
@@ -93,7 +96,8 @@ struct age {
     int64_t turn_ms, now_ms;
     int64_t behind_ms; /* since when this follower has been behind; 0 if it is not */
     bool stalled;
-    /* On a leader with uncommitted entries: its commit index, and since when that is unchanged. */
+    /* While the leader has uncommitted entries: its commit index, and the time since which that
+     * index has not advanced. */
     uint64_t stuck_index;
     int64_t stuck_ms;
     bool cannot_commit;
@@ -108,8 +112,8 @@ struct space {
     bool log_blocked; /* the preallocated log space is used up, and a batch is waiting */
     bool quorum_low;  /* on the leader: too few voters have disk space to form a quorum */
     bool logged;      /* the message that writes are refused has been logged */
-    /* At the last check, the member was full and could accept writes only from the space
-     * reserve. */
+    /* True if, at the last check, the member was full and could accept only writes that are allowed
+     * to use the space reserve. */
     bool was_needed;
     int64_t reserve_used_bytes;
     /* The store's smallest size since it became full. Growth beyond this size counts against the
@@ -126,7 +130,8 @@ struct space {
 struct member_vitals {
     uint64_t id;
     int64_t at_ms, clock_base_ms;
-    /* The value of follower_log_bytes when this member last reported a spare log segment. */
+    /* The leader's count of log bytes sent to followers (follower_log_bytes) when this member last
+     * reported a spare log segment. It serves to estimate the member's remaining log space. */
     int64_t log_bytes_at;
     uint8_t fitness;
     bool disk_low;
@@ -220,12 +225,13 @@ struct replica {
     uint64_t auth_change_index; /* like auth_index, but ignoring logins */
     /* True if authentication is enabled after applying the checkpoint and log found at startup. */
     bool auth_asked;
-    uint64_t ready_index;    /* see replica_last_index_at_startup */
+    uint64_t ready_index;    /* index of the last log entry that this member had at startup */
     uint64_t log_bytes_read; /* size of the entries after the checkpoint at startup */
     struct compactor compactor;
-    /* Renewals that wait for a lease's revocation, or for its TTL checkpoint to be cleared. */
+    /* Lease renewals that must wait until the lease's pending revocation is applied, or until its
+     * checkpointed remaining TTL is cleared. */
     VEC(struct renewal) renewals;
-    bool renewals_due;                      /* a waiting renewal may be able to proceed */
+    bool renewals_due;                      /* a waiting lease renewal may be able to proceed */
     VEC(struct reconfigure *) reconfigures; /* membership requests in progress */
     struct loop_timer reconfigure_timer;
     struct prng prng;                  /* for lease ids and jitter; not replicated */
@@ -275,8 +281,9 @@ bool restored_data_dir_matches_command_line(struct node *n, const struct raft_st
 /* Like replica_propose, for a command that another member has forwarded. May also return
  * ERR_NO_LEADER or a validation error. */
 enum err proposer_add_forwarded(struct node *n, struct span command, struct proposal p) MUST_CHECK;
-/* Queues a write that the leader had delayed so that a repeatedly conflicting write could commit
- * (write_turn.h). The admission checks run now, as for a forwarded command. */
+/* Queues a write that the leader had delayed so that another, repeatedly conflicting write could
+ * commit first (write_turn.h). The admission checks run at this point, as they do for a forwarded
+ * command. */
 enum err proposer_add_released(struct node *n, struct span command, struct proposal p) MUST_CHECK;
 void proposal_report_failure(struct node *n, const struct proposal *p, enum err e);
 /* Passes an event to Raft with the current time, which Raft uses to check its leader lease.
@@ -333,14 +340,15 @@ struct request_reserve store_space_get_write_priority_when_full(struct node *n,
 enum err store_space_admit_write(struct node *n, const struct request *r) MUST_CHECK;
 /* Returns the preallocated log space that commands could still use if no more can be allocated. */
 int64_t store_space_log_bytes_left(const struct node *n);
-/* Returns ERR_NOSPACE if disks are full, and the pending commands leave less log space than the
- * priority of `r` requires. Call it after appending the command of `r`. */
+/* Returns ERR_NOSPACE if disks are full and the pending commands would leave less free log space
+ * than a request with the priority of `r` must leave. Call it after appending the command of
+ * `r`. */
 enum err store_space_check_log_space(struct node *n, const struct request *r) MUST_CHECK;
 /* Adds a batch of log records to the estimate of the log space that followers with full disks have
  * used (follower_log_bytes). */
 void store_space_count_follower_log_bytes(struct node *n, size_t bytes);
-/* Counts a write against the space reserve if it uses the reserve. Call it after the write is
- * proposed. */
+/* If the write `r` uses the store space that is reserved for emergency writes, counts it against
+ * that reserve. Call it after the write is proposed. */
 void store_space_track_use_of_emergency_space(struct node *n, const struct request *r);
 
 /* ---- vitals.c ---- */
@@ -357,7 +365,8 @@ const char *replica_explain_why_member_cannot_lead(const struct node *n, uint64_
 bool replica_member_has_full_disk(const struct node *n, uint64_t id);
 /* True if so many voting followers have full disks that the rest cannot form a quorum. */
 bool replica_full_disks_prevent_quorum(const struct node *n);
-/* On the leader: estimates how much log a quorum can still store, ignoring the leader's disk. */
+/* On the leader: estimates how many more bytes of log a quorum can store, ignoring the leader's own
+ * disk. */
 int64_t member_health_quorum_log_bytes_left(const struct node *n);
 
 /* ---- apply.c ---- */
@@ -396,7 +405,7 @@ bool cluster_version_allows(const struct node *n, const struct request *r);
 /* Refuses peers that do not support the current cluster version. */
 void cluster_version_refuse_older_peers(struct node *n);
 void cluster_version_on_applied(struct node *n);
-/* On the leader, raises the version once all members support it. */
+/* On the leader, raises the cluster version once all members support the higher version. */
 void cluster_version_try_raise(struct node *n);
 
 /* ---- upkeep.c ---- */

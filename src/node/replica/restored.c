@@ -22,9 +22,9 @@ static bool decode(const struct raft_member *members, size_t count, struct membe
     return true;
 }
 
-/* Returns this member's entry in the membership if the cluster was restored and has not run since.
- * Otherwise returns NULL. Such a membership has no data directory ids (incarnations), because only
- * the first leader records them. */
+/* Returns this member's entry in the stored membership if the cluster was restored from a backup
+ * and has not run since, and NULL otherwise. That state is recognized by the lack of data directory
+ * IDs (incarnations) in the membership: the first leader after the restore records them. */
 static const struct peer_info *fresh_self(const struct raft_start *start, uint64_t self,
                                           struct membership *stored)
 {

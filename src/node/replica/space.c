@@ -70,7 +70,8 @@ bool replica_writes_blocked_by_peer_disks(const struct node *n)
 
 /* ---- the reserve ---- */
 
-/* Returns the request's cost if the write fits only into the space reserve, and otherwise 0. */
+/* Returns the space that the write needs if it has to come from the emergency reserve, because the
+ * store is full or the write would exceed the quota. Otherwise returns 0. */
 static int64_t cost_in_reserve(const struct node *n, const struct request *r)
 {
     bool exhausted = store_space_is_exhausted(n);
@@ -140,10 +141,10 @@ void store_space_track_use_of_emergency_space(struct node *n, const struct reque
 
 /* ---- the preallocated log ---- */
 
-/* When a member's disk becomes full, it has about one unused log segment left, or more. Each member
- * measures how much of its own preallocated log remains, so a restart or an election does not reset
- * that amount. Followers report only whether they have a spare segment. A leader whose quorum
- * depends on followers with full disks therefore estimates their remaining space from the bytes
+/* A member whose disk becomes full still has at least about one unused segment of preallocated log.
+ * Each member measures what remains of its own log, so a restart or an election does not reset that
+ * amount. Followers, however, report only whether they have a spare segment. If the quorum depends
+ * on followers with full disks, the leader must estimate their remaining space. It uses the bytes
  * that it has sent since they last had a spare segment. */
 
 void store_space_count_follower_log_bytes(struct node *n, size_t bytes)

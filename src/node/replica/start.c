@@ -12,14 +12,14 @@ void replica_on_joined(struct node *n, uint64_t cluster, uint64_t member)
     n->header.member_id = member;
 }
 
-/* True if this member must believe peer `id`, which reports that this member was removed or
- * replaced. The report can be wrong: two clusters that were restored from one backup have the same
- * ids, so the peer might belong to the other cluster.
+/* True if this member must accept the report of peer `id` that this member was removed or replaced.
+ * The report can be wrong: two clusters that were restored from one backup have the same ids, so
+ * the peer might belong to the other cluster.
  *
- * If the membership lists our data directory's ID, we normally believe only a majority of members.
- * A single peer is enough if it reports a removal and its own directory ID is listed. If our ID is
- * not listed, we believe any peer, so that members with empty directories cannot outvote the last
- * member that has the data. */
+ * If the membership lists the ID of our data directory, the report must come from a majority of
+ * members. As an exception, one peer is enough if it reports a removal and its own directory ID is
+ * listed. If our directory ID is not listed, any peer is enough, so that members with empty
+ * directories cannot outvote the last member that has the data. */
 static bool must_yield(const struct node *n, uint64_t id, unsigned reason)
 {
     const struct member *self = cluster_find_member(n, n->header.member_id);
@@ -109,8 +109,8 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
     char why[STORAGE_WHY_MAX];
     struct replica *r = n->state.replica;
     /* Older releases cannot append to a log that starts with small segments. So use small segments
-     * only on a standalone server that is not held at an older cluster version. Such a server moves
-     * to the newest version at once. */
+     * only where no older release will open the log: on a standalone server that is not held at an
+     * older cluster version, and therefore moves to the newest version at once. */
     bool small = !n->params.join[0] && !n->params.initial_cluster[0] && !n->params.hold_level;
     struct storage_options o = { .dir = n->params.data_dir,
                                  .cluster = cluster,
@@ -189,9 +189,10 @@ static bool establish_identity(struct node *n, struct raft_member *members, size
         return false;
     if (!n->params.initial_cluster[0])
         members[0].id = n->header.member_id;
-    /* A data directory that was created by joining a cluster must get no initial membership, or a
-     * member with an empty log would start a cluster of its own. We recognize it by its cluster id,
-     * which differs from the one that this member would have generated alone. */
+    /* If the data directory was created by joining a cluster, use no initial membership. Otherwise
+     * a member with an empty log would start a cluster of its own. Such a directory is recognized
+     * by its cluster id, which differs from the id that this member would generate for a
+     * single-member cluster. */
     if (!n->params.initial_cluster[0] &&
         n->header.cluster_id != new_cluster_id_for_single_member(n->header.member_id))
         *count = 0;

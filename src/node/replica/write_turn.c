@@ -69,10 +69,10 @@ static void release_write(struct node *n, struct held_write *w)
         proposal_report_failure(n, &w->proposal, e);
 }
 
-/* Proposes writes that the leader has held back to let a repeatedly conflicting write commit
- * (write_turn.h). It releases those that need not wait any longer. It also releases the repeatedly
- * conflicting writes of `member`, which now has priority (0 for no member). A write that is marked
- * as refused fails instead. */
+/* The leader holds back competing writes so that a write that keeps conflicting can commit
+ * (write_turn.h). This proposes the held writes that need not wait any longer. It also proposes the
+ * repeatedly conflicting writes of `member`, the member that has just been given priority (0 for
+ * none). A held write that is marked as refused fails instead. */
 static void release_writes(struct node *n, uint64_t member)
 {
     struct write_turns *t = &n->state.replica->turns;
@@ -131,8 +131,8 @@ static void end_turn(struct node *n)
     for (size_t i = 1; i < RAFT_MEMBERS_MAX; i++)
         if (t->backoffs[i].until_ms < oldest->until_ms)
             oldest = &t->backoffs[i];
-    /* The turn was extended to wait for another region's retry, so even the leader must back
-     * off. */
+    /* A member normally has to wait before its next turn only if it is a follower. But if the turn
+     * was extended to wait for another region's retry, the leader has to wait too. */
     if (t->extended_for)
         *oldest = (struct turn_backoff){ t->member, now_ms + took_ms };
     else if (t->member != n->header.member_id && delays_other_members(n))

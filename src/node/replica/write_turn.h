@@ -22,14 +22,14 @@
 
 enum {
     /* A write counts as contended once its compares have failed this many times. The leader then
-     * delays competing writes for it. */
+     * delays competing writes, so that this write can commit. */
     WRITE_TURN_CONFLICTS = 3,
     /* Maximum length of a turn, during which the leader delays competing writes for one member. */
     WRITE_TURN_MS = 500,
-    /* A turn is a period in which the leader holds back other writes, so that one member can retry
-     * its conflicting writes. If a follower's turn times out, it must wait this long for another.
-     * Otherwise it waits as long as its turn took, so that a slow follower leaves time for the
-     * other members. It need not wait if its turn delayed no other member. */
+    /* A turn is a period in which the leader delays other writes, so that one member can retry its
+     * conflicting writes. A follower whose turn timed out must wait this long for its next turn.
+     * After any other turn it waits as long as that turn took, so that a slow follower leaves time
+     * for the other members. It need not wait if its turn delayed no other member. */
     WRITE_TURN_BACKOFF_MS = 2000,
 };
 
@@ -56,30 +56,34 @@ struct write_turns {
     struct turn_backoff backoffs[RAFT_MEMBERS_MAX];
     struct loop_timer timer;
 
-    /* On a follower: the leader that is delaying competing writes so that we can retry ours (a TURN
-     * frame), and the log index that we must apply first. `granted_by` is reset to 0 when we report
-     * that we are done (TURN_END). */
+    /* Used on a follower while the leader holds back competing writes so that this member can retry
+     * its own. `granted_by` is the id of that leader, which announced this with a TURN frame.
+     * `granted_index` is the log index that this member must apply before it retries. `granted_by`
+     * is reset to 0 when this member reports that it is done (TURN_END). */
     uint64_t granted_by, granted_index;
 
-    /* On the member that has the turn: the ID of the write for which it has extended the turn, or
-     * 0, and whether the retry of that write has yet to arrive. */
+    /* These fields are used on the member whose turn it is to retry its conflicting writes.
+     * `extended_for` is the ID of the write for which the member has extended its turn, or 0.
+     * `awaits_retry` is true until the retry of that write arrives. */
     uint64_t extended_for;
     bool awaits_retry;
 };
 
 void cas_scheduler_open(struct node *n);
 void cas_scheduler_close(struct node *n);
-/* On the leader, delays a conditional write (replica_propose_planned) in two cases. Either some
- * member is having its turn to retry conflicting writes, or this write has conflicted so often that
- * it needs such a turn. Returns true if the write is delayed; the proposal and a copy of the
- * command are then saved. */
+/* On the leader, delays a conditional write (replica_propose_planned) while some member has a turn,
+ * which is a period reserved for retrying that member's conflicting writes. Also delays a write
+ * that has conflicted so often that it needs such a turn itself. Returns true if the write is
+ * delayed; the proposal and a copy of the command are then saved. */
 bool cas_scheduler_delay_write_if_contended(struct node *n, struct span command,
                                             const struct proposal *p);
-/* Ends the current member's turn to retry its conflicting writes, if the turn is over, and starts
- * the next member's. Proposes the delayed writes that need not wait any longer. */
+/* The leader gives one member at a time a turn to retry its conflicting writes, and delays
+ * competing writes meanwhile. This function ends the current turn if it is over and starts the next
+ * member's turn. It then proposes the writes that need no further delay. */
 void cas_scheduler_grant_next_retry_window_if_due(struct node *n);
-/* On the leader, sends TURN when a follower may retry its conflicting writes. On that follower,
- * sends TURN_END when it has done so. Call this after the pending proposals were submitted. */
+/* On the leader, sends the frame TURN to tell a follower that it may retry its conflicting writes.
+ * On that follower, sends TURN_END once it has retried them. Call this after the pending proposals
+ * were submitted. */
 void cas_scheduler_announce_retry_window_start_or_end(struct node *n);
 void cas_scheduler_receive_retry_window_start_or_end(struct node *n, uint64_t from,
                                                      const struct peer_frame *f);

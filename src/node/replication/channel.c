@@ -85,8 +85,8 @@ void region_channel_send_frame(struct replication *r, struct region_channel *c,
                                const struct region_frame *f)
 {
     if (c->version < oldest_version(r))
-        /* The peer's protocol is too old, so region_channel_drop_if_protocol_outdated is about to
-         * disconnect it. */
+        /* Drop the frame. The peer's protocol version is too old, and
+         * region_channel_drop_if_protocol_outdated is about to disconnect the peer. */
         return;
     if (region_conn_queued_bytes(c->line) > PEER_FRAME_MAX + PEER_QUEUE_BYTES_MAX)
         region_conn_disconnect(c->line, "it does not read what it is sent");

@@ -6,8 +6,9 @@
 enum {
     DEGRADED_AFTER_MS = 3000,
     BETTER_AFTER_MS = 10000, /* health improves only after good observations for this long */
-    DOWN_MS_MIN = 30000,     /* minimum time from "down" until traffic returns */
-    REPUBLISH_MS = 2000,     /* the time that a region needs to publish its services */
+    /* Minimum time for which a region gets no traffic after it was reported as down. */
+    DOWN_MS_MIN = 30000,
+    REPUBLISH_MS = 2000, /* the time that a region needs to publish its services */
 };
 
 static const char *const names[REGION_HEALTHS] = { [REGION_IS_UP] = "up",
@@ -21,7 +22,7 @@ const char *region_health_name(enum region_health health)
     return names[health];
 }
 
-/* ---- this region's own problems: the leader detects them, and followers repeat them ---- */
+/* ---- this region's own problems, as detected by the leader and reported by all members ---- */
 
 static bool has_disconnected_voter(const struct node *n)
 {
@@ -208,9 +209,9 @@ const char *region_explain_blocked_rollout_reports(const struct node *n, struct 
     return reported_health(x->state, x->fault).reason;
 }
 
-/* True if every region can write confman's own keys, and this member receives those writes without
- * delay. The result is false while an expelled region has not rejoined, because that region may
- * bring its own encryption keys when it does. */
+/* True if every region can write the keys under "confman/", and this member receives those writes
+ * without delay. The result is false while an expelled region has not rejoined, because that region
+ * may bring encryption keys of its own when it rejoins. */
 static bool all_regions_are_in_sync(const struct replication *r, const struct region_table *t)
 {
     for (size_t i = 0; i < t->n_regions; i++) {

@@ -33,9 +33,9 @@ enum {
     FIRST_CONTACT_MS = 2000,
 };
 
-/* Returns a hash of the prefixes that have `home` as their home region in this member's state, or 0
- * if there are none. Only prefixes that the region `witness` also stores are included, because
- * `witness` cannot confirm the home of any other prefix. */
+/* Returns a hash of the prefixes whose home region is `home` according to this member's state, or 0
+ * if there are none. `witness` is the region that is to confirm these homes. Only prefixes that
+ * `witness` stores are included, because it cannot confirm the home of any other prefix. */
 static uint64_t hash_homes(const struct replication *r, struct span home, struct span witness)
 {
     const struct region_table *t = region_active_table(r);
@@ -53,7 +53,7 @@ static uint64_t hash_homes(const struct replication *r, struct span home, struct
     return hash;
 }
 
-/* ---- whether failover is automatic ---- */
+/* ---- recording whether any region uses automatic failover ---- */
 
 static bool any_region_takes_homes(const struct replication *r)
 {
@@ -95,12 +95,12 @@ void home_lease_persist_auto_failover_setting(struct replication *r)
     (void)!replica_propose_txn(r->n, &t);
 }
 
-/* ---- after a start ---- */
+/* ---- checking for a disk rollback after startup ---- */
 
-/* A member may have started from an old disk image, and would then reuse version numbers. So it
- * makes no writes as the home region until it has compared its replication records with those of
- * each reachable region. The wait also gives it time to learn whether another cluster has replaced
- * this one while it was down. */
+/* True if this member must not yet write as the home region, because it may have started from an
+ * old disk image and would then reuse version numbers. It waits until it has compared its
+ * replication records with those of each reachable region. The wait also gives it time to learn
+ * whether another cluster has replaced this one while it was down. */
 
 static bool awaits_rollback_check(struct replication *r)
 {

@@ -13,9 +13,10 @@ enum {
     CREDIT_BYTES = 4 << 20, /* flow-control window per stream; smaller if there are many streams */
     CREDIT_BYTES_MIN = 128 << 10,
     CREDIT_BYTES_ALL = 64 << 20,
-    LOGGED_MAX = 4096, /* records proposed but not yet applied; leaves capacity for clients */
+    /* Most records proposed but not yet applied, to leave capacity for clients. */
+    LOGGED_MAX = 4096,
     LOGGED_BYTES_MAX = 8 << 20,
-    RECORD_OVERHEAD_BYTES = 256, /* memory that an applied record takes beyond its size */
+    RECORD_OVERHEAD_BYTES = 256, /* memory of an applied record, in addition to its encoded size */
 };
 
 struct replication_receiver {

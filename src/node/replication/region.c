@@ -236,9 +236,9 @@ static bool is_low_on_space(const struct node *n)
  * member that is low on space compacts anyway, so that it can keep accepting writes. From cluster
  * version MACHINE_LEVEL_RECOVERY on, the needed values are also saved outside the history.
  *
- * Unapplied log entries need no check once the leader has applied all entries of earlier terms. The
- * leader proposes a run's writes only after it has applied the entry that starts the run. So the
- * applied state shows every run that has writes in the log. */
+ * The leader proposes a run's writes only after it has applied the entry that starts the run. So
+ * once it has applied all entries of earlier terms, its applied state shows every run that has
+ * writes in the log, and unapplied log entries need not be checked. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_is_leader(n) &&

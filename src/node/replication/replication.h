@@ -31,10 +31,10 @@ enum { REGION_NEVER_MS = INT32_MAX };
 /* Returns the time since the region's last heartbeat, or since this member began connecting to it.
  * Returns 0 for this region. */
 int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
-/* Returns for how long another region has refused writes to its service catalog, because it is
- * joining, has REGION_DRAIN_ALL or has a wrong clock. Returns 0 once the region has accepted writes
- * for long enough to publish its services. Returns REGION_NEVER_MS if this member has never seen
- * the region accept them. */
+/* Returns how long the named region has been refusing writes to its service catalog. A region
+ * refuses them while it is joining, is drained with REGION_DRAIN_ALL, or has a wrong clock. Returns
+ * 0 once it has accepted writes for long enough to publish its services, and REGION_NEVER_MS if
+ * this member has never seen it accept them. */
 int64_t region_catalog_read_only_for_ms(const struct node *n, struct span name);
 /* Returns why another region may be unable to write its rollout reports, or NULL. `survives_drain`
  * is true if the region is known to keep writing them while it is drained. */
@@ -96,7 +96,7 @@ enum region_lease region_home_lease_state(const struct node *n);
 
 /* ---- GLOBAL_QUORUM requests, on any member ---- */
 
-/* The callback of the region_quorum_request functions, which run the cross-region quorum protocol
+/* The callback of the global_quorum_request functions, which run the cross-region quorum protocol
  * (core/region/quorum.h) for one request. It is called for each step that the caller must act on,
  * and never from inside one of those functions. */
 typedef void global_quorum_callback(void *context, enum global_quorum_step step);
@@ -190,7 +190,8 @@ struct region_result {
     enum err err;
     const char *detail; /* a sentence for the operator, or "" */
     uint64_t epoch;
-    /* When adding a region: describes which of that region's data is replaced. */
+    /* For a task that adds a region: a message that says which of that region's data is
+     * replaced. */
     struct span notice;
     uint64_t compared; /* for a repair: number of anti-entropy comparisons run */
     uint64_t mended;   /* for a repair: number of entries that differed */
@@ -237,7 +238,7 @@ struct region_overview {
     uint64_t behind;      /* the region's records that are not applied here */
     uint64_t unconfirmed; /* our records that the region has not confirmed */
     uint64_t overdue;     /* unconfirmed records that were written at least 10 s ago */
-    int64_t lag_ms;      /* staleness of our copy; 0 if the region is reachable and `behind` is 0 */
+    int64_t lag_ms;       /* age of our copy of its data; 0 if it is reachable and `behind` is 0 */
     int64_t compared_ms; /* when anti-entropy with the region last finished (wall clock), or 0 */
 };
 
@@ -249,7 +250,7 @@ struct region_status {
 };
 void region_status(struct node *n, struct arena *arena, struct region_status *out);
 
-/* ---- what-if-lost: the writes that would be lost with a region; works on any member ---- */
+/* ---- listing the writes that would be lost if this region failed; works on any member ---- */
 
 struct region_exposed_write { /* One write that has not been replicated to any other region. */
     uint8_t kind;             /* enum region_op_kind: PUT, DELETE, USER or ROLE */
@@ -280,10 +281,10 @@ unreplicated_writes_query_start(struct node *n, struct span region, size_t write
 /* Cancels the inquiry. Its callback will not be called. */
 void unreplicated_writes_cancel_query(struct node *n, struct unreplicated_writes_query *q);
 
-/* Records that the conflict stored under the key `conflict_key` is resolved, by writing a marker
- * that is replicated to the other regions. If restoring a backup later brings the conflict back,
- * the marker causes it to be deleted again. Pass false for `has_resulting_value` if another region
- * resolved the conflict, so that the resulting value may not have arrived here yet. */
+/* Records that the conflict stored under `conflict_key` is resolved, by writing a marker that is
+ * replicated to the other regions. If restoring a backup later brings the conflict back, the marker
+ * causes it to be deleted again. Pass false for `has_resulting_value` if another region resolved
+ * the conflict, because the value that it chose may not have arrived here yet. */
 void region_replicate_conflict_resolution(struct node *n, struct span conflict_key,
                                           const struct region_conflict *c,
                                           bool has_resulting_value);

@@ -47,7 +47,7 @@ struct region_channel {
      * member cannot serve (fallback.c). */
     bool is_fallback;
     uint8_t version; /* the protocol version that both ends agreed on */
-    uint8_t offered; /* the newest version that this end offered */
+    uint8_t offered; /* the newest protocol version that this end offered */
     /* True if the peer's last heartbeat showed up-to-date state and a writer id that is still in
      * use. */
     bool current;
@@ -71,9 +71,8 @@ struct region_channel {
     struct buf word;       /* the last gossip message with the peer's region table */
     enum err word_err;
     bool word_due; /* the received gossip message has not been evaluated yet */
-    /* Identifies the region table that we last sent on this connection, so that it is not sent
-     * again. The value is regions_get_gossip_sequence_number + 1 at that time, or 0 if no table was
-     * sent. */
+    /* The gossip sequence number, plus 1, of the region table that we last sent on this connection,
+     * or 0 if none was sent. It prevents sending the same table twice. */
     uint64_t word_sent;
     VEC(struct replication_sender) supplies;
     struct anti_entropy_server *source;
@@ -91,9 +90,9 @@ struct region_group_progress {
     struct version_vector has;
     struct region_record_id told; /* the last record that the region had written at told_ms */
     int64_t told_ms;
-    /* Used to measure staleness. `awaited` was the other region's newest record at the time
-     * `awaited_ms`. Once this member has applied that record, it has all that the region wrote
-     * until then, so `complete_ms` advances to `awaited_ms`. */
+    /* `awaited` is the record that was the other region's newest at the time `awaited_ms`. It is
+     * used to measure staleness: once this member has applied that record, it has everything that
+     * the region wrote until then, and `complete_ms` advances to `awaited_ms`. */
     struct region_record_id awaited;
     int64_t awaited_ms;
     int64_t complete_ms; /* everything the region wrote before this time is applied here */
@@ -107,8 +106,8 @@ struct smoothed_health {
     struct region_health_status standing;
     enum region_health found; /* the latest observed health, first seen at found_ms */
     int64_t found_ms, not_before_ms;
-    /* True once the region has been healthy enough for traffic. Before that, its health may improve
-     * without the usual delay against flapping. */
+    /* True once the region has been healthy enough to receive traffic. Until then, an improvement
+     * of its health takes effect without the delay that normally prevents flapping. */
     bool served;
 };
 
@@ -124,11 +123,13 @@ struct remote_region {
     int64_t reached_ms;
     int64_t listed_ms;  /* When the region table last listed the remote region. */
     int64_t relayed_ms; /* when a third region last relayed the remote region's gossip, or 0 */
-    /* `writable_ms` is when the region last counted as able to write shared keys, or 0. It counts
-     * as read-only until `read_only_until_ms`. See region_catalog_read_only_for_ms. */
+    /* `writable_ms` is the last time at which the region was known to accept writes to its service
+     * catalog, or 0. The region counts as read-only until `read_only_until_ms`, which gives it time
+     * to publish its services. See region_catalog_read_only_for_ms. */
     int64_t writable_ms, read_only_until_ms;
-    /* The last writer id under which the region was able to publish its services, and when this
-     * member first saw that. */
+    /* `publishing_origin` is the latest writer id under which the remote region was able to publish
+     * its services. `publishing_ms` is when this member first saw the region in that state under
+     * that id. */
     uint64_t publishing_origin;
     int64_t publishing_ms;
     int64_t compared_ms;
@@ -137,8 +138,8 @@ struct remote_region {
      * data_loss_detect_and_queue_alarms raises an alarm when either count grows. */
     uint64_t lost, left_behind;
     bool ever_heard, takes_homes;
-    /* True once we know that this member has every replication record that the remote region has
-     * received from our region. A missing record would mean that our disk was rolled back. */
+    /* True once we know that the remote region has no replication record from our region that this
+     * member lacks. Such a record would mean that our disk was rolled back. */
     bool saw_no_rollback;
     /* When the region's confirmation of our home lease expires (home_lease.c). */
     int64_t confirmed_until_ms;
@@ -147,8 +148,8 @@ struct remote_region {
     struct smoothed_health verdict;
     unsigned refusal;
     uint64_t epoch, origin;
-    /* For each other region, the seconds since this remote region last heard from it. The index is
-     * the other region's position in this remote region's table. */
+    /* The seconds since this remote region last received a message from each other region. The
+     * index is the other region's position in this remote region's region table. */
     uint64_t silences_s[REGIONS_MAX];
     VEC(struct region_group_progress) groups;
     char error[REGION_FRAME_TEXT_MAX + 1];
@@ -168,8 +169,8 @@ struct intakes {
     /* Index in `all` of the receiver that proposes its records first; rotates for fairness. */
     size_t first;
     size_t reserve_used_bytes; /* bytes proposed since this member ran out of space */
-    /* If true, all streams restart after their last applied record, as soon as no proposal is in
-     * flight. */
+    /* If true, every incoming replication stream must restart after its last applied record. This
+     * happens as soon as no proposal is in flight. */
     bool stale;
     int64_t not_before_ms;
 };
@@ -188,15 +189,16 @@ struct fence {
 };
 
 struct standby {
-    /* The id under which this cluster writes, if a peer's newer region table lists a different id
-     * for our region; otherwise 0. Either another cluster has replaced this one, or this member
-     * merely lags behind its leader. */
+    /* Normally 0. Set to this cluster's writer id if a peer's newer region table lists a different
+     * writer id for our region. That means either that another cluster has replaced this one, or
+     * that this member merely lags behind its leader. */
     uint64_t superseded;
     int64_t superseded_ms; /* When `superseded` was set, from loop_lasting_ms. */
     /* True once this member is sure that another cluster has replaced this one, and that it is not
      * merely lagging behind its leader. */
     bool confirmed;
-    /* When to check next that the store records that another cluster has replaced this one. */
+    /* The next time to check whether another cluster has replaced this one, and to record that in
+     * the store. */
     int64_t store_ms;
     /* The name of a region that has reported a rival, which is another cluster that claims to be
      * our region. Empty if there is no such report. */
@@ -206,28 +208,32 @@ struct standby {
 
 /* The lease that lets this region write as a home region. All times are from loop_lasting_ms. */
 struct home_lease {
-    /* Used to detect that `homes` is out of date. The value is regions_get_gossip_sequence_number +
-     * 1 when `homes` was computed; 0 forces a new computation. */
+    /* Used to detect that `homes` is out of date. It is the region table's change counter
+     * (regions_get_gossip_sequence_number) plus 1, as of when `homes` was computed. 0 forces a new
+     * computation. */
     uint64_t version;
     /* Hash of the prefixes that have this region as their home; 0 if it needs no lease. */
     uint64_t homes;
     int64_t since_ms; /* when `homes` last changed */
-    /* The time by which any previous home region has stopped writing; 0 until a majority has
-     * confirmed the lease. */
+    /* The time after which no previous home region can still be writing; 0 until a majority of
+     * regions has confirmed this region's lease. */
     int64_t settled_ms;
     bool was_missing; /* the lease was not held at the last tick */
 };
 
 struct trust {
     bool known;         /* true if current_ms is valid */
-    bool refuses;       /* the result of region_auth_data_is_too_stale_to_trust at the last tick */
+    /* True if, at the last tick, this region's copy of the users and roles was too stale to
+     * trust. */
+    bool refuses;
     int64_t current_ms; /* when the users and roles were last current, from loop_lasting_ms */
-    /* The time up to which this member had all writes of the other regions, when `current_ms` was
-     * last computed. Replication does not update `current_ms` again until that time changes. */
+    /* The time up to which this member had all writes of the other regions, as of the last
+     * computation of `current_ms`. Replication updates `current_ms` again only when that time has
+     * changed. */
     int64_t complete_ms;
-    /* The revision, when last read, of the key in which the leader stores the time at which users
-     * and roles were up to date. It ensures that each stored time updates `current_ms` only
-     * once. */
+    /* The leader stores, under a key, the time at which users and roles were last up to date. This
+     * is that key's revision when it was last read, so that each stored time updates `current_ms`
+     * only once. */
     int64_t revision;
 };
 
@@ -288,7 +294,9 @@ struct replication {
     VEC(struct unsaved_loss) losses;
     VEC(struct region_forwarded_request *) forwardings; /* sorted by id */
     VEC(struct region_admin_task_run *) tasks;
-    uint64_t failed_task_index; /* the last log index when a task's proposal last failed */
+    /* The last Raft log index at the time when a task's proposal last failed. The failed command
+     * may still take effect until the log is applied up to here. */
+    uint64_t failed_task_index;
     VEC(struct unreplicated_writes_query *) inquiries;
     VEC(struct global_quorum_request *) quorums;
     VEC(struct poll *) polls;
@@ -358,7 +366,7 @@ enum err region_propose_command_with_seal_fingerprint(struct replication *r,
 
 extern const struct region_conn_callbacks channel_events;
 void region_channel_add(struct replication *r, struct region_channel *c, struct span name);
-/* Also frees an inbound channel. */
+/* Closes the channel to a peer and removes it from the list. Frees it if it is inbound. */
 void region_channel_remove(struct replication *r, struct region_channel *c);
 /* Returns the connection with this id, or NULL if it has closed. */
 struct region_channel *region_channel_find_by_id(const struct replication *r, uint64_t id);
@@ -402,9 +410,10 @@ uint64_t remote_region_last_applied_record(const struct remote_region *remote, u
 /* Returns how many of our records the region has not confirmed. */
 uint64_t remote_region_count_unacked_records(const struct replication *r, struct span name);
 enum { RESERVED_KEYS_GROUP = 1 }; /* the replication group of "confman/" */
-/* Like remote_region_count_unacked_records, but ignores the records of RESERVED_KEYS_GROUP after
- * `drained_at`. Those records only publish this region's services. Services may never stop
- * changing, so a drain that waited for the records might never finish. */
+/* Like remote_region_count_unacked_records, but ignores the records of RESERVED_KEYS_GROUP that
+ * were written after `drained_at`. Those records only publish this region's service catalog. The
+ * catalog may never stop changing, so a drain that waited for them to be confirmed might never
+ * finish. */
 uint64_t remote_region_count_unacked_before_drain(const struct replication *r, struct span name,
                                                   struct region_record_id drained_at);
 /* Like remote_region_count_unacked_records, but counts only records written at least 10 s ago. */
@@ -424,12 +433,14 @@ void region_send_due_heartbeats(struct replication *r);
 uint64_t
 region_get_local_member_staleness_ms(struct node *n); /* how old this member's state may be */
 bool region_partition_drill_is_active(const struct replication *r);
-/* Counts the requests that this member has refused for lack of contact with other regions. */
+/* Returns the number of requests that this member has refused because it had no contact with other
+ * regions. */
 uint64_t region_count_requests_refused_while_partitioned(const struct replication *r);
 
 /* ---- table_relay.c: changing the region table while a link is down ---- */
 
-/* Call with each round of heartbeats. */
+/* Sends the region table gossip to unreachable regions by way of a third region. Call it with each
+ * round of heartbeats. */
 void region_relay_gossip_to_unreachable_regions(struct replication *r);
 void region_on_relayed_gossip_frame(struct replication *r, const struct region_channel *c,
                                     const struct region_frame_table_relay *f);
@@ -449,8 +460,8 @@ void home_lease_poll_and_wake_waiting_writes(struct replication *r);
 /* Stores in the replicated state whether any region uses automatic failover. The leader calls this
  * every second. */
 void home_lease_persist_auto_failover_setting(struct replication *r);
-/* True if this region could not write as a home region, because it has no contact with a majority
- * of regions. */
+/* True if this region needs a lease to accept writes as a home region, but lacks contact with the
+ * majority of regions that the lease requires. */
 bool home_lease_lacks_quorum(const struct replication *r);
 bool home_region_needs_lease_to_accept_writes(
     const struct replication *r); /* true if failover is automatic */
@@ -476,7 +487,7 @@ void replication_sender_dispatch_peer_request(struct replication *r, struct regi
 void replication_sender_send_due_batches(struct replication *r, struct region_channel *c);
 void replication_sender_close(struct replication *r, struct region_channel *c);
 
-/* ---- receiver.c: the leader's subscriptions ---- */
+/* ---- receiver.c: the leader's subscriptions to other regions' replication records ---- */
 
 void replication_receivers_open(struct replication *r);
 void replication_receivers_clear(struct replication *r);
@@ -523,9 +534,10 @@ bool standby_gossip_shows_cluster_replaced(const struct replication *r);
  * region. Unlike standby_gossip_shows_cluster_replaced, it also checks messages that were received
  * but not processed yet. */
 bool standby_cluster_may_have_been_replaced(struct replication *r);
-/* True if this cluster is about to become its region's active cluster again, after another cluster
- * had replaced it. It is still waiting for a new writer id, the id under which a region writes its
- * replication records. Always false if this cluster has lost replication records that it wrote. */
+/* True if this cluster is about to become its region's active cluster again after having been
+ * replaced, but is still waiting for a new writer id. The writer id is the id under which a region
+ * writes its replication records. Always false if this cluster has lost replication records that it
+ * wrote. */
 bool standby_awaits_writer_id_after_takeover(struct replication *r);
 void standby_detect_rival_cluster_from_heartbeat(struct replication *r, struct region_channel *c,
                                                  const struct region_frame_heartbeat *h);
@@ -533,9 +545,9 @@ void standby_persist_state_and_try_takeover(struct replication *r);
 /* Returns a region that keeps this standby cluster from becoming active, or an empty name. Each
  * other region must first report that it hears from no other cluster acting as our region. */
 struct span standby_find_region_that_blocks_takeover(struct replication *r);
-/* True if this standby cluster is waiting for region `region_name` to report that it sees no other
- * cluster acting as our region. If some region does see such a cluster, the result is true only for
- * the first region that does. */
+/* True if this standby cluster cannot yet take over its region because of the region `region_name`.
+ * Each other region must first report that it sees no other cluster acting as our region. If some
+ * regions do see such a cluster, the result is true only for the first of them. */
 bool standby_awaits_takeover_consent_from(struct replication *r, struct span region_name);
 enum err standby_propose_takeover_of_region(struct replication *r, struct waiter *waiter);
 void standby_raise_alarms(struct replication *r);
@@ -643,9 +655,9 @@ void data_loss_queue_alarm(struct replication *r, enum data_loss_kind loss, stru
 /* Queues a data loss alarm if this cluster's disk was rolled back, or if the number of another
  * region's lost writes has grown since the last call. */
 void data_loss_detect_and_queue_alarms(struct replication *r);
-/* True if adopting the newer region table in `gossip` must wait until a data loss alarm is stored.
- * That is the case if the adoption would bring back data that this region has deleted. This
- * function queues the alarm. */
+/* Queues a data loss alarm if adopting the newer region table in `gossip` would bring back data
+ * that this region has deleted. Returns true if the table must not be adopted yet, because the
+ * alarm has to be stored first. */
 bool region_queue_alarm_if_deleted_data_would_return(struct replication *r, struct span gossip);
 /* Proposes to store the data loss alarms that data_loss_queue_alarm has queued. Returns false
  * while an alarm about this region is not stored yet. Recovery must then wait, because it would

@@ -380,8 +380,8 @@ bool region_on_relayed_request_frame(struct replication *r, struct region_channe
     if (accepted && span_equal(f->to, region_own_name(r))) {
         r->hooks->request(r->n, how.caller, f->from, &inner.request);
     } else if (accepted && span_is(f->from, c->name) && f->timeout_ms <= RELAY_TIMEOUT_MS_MAX &&
-               /* Relay only while more than half of the forwarding slots are free, to keep those
-                * for our own clients. */
+               /* Relay another region's request only while more than half of the forwarding slots
+                * are free. The rest are reserved for this region's own clients. */
                r->forwardings.n < FORWARDINGS_MAX / 2) {
         memcpy(how.from, c->name, sizeof(how.from));
         r->n->metrics.region_requests_relayed++;

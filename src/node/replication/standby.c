@@ -158,10 +158,11 @@ static bool has_intact_history(struct replication *r, const struct region_table 
 /* Proposes to record in REPLACEMENT_KEY that another cluster has replaced this one as our region.
  * Does nothing if the record is up to date.
  *
- * The sign of a replacement is that other regions list a different writer id for our region. A
- * lagging member also sees that if its own cluster has changed the id. Its record is then harmless:
- * it is applied after the change, and names an id that is no longer in use. Only a caught-up leader
- * cannot make this mistake, so no other member sets `intact`. */
+ * A replacement is detected when other regions list a different writer id for our region. A lagging
+ * member can be misled: it sees the same difference if its own cluster has changed the id. The
+ * record that it proposes is harmless, because it is applied after that change and names an id that
+ * is no longer in use. Only a caught-up leader cannot be misled, so no other member sets
+ * `intact`. */
 static void store_replacement(struct replication *r)
 {
     struct replacement stored = stored_replacement(r);
@@ -203,8 +204,8 @@ static void found_rival(struct replication *r, const struct region_channel *c)
     snprintf(r->standby.witness, sizeof(r->standby.witness), "%s", c->name);
 }
 
-/* Returns the store key that records a rival: another running cluster that claims to be this
- * region. The key must stay in this cluster, so it is under KEYS_FAILOVER, which no release
+/* Returns the store key that records that another running cluster claims to be this region. The key
+ * must not be replicated to other regions, so it is under KEYS_FAILOVER, which no release
  * replicates. */
 static struct span rival_key(const struct replication *r)
 {
@@ -260,10 +261,9 @@ void standby_check_gossip_for_replacement_cluster(struct replication *r,
     r->standby = (struct standby){ .superseded = regions_local_writer_id(r->n->machine.regions),
                                    .superseded_ms = loop_lasting_ms() };
     r->tick_ms = 0;
-    /* The peer's region table says that our region writes its replication records under an id that
-     * is not this cluster's. If we learn this right after connecting, our disk may just have been
-     * rolled back to before the id changed. If we learn it later, another running cluster has taken
-     * over our region. */
+    /* The peer's region table lists a writer id for our region that is not this cluster's. If we
+     * learn this right after connecting, the cause may be that our disk was rolled back to before
+     * the id changed. If we learn it later, another running cluster has taken over our region. */
     if (region_now_ms(r) - c->up_ms > RIVAL_MS)
         found_rival(r, c);
 }
@@ -278,10 +278,11 @@ static int64_t reported_silence_s(struct replication *r, const struct region_cha
     uint64_t seconds = 0;
     if (!read_tables(r, c, &t, &next))
         t = *region_active_table(r);
-    /* `silences` says how long the sender has had no contact with each region, in the order of its
-     * region table. So we cannot read it without the same version of that table. A sender on
-     * standby never sends its table; assume that it has no contact with our region. Otherwise, if
-     * all regions were restored from backups, they would wait for each other forever. */
+    /* `silences` lists how long the sender has had no contact with each region, in the order of the
+     * sender's region table. It can therefore be read only with the same version of that table. A
+     * sender on standby never sends its table, so assume that it has no contact with our region.
+     * Without that assumption, regions that were all restored from backups would wait for each
+     * other forever. */
     if (t.epoch != h->epoch)
         return h->fault == REGION_FAULT_STANDBY ? INT64_MAX : -1;
     if (h->age_ms > REGION_AWAY_MS && h->fault != REGION_FAULT_STANDBY)
@@ -308,9 +309,9 @@ void standby_detect_rival_cluster_from_heartbeat(struct replication *r, struct r
 
 /* ---- taking over ---- */
 
-/* True if region `name` does not keep this standby cluster from becoming active. That is the case
- * if `name` is being removed, or has reported that it sees no other cluster acting as our
- * region. */
+/* True if, as far as the region `name` is concerned, this standby cluster may become active. That
+ * is the case if `name` is being removed, or has reported that it sees no other cluster acting as
+ * our region. */
 static bool has_no_objection(struct replication *r, struct span name)
 {
     struct region_table t, next;
@@ -355,9 +356,9 @@ bool standby_awaits_takeover_consent_from(struct replication *r, struct span reg
            !span_equal(region_name, region_own_name(r)) && !has_no_objection(r, region_name);
 }
 
-/* Makes this standby cluster the active cluster of its region. It proposes one command that records
- * this cluster's id and, if a peer has a newer region table, adopts that table. Applying the
- * command gives the region a new id for its replication records, which ends the standby on every
+/* Makes this standby cluster the active cluster of its region, by proposing one Raft command. The
+ * command records this cluster's ID, and adopts a peer's region table if that is newer. Applying it
+ * gives the region a new writer ID for its replication records, which ends standby mode on every
  * member. */
 enum err standby_propose_takeover_of_region(struct replication *r, struct waiter *waiter)
 {
@@ -387,10 +388,11 @@ void standby_persist_state_and_try_takeover(struct replication *r)
         s->store_ms = region_now_ms(r) + NODE_TICK_MS;
         store_replacement(r);
     }
-    /* Gossip has said that another cluster has replaced ours, but this member may merely lag behind
-     * its leader. Lag is ruled out once the member is known to have been up to date more than
-     * RIVAL_MS after that gossip, so go on standby then. Normally the write of REPLACEMENT_KEY puts
-     * a follower on standby, but a full store can block that write. */
+    /* Gossip has reported that another cluster has replaced ours as this region. That is not yet
+     * certain, because this member may merely lag behind its leader. So go on standby only once the
+     * member is known to have been up to date more than RIVAL_MS after that gossip. Normally the
+     * write of REPLACEMENT_KEY puts a follower on standby, but a full store can block that
+     * write. */
     if (standby_gossip_shows_cluster_replaced(r) &&
         (int64_t)region_get_local_member_staleness_ms(r->n) + RIVAL_MS <
             loop_lasting_ms() - s->superseded_ms)
@@ -415,8 +417,8 @@ void standby_persist_state_and_try_takeover(struct replication *r)
 /* ---- alarms ---- */
 
 /* Counts the replication records that this cluster wrote, but that the other regions had not
- * accepted when another cluster replaced it. Their region table gives the last record that they
- * accepted. */
+ * accepted when another cluster took over this region. The last accepted record is taken from the
+ * other regions' region table. */
 static uint64_t count_unreplicated(struct replication *r)
 {
     const struct region_table *own = region_active_table(r);

@@ -3,8 +3,9 @@
  *
  * A frame goes from the sending region's leader to a third region, then to a member of the
  * receiving region, and on to that member's leader. Nothing is acknowledged, because gossip
- * tolerates loss and delay. Only proposed table changes and their confirmations are relayed. A new
- * table arrives in the third region's own gossip. */
+ * tolerates loss and delay. Of the gossip, only proposed table changes and their confirmations are
+ * relayed. A table that has taken effect needs no relay, because the third region sends it in its
+ * own gossip. */
 #include "node/replication/replication_int.h"
 
 static bool can_relay(const struct remote_region *x)
@@ -84,7 +85,8 @@ bool region_is_reachable_directly_or_by_relay(const struct replication *r,
     if (!remote || remote_region_is_alive(r, remote))
         return remote != NULL;
     /* Only the leader receives relayed frames, so a follower cannot know when the last one arrived.
-     * A follower gets here in dry runs, and only checks that a relay exists. */
+     * A follower runs this code only for dry runs, and just checks that some third region could
+     * relay. */
     if (!r->term)
         return can_relay(region_find_nearest_relay_region(r, remote->name, 0));
     return remote->relayed_ms && region_now_ms(r) - remote->relayed_ms <= REGION_AWAY_MS;

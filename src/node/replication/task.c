@@ -50,9 +50,9 @@ static struct span find_prefix_being_sent(const struct replication *r)
     return SPAN_NONE;
 }
 
-/* Fails a drain that can no longer succeed, and returns true if it did. An expelled region needs
- * this check: it has a new writer id, so its discarded records do not count as unconfirmed, and the
- * drain would wrongly appear complete. */
+/* Fails a drain that can no longer succeed, and returns true if it did. Without this check, the
+ * drain of an expelled region would wrongly appear complete. Such a region has a new writer id, so
+ * the discarded records of its old id do not count as unconfirmed. */
 static bool fail_interrupted_drain(struct replication *r, struct region_admin_task_run *t)
 {
     const struct regions *regions = r->n->machine.regions;
@@ -68,10 +68,13 @@ static bool fail_interrupted_drain(struct replication *r, struct region_admin_ta
     return !t->step;
 }
 
-/* Waits until the other regions have confirmed this region's records. Records that a drained region
- * writes after t->drained_at only report service or rollout status, and are ignored. But the region
- * still writes records with real data while it sends a prefix's existing keys or changes its writer
- * id. So t->drained_at is set only once that is over. */
+/* The step of a drain that waits until the other regions have confirmed this region's replication
+ * records, up to the record t->drained_at.
+ *
+ * Records after t->drained_at are ignored, because a drained region normally writes only service
+ * and rollout status. The exception is while the region sends a prefix's existing keys or changes
+ * its writer id, when its records still carry real data. So t->drained_at is set only after that
+ * work has finished. */
 static void drain_wait(struct replication *r, struct region_admin_task_run *t)
 {
     if (fail_interrupted_drain(r, t))
@@ -175,10 +178,10 @@ static bool has_unapplied_task_command(const struct replication *r)
     return applied < r->failed_task_index && applied < replica_last_index(r->n);
 }
 
-/* Resumes writes, unless this region's removal is pending. The removal can complete at any moment,
- * and writes that the other regions have not received by then are lost. The removal may also be in
- * the Raft log but not applied yet. Only a leader that has applied all entries of earlier terms can
- * rule that out. */
+/* Ends the drain and resumes writes, unless this region's removal is pending. A pending removal can
+ * complete at any moment, and writes that the other regions have not received by then would be
+ * lost. A removal may also be in the Raft log without having been applied yet, so this runs only on
+ * a leader that has applied all entries of earlier terms. */
 static void undo_drain(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
@@ -336,8 +339,8 @@ static void restamp_wait(struct replication *r, struct region_admin_task_run *t)
     }
 }
 
-/* Returns a region whose clock is so far behind ours that it would hold back records stamped with
- * our current time, or NULL. */
+/* Returns a region whose clock is so far behind ours that it would delay applying records with our
+ * current timestamp, or NULL if there is none. */
 static const struct remote_region *find_slower_clock(const struct replication *r)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {

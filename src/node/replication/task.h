@@ -23,7 +23,9 @@ struct region_admin_task_run {
     uint64_t epoch, origin, repairs, repaired;
     /* Counts of refused requests, conflicts and unreplicated writes, for an outage drill. */
     uint64_t refused, conflicts, exposed;
-    struct region_record_id drained_at; /* see remote_region_count_unacked_before_drain */
+    /* The last replication record of RESERVED_KEYS_GROUP that a drain waits for. Later records only
+     * report status, and may never stop coming. */
+    struct region_record_id drained_at;
     struct span homes;
     struct region_result result;
     char detail[DETAIL_BYTES];

@@ -180,8 +180,8 @@ enum err region_check_repair_completed(struct replication *r, struct span only_r
 
 /* ---- dry runs ---- */
 
-/* Checks that the named region is reachable. For a region table change `c`, it may be reached
- * through a third region. If `c` is NULL, the direct link must work. */
+/* Checks that the named region is reachable. If `c`, a change of the region table, is given, a
+ * relay through a third region is good enough. If `c` is NULL, the direct link must work. */
 static enum err check_reachable(struct replication *r, struct span name,
                                 const struct region_change *c, char *detail)
 {
@@ -229,8 +229,8 @@ static enum err check_rule(struct replication *r, const struct region_change *c,
         return e;
     e = region_validate_prefix_rule_change(r->n->machine.region, c, &r->n->turn);
     if (!here && (e == ERR_REGION_ABSENT || e == ERR_REGION_HOME || e == ERR_REGION_JOINING))
-        /* Another region will run the task. These errors only say that our region could not run it,
-         * so ignore them. */
+        /* These errors only mean that this region could not run the task. Ignore them, because
+         * another region will run it. */
         return ERR_OK;
     region_explain_why_prefix_cannot_be_shared(r, c->prefix, e, detail);
     return e;

@@ -2,7 +2,7 @@
 #include "node/replication/task.h"
 #include "io/tcp/tcp.h"
 
-/* True until every prefix whose home region was removed has a new home that accepts writes. */
+/* True while some key prefix whose home region was removed has no new home that accepts writes. */
 static bool awaits_new_home(const struct replication *r)
 {
     const struct region_table *table = region_active_table(r);
@@ -322,9 +322,10 @@ bool region_admin_task_fail_if_data_would_be_lost(struct replication *r,
     return refused;
 }
 
-/* Adds to a forced removal the regions that the pending region table change would remove. For
- * example, regions A and B are both lost. The removal of A stays pending, because B cannot confirm
- * it. A later removal of B replaces that pending change, so it must remove both. */
+/* A forced removal replaces any pending change of the region table, so this adds the regions that
+ * the pending change would have removed. For example, suppose that regions A and B are both lost.
+ * The removal of A stays pending, because B cannot confirm it. A later forced removal of B must
+ * then remove both. */
 static void keep_pending_removals(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_table *table = region_active_table(r),
@@ -342,8 +343,9 @@ static void keep_pending_removals(struct replication *r, struct region_admin_tas
             names[c->n_names++] = arena_copy(&t->arena, x->name);
 }
 
-/* True if the change to the region table affects the data of other regions: where their keys are
- * replicated, or which region takes over from them as the home region. */
+/* True if the change to the region table affects the data of other regions. That means that it
+ * changes where their keys are replicated, or which region takes over from them as the home
+ * region. */
 static bool affects_other_regions(const struct replication *r, const struct region_change *c)
 {
     if (c->kind == REGION_CHANGE_REMOVE || c->kind == REGION_CHANGE_URLS)
@@ -361,8 +363,9 @@ static bool refuse_change(struct replication *r, struct region_admin_task_run *t
     if (table && affects_other_regions(r, c) && region_auth_is_disabled_only_locally(r->sync, 1)) {
         region_admin_task_finish(t, ERR_REGION_AUTH_OFF);
     } else if (removes && span_equal(c->name, region_own_name(r)) && !replica_is_leader(r->n)) {
-        /* Only the leader may propose this region's own removal. If this member forwarded the
-         * proposal, undo_drain on the new leader would not know that it is in flight. */
+        /* Only the leader may propose this region's own removal. The leader must not resume this
+         * region's writes (undo_drain) while a removal is in flight, and it would not know of one
+         * that a follower had forwarded. */
         region_admin_task_finish(t, ERR_LEADER_CHANGED);
     } else if (c->kind == REGION_CHANGE_UNSHARE && !table->upgraded) {
         region_explain_why_prefix_cannot_be_shared(r, t->task.change.prefix, ERR_LEVEL, t->detail);
@@ -375,8 +378,9 @@ static bool refuse_change(struct replication *r, struct region_admin_task_run *t
     return !t->step || (removes && region_admin_task_fail_if_data_would_be_lost(r, t, c->name));
 }
 
-/* True if the change cannot be proposed, because a region that has to confirm it is unreachable.
- * The task ends unless that region responds within RETRY_MS. */
+/* True if the region table change cannot be proposed yet, because a region that must confirm it is
+ * unreachable. If that region is still unreachable after RETRY_MS, fails the task with
+ * ERR_REGION_UNREACHABLE. */
 static bool awaits_absent_region(struct replication *r, struct region_admin_task_run *t)
 {
     const struct region_change *c = &t->task.change;

@@ -18,10 +18,12 @@
 #define NEVER_MS (INT64_MIN / 2)
 
 enum {
-    /* The leader stores when the users and roles were last up to date. It does so this many times
-     * per --region-trust period. */
+    /* How many times per --region-trust period the leader stores the time at which this region's
+     * users and roles were last up to date. */
     STORES_PER_PERIOD = 24,
-    CLOCK_MARGIN_MS = 2000, /* how far the clock that stored the time may be ahead of ours */
+    /* The stored time at which users and roles were last up to date may come from another member's
+     * clock. It is trusted if it is at most this far ahead of our clock. */
+    CLOCK_MARGIN_MS = 2000,
 };
 
 struct stored_trust {
@@ -55,14 +57,15 @@ static void follow_stored(struct replication *r)
     if (!s.revision || s.revision == r->trust.revision)
         return;
     r->trust.revision = s.revision;
-    /* If the stored time is in the future, the age of the users and roles is unknown. Treat them as
-     * expired. */
+    /* The stored time says when this region's copy of the users and roles was last up to date. If
+     * it is in the future, the copy's age is unknown, so treat the copy as expired. */
     if (age_ms < -CLOCK_MARGIN_MS)
         age_ms = r->n->params.region_trust * 1000 + 1;
     advance(&r->trust, age_ms > 0 ? age_ms : 0);
 }
 
-/* Returns the time up to which this member has all writes of a region. */
+/* Returns a time such that this member has applied every write that the named region made before
+ * it. */
 static int64_t complete_ms(const struct replication *r, struct span name, uint32_t group)
 {
     const struct region_group_progress *p =
@@ -93,9 +96,10 @@ static void follow_replication(struct replication *r, struct region_key_placemen
     int64_t at_ms = complete_ms(r, place.home, place.group);
     if (home_region_needs_lease_to_accept_writes(r) && majority_ms < at_ms)
         at_ms = majority_ms;
-    /* at_ms is the time up to which our copy of the users and roles is complete. Compute the copy's
-     * age only when that time changes. region_now_ms stands still while the machine is suspended,
-     * so computing the age again after a suspend would make the copy look too fresh. */
+    /* Our copy of the users and roles is complete up to the time at_ms. Recompute the copy's age
+     * only when at_ms changes. The age is measured with region_now_ms, which stands still while the
+     * machine is suspended, so recomputing it after a suspend would make the copy look too
+     * fresh. */
     if (at_ms == NEVER_MS || at_ms == t->complete_ms)
         return;
     t->complete_ms = at_ms;
@@ -128,9 +132,10 @@ static void trust_update(struct replication *r)
         return;
     struct region_key_placement place = region_get_key_placement(m->regions, REGION_OWN_RULE);
     follow_stored(r);
-    /* Use replication progress to update the time at which our copy of the users and roles was last
-     * known to be current. That progress proves nothing if this member lags behind its cluster, or
-     * if this region may have lost some of its own writes. */
+    /* Use the replication progress to update the time at which our copy of the users and roles was
+     * last known to be current. Skip this if this member lags behind its cluster, or if this region
+     * may have lost some of its own writes, because the progress then does not show that the copy
+     * is current. */
     if (place.home.len && region_get_local_member_staleness_ms(r->n) <= REGION_AWAY_MS &&
         !may_lack_own_writes(r) && !regions_local_region_is_joining_group(m->regions, place.group))
         follow_replication(r, place);

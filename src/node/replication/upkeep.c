@@ -25,8 +25,8 @@ enum err region_propose_home_move(struct replication *r, const struct region_hom
     struct region_key_placement place = region_get_key_placement(r->n->machine.regions, m->prefix);
     /* Refuse a forced failover to this region if authentication is off here but on in another
      * region that shares the prefix. If the prefix's old home region has been removed, it may have
-     * been the only one of them with authentication on. In that case compare with all regions
-     * (replication group 1), not only with those that share the prefix. */
+     * been the only sharing region with authentication on. In that case check all regions
+     * (replication group 1), not only those that share the prefix. */
     bool removed =
         place.home.len && region_find_index_by_name(region_active_table(r), place.home) < 0;
     uint32_t group = removed ? 1 : place.group;
@@ -149,9 +149,10 @@ static bool may_write_resolved(struct node *n)
            place.may == REGION_WRITABLE;
 }
 
-/* `marker` is the store key that records that a conflict on `key` was resolved. Returns true if any
- * region that has received `marker` must also have the resolving write to `key`. That holds if both
- * keys have been in the same replication group since `marker` was written. */
+/* `marker` is the store key that records that a conflict on `key` was resolved. Returns true if a
+ * region that has received `marker` is certain to have also received the write that resolved the
+ * conflict. That is so if both keys have been in the same replication group since `marker` was
+ * written. */
 static bool replicates_with_marker(struct node *n, struct span key, struct span marker)
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
@@ -188,10 +189,10 @@ static bool has_resolution(struct node *n, const struct region_conflict *c, stru
 
 /* Writes a replicated marker that says that a conflict is resolved.
  *
- * The marker holds the timestamp of the winning write, because a conflict's ID identifies only the
- * losing write. If that write later loses to a different winner, the marker must not hide the new
- * conflict. If `has_resulting_value` is set, the marker also holds the timestamp of the key's
- * current write. */
+ * A conflict's ID identifies only the losing write, so the marker also holds the timestamp of the
+ * winning write. That way, the marker does not hide a new conflict if the same write later loses to
+ * a different winner. If `has_resulting_value` is set, the marker holds the timestamp of the key's
+ * current write as well. */
 void region_replicate_conflict_resolution(struct node *n, struct span conflict_key,
                                           const struct region_conflict *c, bool has_resulting_value)
 {

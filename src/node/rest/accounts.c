@@ -32,7 +32,8 @@ static bool plan_marker(struct node *n, const struct access_request *ask, struct
     return true;
 }
 
-/* Returns the desired state of the account's user, or NULL if the request does not change it. */
+/* Returns the desired state of the user that backs the service account, or NULL if the request does
+ * not change that user. */
 static const struct auth_goal *user_goal(struct call *call)
 {
     struct access_request *ask = call->rest->access;

@@ -25,7 +25,8 @@ enum {
     STEP_KEYS = 20, /* keys processed between two clock checks */
     STORES_MAX = 4, /* transactions in flight while storing a batch */
     MESSAGE_MAX = 600,
-    REPLANS_MAX = 100, /* A request is refused when this many of its plans have become outdated. */
+    /* A request is refused once concurrent writes have invalidated its plan this many times. */
+    REPLANS_MAX = 100,
 };
 
 enum phase {
@@ -256,7 +257,7 @@ static void read_done(struct job *job)
         begin_gather(x);
 }
 
-/* ---- gathering and validating, in steps ---- */
+/* ---- collecting and validating the changes of an import or rollback, in steps ---- */
 
 /* The `plan` callback for an import or rollback that fits in one transaction. The changes were
  * already collected in `c->given`, so it only copies them. */
@@ -334,8 +335,8 @@ static bool deletes_too_much(struct large *x)
         count += c->items[i].deletes;
     if (!count)
         return false;
-    /* Detach `x` from the call during the check. A refusal ends the call, which would free `x`
-     * either at once or later, depending on the protocol. */
+    /* Detach `x` from the call during the check. A refusal ends the call, which would otherwise
+     * free `x` at a time that depends on the protocol: either at once or later. */
     call_pop_work_item(x->call, &x->work);
     bool refused = x->node->subsystems.hooks->regions->deletes(x->call, count);
     if (refused)
@@ -678,8 +679,8 @@ static void stop(struct node *n)
             respond_with_batch(all->items.items[i]);
 }
 
-/* Waits for the worker thread's jobs at shutdown. All calls without such a job have already
- * ended. */
+/* At shutdown, waits for the worker thread to finish its jobs. Only calls that have such a job are
+ * still open at this point. */
 static void end(struct node *n)
 {
     struct larges *all = n->state.larges;
@@ -753,9 +754,9 @@ static bool step(struct node *n)
     return any;
 }
 
-/* Returns how long a queued request waits for a batch that writes nothing. The timeout is much
- * longer after the batch's last step, because the leader then verifies the result, and other
- * members cannot see the progress of that. */
+/* Returns how long a queued request waits while the batch ahead of it makes no visible progress.
+ * The timeout is much longer after the batch's last step, because the leader then verifies the
+ * result, and other members cannot see how far that has got. */
 static int64_t queue_timeout_ms(const struct large *x)
 {
     enum { VERIFICATION_TIMEOUT_MS = 600000 };

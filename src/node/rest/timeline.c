@@ -5,7 +5,7 @@
 #include "node/rest/rest_int.h"
 
 enum {
-    STEP_US = 300,   /* time budget per loop iteration for all requests */
+    STEP_US = 300,   /* time per loop iteration, shared by all timeline requests */
     SCANS_MAX = 100, /* concurrent requests on one member */
 };
 

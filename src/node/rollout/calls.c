@@ -8,8 +8,8 @@
 #include "core/config/share.h"
 #include "node/call/pipeline.h"
 
-/* Maximum number of times that a start request counts the clients and tests the gates, if its plan
- * keeps changing. */
+/* A request to start a rollout counts the clients and tests the gates again whenever the rollout's
+ * plan has changed meanwhile. It makes at most this many attempts. */
 enum { START_ATTEMPTS_MAX = 10 };
 
 struct request_state {
@@ -19,7 +19,7 @@ struct request_state {
     struct client_census *census;
     bool admitted; /* the request is listed in rollouts.calls */
     /* The remaining fields are used only to start a rollout. */
-    struct span asked;           /* the plan as requested, from encode_without_versions */
+    struct span asked;           /* the requested plan, encoded without key versions */
     struct rollout_plan settled; /* the plan with its waves expanded for the connected clients */
     struct rollout_gate_query gates[ROLLOUT_GATES_MAX];
     size_t gates_left, attempts;
@@ -38,8 +38,8 @@ static void on_call_gone(struct call_request *request)
         rollout_gate_cancel_query(&a->gates[i]);
 }
 
-/* Sends the response and detaches this request from the call at once, because an HTTP/2 call
- * outlives its response and other gate queries may still complete. */
+/* Sends the response and detaches this request from the call at once. An HTTP/2 call outlives its
+ * response, so a gate query that completes later would otherwise still find the request. */
 static void respond(struct request_state *a, const struct http_answer *out)
 {
     a->call->node->metrics.requests_refused += out->status >= 400;
@@ -76,10 +76,10 @@ static const struct rollout *load(struct request_state *a)
         r = rollout_load(call->node->machine.kv, a->ask->id, 0, &call->arena);
     if (!r)
         reject(a, ERR_ROLLOUT_NOT_FOUND, NULL);
-    /* If a direct write to one of its keys has ended the rollout, return the final state that the
-     * leader is about to record. There are two exceptions. An abort records the final state itself.
-     * And a region other than the home may be partway through a repair, during which a key only
-     * seems to be overwritten. */
+    /* A direct write to one of the rollout's keys ends the rollout. In that case, return the final
+     * state that the leader is about to record. Return the stored state instead for an abort
+     * request, which records the final state itself. Also return the stored state outside the home
+     * region, where a repair in progress can make a key look overwritten when it is not. */
     bool aborts = a->ask->what == ROLLOUTS_COMMAND && a->ask->verb == ROLLOUT_ABORT;
     if (aborts || !replica_is_in_config_home_region(call->node))
         return r;
@@ -169,7 +169,8 @@ static bool validate_start(struct request_state *a)
     return true;
 }
 
-/* Encodes the parts of a plan that its waves and gate trials depend on. */
+/* Encodes a rollout plan with the version and CRC of each change set to 0. The remaining fields are
+ * those on which the plan's waves and the trial runs of its health gates depend. */
 static struct span encode_without_versions(const struct rollout_plan *p, struct arena *arena)
 {
     struct rollout_plan copy = *p;
@@ -183,7 +184,7 @@ static struct span encode_without_versions(const struct rollout_plan *p, struct 
 
 static void fix_waves(void *context);
 
-/* Starts to count the clients of the plan that has just been validated. */
+/* Starts counting the connected clients that the newly validated rollout plan would affect. */
 static void count_clients(struct request_state *a)
 {
     struct arena *arena = &a->call->arena;
@@ -209,7 +210,8 @@ static void write_start(struct request_state *a)
     if (!validate_start(a))
         return;
     if (!span_equal(a->asked, encode_without_versions(&r->plan, &n->turn))) {
-        /* The plan has changed: a guard, or the set of keys that get a new value, is different. */
+        /* The plan has changed since the clients were counted, because a guard or the set of
+         * changed keys is different. Count the clients again. */
         count_clients(a);
         return;
     }
@@ -226,8 +228,8 @@ static void write_start(struct request_state *a)
         rollout_build_start_txn(&a->ask->start, n->machine.kv, &call->arena, &request.txn);
     enum err e = why ? ERR_ROLLOUT_INVALID : request_check(&request, &n->turn);
     /* Apply the rate limits of the keys that the rollout writes. The call was already counted
-     * against the limit for the empty prefix. Pass a dummy request with an empty key as `counted`,
-     * so that this limit is not charged twice. */
+     * against the rate limit for the empty prefix. `counted` is a dummy request with an empty key
+     * that stands for that earlier charge, so that the limit is not charged twice. */
     const struct request counted = { .type = REQUEST_RANGE };
     if (e == ERR_OK)
         e = call_rate_limit_write(&a->request, &counted, &request);
@@ -430,8 +432,8 @@ static const struct call_ops ops = {
     .run = run, .committed = committed, .refused = refused, .gone = on_call_gone
 };
 
-/* True if the request needs a read index. Writes always do. A read does only if it names a rollout
- * that this member does not know, so that other reads work without a quorum. */
+/* True if the request needs a read index. A write always needs one. A read needs one only if it
+ * names a rollout that this member does not know, so all other reads work without a quorum. */
 static bool needs_leader(struct node *n, const struct rollout_rest_request *ask)
 {
     return ask->what >= ROLLOUTS_START ||

@@ -108,10 +108,10 @@ static bool is_affected(struct client_scan *x, const struct delivery_row *row)
     return *known;
 }
 
-/* True if the rollout may judge other users' clients by the health of service instances that `user`
- * registered. An administrator is always trusted. Any other user must be among the plan's reporters
- * if it lists any. If it lists none, read permission on one of the plan's keys is enough, because
- * such a user could report errors to the rollout anyway. */
+/* True if the rollout may use the health of service instances that `user` registered to evaluate
+ * other users' clients. An administrator is always trusted. If the plan lists reporters, any other
+ * user must be one of them. If it lists none, read permission on one of the plan's keys is enough,
+ * because such a user could report errors to the rollout anyway. */
 static bool may_report_health(void *context, struct span user)
 {
     const struct client_scan *x = context;
@@ -194,8 +194,9 @@ static bool is_recent_departure(const struct client_scan *x)
     return (c->flags & ROLLOUT_IS_UNIT) && c->flags & (ROLLOUT_LEFT | ROLLOUT_DELIVERED);
 }
 
-/* Encodes the current client. A disconnected client is included only if it reported an error, is
- * critical, or is_recent_departure is true. */
+/* Encodes the current client for the rollout's list of clients. A disconnected client is included
+ * only if it reported an error, its health is critical, or it left recently
+ * (is_recent_departure). */
 static void finish_client(struct client_scan *x)
 {
     struct rollout_client *c = &x->client;
@@ -208,8 +209,9 @@ static void finish_client(struct client_scan *x)
         evaluate_health(x);
     if (gone && !(c->flags & ROLLOUT_CRITICAL))
         c->flags &= ~(uint32_t)(ROLLOUT_REGISTERED | ROLLOUT_HEALTH_UNKNOWN);
-    /* A poll shows only that the client has the new values, not that they work. A polling client
-     * therefore counts only if a health status or an external gate can verify it. */
+    /* A poll shows only that the client has fetched the new values, not that they work. So a
+     * polling client counts toward the wave only if its health status or an external gate can show
+     * that they work. */
     bool verifiable =
         !x->polls || c->flags & (ROLLOUT_HEALTHY | ROLLOUT_REGISTERED) || has_remote_gate(&x->plan);
     if (!x->speaks || !verifiable)
@@ -294,10 +296,10 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
     return client_error_tag_with_acl_key(row->error, key, s->kind != DELIVERY_KEY, &x->arena);
 }
 
-/* True if this member's list of the rollout's clients should include the clients of `user`. A
- * running rollout includes only users whose reports it accepts. Before the rollout starts, all
- * clients are included so that their labels can be validated (from cluster version
- * MACHINE_LEVEL_WAVE_LIMITS on). */
+/* True if this member should list the clients of `user` among the rollout's clients. For a running
+ * rollout, that is so only if the rollout accepts client reports from that user. From cluster
+ * version MACHINE_LEVEL_WAVE_LIMITS on, a rollout that has not started yet lists all clients, so
+ * that their labels can be validated. */
 static bool is_listed(const struct client_scan *x, struct span user)
 {
     return rollout_accepts_client_reports_from_user(&x->plan, user) ||

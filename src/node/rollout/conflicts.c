@@ -43,8 +43,8 @@ static bool has_value_in_effect(const struct kv *kv, const struct rollout *r,
     return false;
 }
 
-/* True if the conflict record `v` holds a rollout's final state that still has to be written again.
- * In that case fills in *out. */
+/* True if the conflict record `v` holds a rollout's final state, which lost to a concurrent write
+ * of another region and must be written again. In that case fills in *out. */
 static bool read_lost_end(struct node *n, const struct kv_version *v, struct lost_end *out)
 {
     const struct kv *kv = n->machine.kv;
@@ -58,12 +58,15 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
     const struct kv_version *state = kv_get(kv, c.key, 0);
     const struct rollout *r =
         state ? rollout_load(kv, rollout_id_from_state_key(state), 0, &n->turn) : NULL;
-    /* Compare the start times, because an ID can be reused after a disk was reverted. */
+    /* Compare the start times to be sure that this is the same rollout, because a rollout ID can be
+     * reused after a disk rollback. */
     if (!r || r->state.log[0].at_ms != lost.log[0].at_ms || r->state.phase == ROLLOUT_DONE ||
         r->state.phase == lost.phase)
         return false;
-    /* Restore "done" only if the conflict was caused by a move of the home. If the region was
-     * removed instead, its last transaction was discarded as a whole, including the new values. */
+    /* The write that lost the conflict had marked the rollout as done. Restore that state only if
+     * the conflict was caused by a move of the home region. If the writing region was removed
+     * instead, its last transaction was discarded as a whole, including the rollout's new
+     * values. */
     if (lost.phase == ROLLOUT_DONE && !span_is(c.why, "moved"))
         return false;
     if (r->state.phase == ROLLOUT_UNDONE && !has_value_in_effect(kv, r, &c.lost))
@@ -81,9 +84,11 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
     return true;
 }
 
-/* True if the state of the rollout's draft no longer refers to this rollout. The other home region
- * may have aborted the rollout, rejected the draft or started a second rollout of it. Also true if
- * that region has edited the open draft, which does not change the draft's state. */
+/* After a forced failover, two regions may both have acted as the home. Returns true if the other
+ * one has detached the rollout from its draft, by aborting the rollout, rejecting the draft or
+ * starting a second rollout of it. The draft's state then no longer refers to this rollout. Also
+ * returns true if that region has edited the open draft, although an edit leaves the draft's state
+ * unchanged. */
 static bool has_lost_its_draft(struct node *n, const struct rollout *r, int64_t *checked_revision)
 {
     const struct kv *kv = n->machine.kv;

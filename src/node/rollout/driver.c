@@ -5,8 +5,10 @@
 #include "core/rollout/client_error.h"
 
 enum {
-    PROPOSE_RETRY_MS = 2000, /* after this time, a proposed step has been applied or lost */
-    CLIENTS_PER_MS = 10,     /* the interval between steps grows by 1 ms per this many clients */
+    /* How long to wait before proposing the same rollout step again. By then the first proposal has
+     * been applied or lost. */
+    PROPOSE_RETRY_MS = 2000,
+    CLIENTS_PER_MS = 10, /* the interval between steps grows by 1 ms per this many clients */
 };
 
 struct driver {
@@ -192,7 +194,8 @@ static void on_census_done(void *context)
     if (r && !d->home) {
         rollout_write_region_report(n, r, &d->memory, &f);
     } else if (r && rollout_was_ended_by_other_home(n, r, &d->draft_checked_revision, &next)) {
-        /* rollout_mark_done_if_finished_elsewhere handles ROLLOUT_DONE. */
+        /* Only a rollback is proposed here. If the other home region completed the rollout
+         * (ROLLOUT_DONE), rollout_mark_done_if_finished_elsewhere records that. */
         if (next.phase == ROLLOUT_UNDONE)
             propose(d, r, &next);
     } else if (r) {

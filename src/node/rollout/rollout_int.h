@@ -28,7 +28,8 @@ struct rollouts {
     /* The rollout requests in progress, not counting commands to a running rollout. */
     const struct call_request *calls[ROLLOUT_CALLS_MAX];
     size_t n_calls;
-    /* True if no conflict record holds a final state that must be written again. */
+    /* True if the conflict records have been checked, and none of them holds a rollout's final
+     * state that must be written again (conflicts.c). */
     bool conflicts_checked;
     bool ended;
 };
@@ -100,8 +101,8 @@ bool rollout_key_is_state_conflict_record(const struct kv_version *v);
  * starts at 0. */
 bool rollout_was_ended_by_other_home(struct node *n, const struct rollout *r,
                                      int64_t *draft_checked_revision, struct rollout_state *next);
-/* Marks the rollouts that a former home region has finished as done, even those that were rolled
- * back here. Called periodically on the home region's leader. */
+/* Finds rollouts that a former home region completed, and marks them as done here too, even if this
+ * region has rolled them back. Called periodically on the home region's leader. */
 void rollout_mark_done_if_finished_elsewhere(struct node *n);
 
 /* ---- regions.c ---- */

@@ -5,7 +5,8 @@
 #include "node/routing/routing_int.h"
 #include "base/redact.h"
 
-/* After this timeout, a read-only request is answered from this member's own state. */
+/* Timeout for a request that is forwarded to another region. A read is then answered from this
+ * member's own state. For a write, the request's own wait time is added to the timeout. */
 enum { FORWARD_TIMEOUT_MS = 2000 };
 
 struct task {

@@ -57,13 +57,14 @@ static bool barrier_needed(const struct routing_call_state *probe)
         return true;
     routing_update_caught_up_flag(n);
     bool starting = !n->state.federation->caught_up;
-    /* We already know that the key is replicated between regions, so an outdated region table
-     * rarely matters. Wait for a read index, which brings the table up to date, in only two cases.
+    /* Our region table already shows the key as replicated between regions, so it rarely matters if
+     * the table is outdated. Only two requests wait for a read index, which brings the table up to
+     * date.
      *
-     * The first is a GLOBAL_QUORUM request while this member is starting. After startup it need not
-     * wait, because the table is checked again when the other regions' votes arrive. The second is
-     * a request whose session token shows a newer table while the prefix's replication settings are
-     * changing. */
+     * The first is a GLOBAL_QUORUM request while this member is starting. After startup such a
+     * request need not wait, because the table is checked again when the other regions' votes
+     * arrive. The second is a request whose session token shows a newer table while the prefix's
+     * replication settings are changing. */
     if (probe->key.len)
         return (starting && level == CONSISTENCY_GLOBAL) ||
                (probe->arriving && session_token_has_newer_region_table(call));

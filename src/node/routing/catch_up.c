@@ -67,8 +67,8 @@ static void read_from_home(struct routing_call_state *x, int64_t timeout_ms,
         return;
     }
     session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
-    /* The call above has set x->key as a side effect. Clear it, or the client's own request could
-     * be forwarded to that key's home region. */
+    /* session_record_accessed_key_range has set x->key as a side effect. Clear it, or the client's
+     * own request could be forwarded to that key's home region. */
     x->key = SPAN_NONE;
     x->target = arena_copy(&x->call->arena, home_placement(n).home);
     x->answered = answered;
@@ -127,8 +127,9 @@ static enum err check_is_home(const struct node *n)
     return region_home_lease_state(n) == REGION_LEASE_HELD ? ERR_OK : ERR_REGION_FENCED;
 }
 
-/* False while the home is moving, or this region still expects to get the lease that lets it write
- * as the home region. The lease is briefly missing after a restart or a move. */
+/* False while the home is moving between regions, or while this region is waiting for the lease
+ * that allows it to write as the home region. That lease is briefly missing after a restart or a
+ * move. */
 static bool home_is_settled(struct routing_call_state *x)
 {
     enum err e = check_is_home(x->call->node);

@@ -258,8 +258,9 @@ static void on_discarded(struct call_request *request, const struct reply *reply
     call_detach_request_without_response(request);
     struct call *call = request->call;
     /* `has_result` is true if our copy of the key is known to hold the value that the operator
-     * chose. A discard that another region forwarded does not prove that. That region may have
-     * restored the losing write, and only be asking us to delete our record of the conflict. */
+     * chose to resolve the conflict. That is not known if another region forwarded the discard
+     * request. That region may have restored the losing write, and be asking us only to delete our
+     * record of the conflict. */
     bool has_result = call->rest->regions->verb == REGIONS_DISCARD
                           ? !call->from->relayed
                           : !remote_writer(call->node, c->of.key).len;
@@ -368,8 +369,8 @@ static const char *secret_restore_objection(struct call *call, const struct regi
         return NULL;
     const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
     /* When the server re-encrypts a secret that USER wrote, it records the author "server for
-     * USER". If such a write loses a conflict, we cannot tell whether USER's change was lost too,
-     * or had already reached the winning region. */
+     * USER". If that re-encrypted write loses a conflict, it is unknown whether USER's original
+     * change was lost with it, or had already reached the region that won. */
     bool for_user = !c->lost.deleted && span_starts(c->lost.author, SPAN("server for "));
     bool reencrypted = for_user || (!c->lost.deleted && span_is(c->lost.author, "server"));
     if (!stored && for_user)
@@ -510,7 +511,7 @@ static void write_loser(struct call *call, const struct region_conflict *c)
                             .put = { .key = c->key, .value = value, .type = c->type } };
     if (is_mount_record(c) && !c->lost.deleted)
         add_mount_bookkeeping(call, c, t);
-    /* An ordinary write, so that schemas and guards are checked. */
+    /* Submit the restore as an ordinary write, so that schemas and guards are checked. */
     call->rest->request = txn_to_request(t, false);
     call_dispatch(call, &call->rest->request, SPAN_NONE);
 }

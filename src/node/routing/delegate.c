@@ -42,9 +42,9 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
     const struct kv_version *v = kv_get(kv, c.key, 0);
     if (c.target != KV_IF_MOD || !c.number)
         return c;
-    /* Only "the key still has this revision" can be expressed as a value comparison, and only if it
-     * is true in this region. Anything else becomes "mod_revision equals -1", which always
-     * fails. */
+    /* A revision compare can be turned into a value compare only if it tests one key for an equal
+     * revision, and is true in this region. Replace any other with "mod_revision equals -1", which
+     * always fails. */
     if (c.range_end.len || c.result != KV_IF_EQUAL || !v || v->mod_revision != c.number)
         c = (struct kv_compare){ .key = c.key, .target = KV_IF_MOD, .number = -1 };
     else
@@ -52,8 +52,9 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
     return c;
 }
 
-/* True if the home region must write the key. In a drained region, that includes the keys that any
- * region may normally write, such as the archived encryption keys of a disabled mount. */
+/* True if a write of the key must run in the home region. If this region is drained, that is also
+ * true of keys that any region may normally write, such as the archived encryption keys of a
+ * disabled mount. */
 static bool is_written_at_home(const struct machine *m, struct span key)
 {
     struct region_key_placement place = region_get_key_placement(m->regions, key);
@@ -158,10 +159,10 @@ static void add_audit_headers(struct call *call, struct http_request *request)
         add_header(call, request, RATE_OWNER_HEADER, *call->token_owner);
 }
 
-/* Tells the home region how often the write's compares have failed, so that it can delay competing
- * writes until the retry arrives (node/replica/write_turn.h). The header is omitted if the link is
- * too slow for the retry to arrive in time, because the home region's writes would then be delayed
- * for nothing. */
+/* Reports to the home region how often this write's compares have failed, so that the home region
+ * can delay competing writes until the retry arrives (node/replica/write_turn.h). The header is
+ * omitted if the link is too slow for the retry to arrive in time, because the competing writes
+ * would then be delayed for nothing. */
 static void add_conflicts_header(struct routing_call_state *x, struct http_request *request)
 {
     struct call *call = x->call;
@@ -171,8 +172,9 @@ static void add_conflicts_header(struct routing_call_state *x, struct http_reque
     x->delegated_ms = loop_now_ms(call->node->loop);
 }
 
-/* Asks the home region to apply its rate limits to a Vault request, unless the request is exempt.
- * Only the first write counts, so that a request with several writes is not refused halfway. */
+/* Adds a header that makes the home region apply its rate limits to a Vault request, unless the
+ * request is exempt. Only the request's first write is counted, so that a request with several
+ * writes is not refused halfway. */
 static void add_rate_limit_headers(struct routing_call_state *x, struct http_request *request)
 {
     struct call *call = x->call;
@@ -226,7 +228,7 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     return true;
 }
 
-/* ---- in the home region ---- */
+/* ---- in the home region: executing a write that another region has planned ---- */
 
 static void write_error_code(enum err e, const char *detail, struct arena *arena,
                              struct http_answer *out)
@@ -244,7 +246,7 @@ static uint8_t conflicts_of(const struct call *call)
     return valid ? (uint8_t)count : 0;
 }
 
-/* Returns a nonzero ID that all attempts of a write share. */
+/* Returns a nonzero ID for the call's write, which stays the same when the write is retried. */
 static uint64_t write_id_of(struct call *call)
 {
     return hash_bytes(call_request_id(call), 0) | 1;
@@ -264,9 +266,10 @@ static const struct work_ops command_ops = { .replied = on_applied,
                                              .problem = write_error_code,
                                              .delegated = true };
 
-/* Turns value compares on the seal's keys back into revision compares, using this region's
- * revisions. The sending region converted them with by_value. A value compare needs read permission
- * on these keys, which a user who writes a secret may lack; a revision compare does not. */
+/* The region that forwarded this transaction turned its revision compares on the seal's keys into
+ * value compares (by_value). This turns them back, using this region's revisions. A value compare
+ * needs read permission on these keys, which a user who writes a secret may lack; a revision
+ * compare does not. */
 static void seal_by_revision(struct call *call, struct kv_txn *t)
 {
     struct kv_compare *compares = ARENA_ARRAY(&call->arena, struct kv_compare, t->n_compares);

@@ -8,7 +8,9 @@
 enum {
     DELETIONS_DIVISOR = 10,
     WINDOW_S = 60,
-    DELETERS_MAX = 64, /* tracked (user, group) pairs; the longest idle is evicted */
+    /* The most (user, replication group) pairs whose deletions are tracked. At the limit, the pair
+     * that has been idle longest is evicted. */
+    DELETERS_MAX = 64,
 };
 
 struct deleter {

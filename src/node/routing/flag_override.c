@@ -16,8 +16,8 @@
 #include "node/routing/routing_int.h"
 
 enum {
-    /* Maximum number of overrides being sent to the home region, or waiting for the result to
-     * replicate back. */
+    /* Maximum number of region-local flag overrides that are being sent to the home region, or are
+     * waiting for the result to be replicated back. */
     SENDING_MAX = 32,
     /* Delay before sending an override again, after an unknown outcome or a temporary failure. */
     RETRY_MS = 1000,
@@ -234,8 +234,9 @@ static bool is_obsolete(struct node *n, const struct kv_version *override, struc
     return false;
 }
 
-/* Deletes the region-local override that keeps a flag off. If the replicated flag is deleted or is
- * not off for everybody, the same transaction raises an alarm. */
+/* Deletes the region-local override that keeps a flag off. If the replicated flag has been deleted,
+ * or is not off for all users, the same transaction also raises an alarm to report that the
+ * override has ended. */
 static void end_override(struct node *n, const struct kv_version *override, struct span key)
 {
     struct txn t = { .arena = &n->turn };
@@ -356,9 +357,10 @@ static bool home_is_back(struct node *n, struct region_key_placement place)
            region_staleness_ms(n, place.home, place.group) < REGION_AWAY_MS;
 }
 
-/* `override` keeps a flag switched off in this region only. Returns true if our replicated copy of
- * the flag has all changes that the home region made before the override was written. An older copy
- * may show the flag as off although the home region had already switched it on. */
+/* True if our replicated copy of a flag includes all changes that the home region made before
+ * `override` was written. `override` is the record that keeps the flag switched off in this region
+ * only. An older copy may show the flag as off although the home region had already switched it
+ * on. */
 static bool copy_is_newer(struct node *n, struct region_key_placement place,
                           const struct kv_version *override)
 {

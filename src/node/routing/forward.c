@@ -295,7 +295,8 @@ void forward_end_blocking_queries(struct node *n)
     for (size_t i = f->blocking.n; i-- > 0;) {
         if (i >= f->blocking.n || f->blocking.items[i]->call->ended)
             continue;
-        /* cancel() sends nothing during shutdown, because the links may be closed by then. */
+        /* Send the cancellation here. Ending the call runs cancel(), but that sends nothing during
+         * shutdown, because the links to other regions may be closed by then. */
         send_cancellation(f->blocking.items[i]);
         call_end(f->blocking.items[i]->call, ERR_STOPPED);
     }
@@ -458,7 +459,8 @@ static bool is_cut_off(struct node *n)
     return replica_staleness_ms(n) > REGION_AWAY_MS;
 }
 
-/* True if the call failed with `status` for a reason that may be limited to this member. */
+/* True if a forwarded call has failed with `status` because this member is unavailable, and is safe
+ * to repeat, so that another member could serve it. */
 static bool should_decline(const struct call *call, int status)
 {
     struct node *n = call->node;
@@ -615,7 +617,8 @@ void forward_reject_incoming_if_partitioned(struct node *n)
         struct incoming *next = in->next;
         if (!in->call->regional->from_here && is_repeatable(in->call))
             call_end(in->call, ERR_NO_LEADER);
-        /* Start over if ending this call has ended another one too. */
+        /* If ending this call has also ended another one, `next` may have been freed, so restart
+         * from the head of the list. */
         in = f->n_incoming + 1 < before ? f->incoming : next;
     }
 }

@@ -162,10 +162,10 @@ bool routing_admit_xds_stream_unless_stale(struct call *call)
 
 /* ---- REST ---- */
 
-/* True if the request may subscribe to configs or drafts, which regions share, so that its session
- * token must be checked. Opening a WebSocket always counts, because its later messages have no
- * headers that could carry a token. Opening an SSE stream without a subscription does not, because
- * each later POST carries its own token. */
+/* True if the request may subscribe to configs or drafts. Those are shared between regions, so the
+ * request's session token must then be checked. Opening a WebSocket always counts, because its
+ * later messages have no headers that could carry a token. Opening an SSE stream without a
+ * subscription does not count, because each later POST carries its own token. */
 static bool subscribes_to_shared_keys(const struct call *call)
 {
     const struct push_message *m = call->rest->push;
@@ -228,9 +228,9 @@ bool routing_defer_rest_read_if_stale(struct call *call, void (*resume)(struct c
     int route = call->rest->route;
     bool streams = rest_is_event_stream(call->rest) || route == ROUTE_SNAPSHOT;
     enum consistency level = routing_requested_consistency_level(call);
-    /* These requests cannot be served by waiting for replication: reads with a global quorum, and
-     * streams that ask for home consistency or were forwarded. The normal routing code rejects
-     * them. */
+    /* Waiting for replication cannot satisfy a read with a global quorum, or a stream that asks for
+     * home consistency or was forwarded. Leave those requests to the normal routing code, which
+     * rejects them. */
     if (level == CONSISTENCY_GLOBAL ||
         (streams && (level == CONSISTENCY_HOME || call->from->relayed)))
         return false;

@@ -17,7 +17,7 @@ struct merging {
     atomic_bool stop;
     bool busy;
     int64_t warned_ms;
-    /* State of the scan over all prefixes that have a webhook. */
+    /* State of the scan over all key prefixes that have a merge webhook. */
     size_t rule, keys;
     struct span prefix;
     struct buf at;

@@ -1,20 +1,22 @@
-/* Rejects requests that no single region can serve. A request is routed by one of its keys, but the
- * region that runs it uses its own local keys and copies for all of them.
+/* Rejects requests that no single region can serve. A request is routed to a region by just one of
+ * its keys. That region then runs the whole request against its own data, which may be wrong for
+ * the request's other keys.
  *
  * The checks use only the region table. They ignore which keys exist, because the other region has
- * different ones. The receiving region repeats them, because the sender may run an older release or
- * have an older table. */
+ * different ones. The receiving region repeats the checks, because the sender may run an older
+ * release or have an older table. */
 #include "core/keys/keys.h"
 #include "node/routing/routing_int.h"
 
-/* Examples of the keys that a request reads, compares or writes. A span is empty if the request has
- * no such key. */
+/* One sample key of each kind, from the keys that a request reads, compares or writes. A span is
+ * empty if the request has no key of that kind. */
 struct footprint {
     struct node *node;
     struct span homed, home; /* a key with the policy "home", and its home region */
-    struct span other;       /* a key with a different home, or a replicated key that is written */
-    struct span local;       /* a local key */
-    bool local_in_range;     /* `local` is only a position in a range */
+    /* A key whose home region is not `home`, or a replicated key that the request writes. */
+    struct span other;
+    struct span local;       /* a key that is not replicated between regions */
+    bool local_in_range;     /* `local` came from a key range rather than from a single key */
     bool homed_elsewhere;    /* some key's home is another region */
 };
 
@@ -129,7 +131,8 @@ bool routing_reject_if_keys_span_regions(const struct routing_call_state *routin
 {
     struct call *call = routing->call;
     bool wants_home = routing_requested_consistency_level(call) == CONSISTENCY_HOME;
-    /* A read without a routing key stays here, and session.c checks its consistency level. */
+    /* A read that has no key to route by is served in this region, and session.c checks its
+     * consistency level. */
     if ((!wants_home && !routing->forwardable) || !routing->groups ||
         (routing->reads && !routing->key.len))
         return false;
@@ -143,7 +146,8 @@ bool routing_reject_if_keys_span_regions(const struct routing_call_state *routin
         return false;
     if (f.local.len)
         reject_local_keys(call, &f);
-    else if (routing->absent) /* Forwarding must not bypass data residency. */
+    /* Some keys are not replicated to this region; forwarding would bypass data residency. */
+    else if (routing->absent)
         call_end(call, ERR_REGION_ABSENT);
     else if (wants_home && f.other.len)
         routing_reject_key_placement_mismatch(call, f.homed, f.other);

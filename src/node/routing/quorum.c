@@ -1,6 +1,7 @@
-/* Implements consistency=GLOBAL_QUORUM, where the response must be held back until a majority of
- * regions has confirmed it. Once node/replication allows the request to run, this member forwards
- * the request to itself. Forwarding captures the response in the same way for every API. */
+/* Implements consistency=GLOBAL_QUORUM, which holds back the response until a majority of regions
+ * has confirmed it. Once node/replication allows the request to run, this member forwards the
+ * request to itself. It does so because the forwarding code can capture the response of any API
+ * before it is sent to the client. */
 #include "node/routing/routing_int.h"
 
 struct quorum_call {
@@ -82,8 +83,8 @@ static void finish(struct routing_call_state *x)
 }
 
 /* True if a retried write was answered with "already done", but its first attempt may have lost a
- * conflict with another region's write. The client would take that answer for success, although a
- * majority of regions may have stored the write only as a conflict. */
+ * conflict with another region's write. The client would treat that answer as success, although a
+ * majority of regions may have kept the write only as a conflict record. */
 static bool repeats_lost_write(const struct routing_call_state *x)
 {
     struct call *call = x->call;
@@ -95,8 +96,8 @@ static bool repeats_lost_write(const struct routing_call_state *x)
 }
 
 /* True if the call's key has moved out of the replication group `group`, so that a majority of that
- * group is no longer a quorum for the key. A pending change of the key's prefix rule counts too,
- * because other regions may already have applied it. */
+ * group is no longer a quorum for the key. Also true if a change to the sharing rule of the key's
+ * prefix is pending, because other regions may already have applied that change. */
 static bool prefix_left_group(const struct routing_call_state *x, uint32_t group)
 {
     const struct regions *r = x->call->node->machine.regions;

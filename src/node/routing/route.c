@@ -10,7 +10,7 @@ static struct region_key_placement place_of(const struct routing_call_state *x)
     return region_get_key_placement(x->call->node->machine.regions, x->key);
 }
 
-/* ---- errors that name regions ---- */
+/* ---- error messages that name the regions involved ---- */
 
 static void refuse_absent(struct call *call, struct span key)
 {
@@ -124,9 +124,9 @@ static void forward_again(struct routing_call_state *x)
 }
 
 /* Schedules one retry of a forwarded write that the home region refused with ERR_ROUTE_NOWHERE, and
- * returns true if it did. Regions publish their instances only once a second, so the home region
- * may refuse a mesh route to an instance that the client has just registered here. A write that
- * consists of several transactions is not retried. */
+ * returns true if it did. The write may add a mesh route to an instance that the client has just
+ * registered in this region. Regions publish their instances only once a second, so the home region
+ * may not know that instance yet. A write that consists of several transactions is not retried. */
 static bool retry_after_catalog_is_published(struct routing_call_state *x)
 {
     enum { PUBLISHED_MS = 1500 };
@@ -215,8 +215,8 @@ static void route(struct routing_call_state *x)
     struct call *call = x->call;
     struct region_key_placement place = place_of(x);
     /* Do not forward a retry whose first attempt has already been applied here, because the write
-     * could run twice. The home region may have discarded the first attempt if this region was
-     * removed from the federation meanwhile. */
+     * could run twice. The home region may not recognize the retry: it may have discarded the first
+     * attempt, if this region was removed from the federation meanwhile. */
     bool forwards = x->forwardable && place.may == REGION_ELSEWHERE && !earlier_attempt(x);
     if (place.may == REGION_ABSENT)
         refuse_absent(call, x->key);
@@ -237,8 +237,9 @@ bool routing_caller_is_authenticated(struct call *call)
 
 /* ---- CRDT type checks ---- */
 
-/* Once a prefix is no longer shared, its keys have no CRDT type. A CRDT operation would then be
- * stored as the key's value instead of being applied to it. */
+/* These checks detect that a key has lost its CRDT type, which happens when its prefix stops being
+ * shared between regions. Without them, a CRDT operation would be stored as the key's value instead
+ * of being applied to the value. */
 
 static struct span crdt_type_of(const struct call *call)
 {
@@ -249,9 +250,9 @@ static struct span crdt_type_of(const struct call *call)
     return rule && rule->type ? span_text(region_merge_policy_name(rule->type)) : SPAN_NONE;
 }
 
-/* Records which CRDT type a REST call expects its key to have. The client can name the type in
- * POLICY_HEADER. If it does not, a write expects the type that the key has now. This detects a
- * change of the type while the call is waiting. */
+/* Records which CRDT type a REST call expects its key to have, so that a change of the type while
+ * the call waits can be detected. The client can name the type in POLICY_HEADER. Without that
+ * header, a write expects the key's current type. */
 static void note_expected_type(struct call *call)
 {
     struct span type = SPAN_NONE;
@@ -554,9 +555,9 @@ static bool on_home_moved(struct call *call, enum err e)
     if (call_vault(call))
         return routing_can_delegate_vault_write(call) && routing_retry_write_after_home_move(call);
     struct routing_call_state *x = routing_get_call_state(call);
-    /* If the REST call has skipped cross-region routing, find out now which keys it accesses, so
-     * that it can be forwarded. It skips routing when an outdated region table shows its key as
-     * local to this region. */
+    /* A REST call skips cross-region routing if an outdated region table shows its key as local to
+     * this region. Forwarding the call requires the keys that it accesses, so determine them
+     * here. */
     if (call->rest && !x->go_on) {
         classify_rest(x);
         assign_request_id(x, &call->http);
@@ -651,8 +652,8 @@ static bool on_propose_shared(struct call *call, struct request *r)
         return true;
     session_record_accessed_key_range(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_kv_request(call, r) != ERR_OK)
-        /* Do not reject an unauthorized write here; the state machine will deny it. The errors
-         * below could reveal to the caller how many keys the range has. */
+        /* The write is unauthorized, so skip the checks below and let the state machine deny it.
+         * Their error messages could reveal to the caller how many keys the range has. */
         return false;
     /* ERR_REGION_MANY means that the range is too large for one replication record. It will be
      * deleted in steps, so count all its keys now and check the total against the mass-deletion

@@ -15,12 +15,14 @@ enum {
     FORWARD_LONG_MS = 600000, /* timeout of a forwarded import or rollback */
     SHED_RETRY_MS = 10000,
     FORWARD_HOPS_MAX = 3,
-    /* Limit on the calls that wait for replication. The same limit applies separately to the calls
-     * forwarded to other regions, and to those received from them. */
+    /* Maximum number of calls in each of three states, counted separately: waiting for replication,
+     * forwarded to another region, and received from another region. */
     CALLS_MAX = 10000,
-    /* A lower limit for Consul requests, so that blocking queries cannot crowd out writes. */
+    /* Forwarded Consul requests have a smaller limit, so that blocking queries cannot crowd out
+     * writes. */
     CONSUL_CALLS_MAX = CALLS_MAX / 2,
-    /* A still lower limit for logins with an unknown credential. */
+    /* The number of forwarded and waiting calls at which a login with an unknown credential stops
+     * waiting for replication from the home region. */
     LOGIN_CALLS_MAX = CALLS_MAX / 10,
 };
 
@@ -84,8 +86,9 @@ struct routing_call_state {
     struct local_read *local_read;
     size_t held_bytes; /* total size of a watch stream's messages that had to wait */
     int64_t confirm_deletions, hops;
-    /* How many deletions of the call's last write were counted against the mass-deletion limit.
-     * counted_key is a hash of that write's first key, used to recognize a retry. */
+    /* `counted_deletions` is the number of deletions in the call's last write that were counted
+     * against the mass-deletion limit. `counted_key` is a hash of that write's first key, used to
+     * recognize a retry. */
     int64_t counted_deletions;
     uint64_t counted_key;
     bool has_id, proposed;
@@ -101,7 +104,8 @@ struct routing_call_state {
     struct global_quorum_requirement need;
     bool forwardable;
     bool past_barrier;
-    /* Runs the call in this region; NULL if the call must start again in the home region. */
+    /* Callback that continues the call in this region. NULL if the call must instead start again in
+     * the home region. */
     void (*go_on)(struct call *call);
     struct span message; /* the request message of a gRPC call */
     /* The following fields are used while the call waits in routing_wait_until. */
@@ -119,12 +123,20 @@ struct routing_call_state {
     enum err err;         /* the error, if there is no response */
     struct http_answer *answer;
     int64_t retry_ms;     /* the delay before a retry that the response suggests, or 0 */
-    bool charged_at_home; /* a delegated write has counted against the home's rate limits */
-    bool awaited_catalog; /* the write is being retried after ERR_ROUTE_NOWHERE */
-    bool declined;        /* the response had DECLINED_HEADER */
+    /* True once this write, which was forwarded to the home region, has been counted against that
+     * region's rate limits. */
+    bool charged_at_home;
+    /* True if the write is being retried because the home region did not yet know the instance that
+     * its mesh route leads to (ERR_ROUTE_NOWHERE). */
+    bool awaited_catalog;
+    /* The responding member declined the request without any effect, and another member of its
+     * region may be able to serve it (DECLINED_HEADER). */
+    bool declined;
     void (*consul_done)(struct call *call, enum err e, const struct http_answer *a);
     void (*caught_up)(struct call *call); /* resumes a call that catches up with the home region */
-    /* The values of `groups` and `session` before a login caught up with the home region. */
+    /* Copies of `groups` and `session`, saved while a login catches up with the home region. They
+     * are restored afterwards, because an unauthenticated caller must not get the home region's
+     * session token. */
     uint32_t groups_before_login;
     struct session_tokens session_before_login;
     /* How often a Vault write was planned again because the home region had moved. */
@@ -133,10 +145,12 @@ struct routing_call_state {
     struct request *held_write;
     struct span rest_of_command; /* the local writes of a transaction split between regions */
     int64_t delegated_ms;        /* when the last attempt of a delegated write was sent */
-    /* Upper bound on the number of shared keys that the last delegated attempt deletes. */
+    /* Upper bound on the number of shared keys that are deleted by the write last forwarded to the
+     * home region. */
     size_t delegated_deletions;
-    /* True if an attempt of a delegated write was fast enough to finish while the home region
-     * delays competing writes for it (node/replica/write_turn.h). */
+    /* The home region can briefly delay competing writes, so that a write delegated to it can
+     * commit (node/replica/write_turn.h). True if an attempt of this call's delegated write was
+     * fast enough to finish within that delay. */
     bool fits_in_turn;
 };
 
@@ -329,9 +343,9 @@ struct txn;
 /* Returns the store key that the conflict is about. If that is an archived copy of a transit key,
  * returns the store key of the transit key itself. */
 struct span conflict_get_keyring_store_key(const struct region_conflict *c, struct arena *arena);
-/* Returns `restored_value`, the value to restore. For a transit key, the result keeps the current
- * key's min_available_version if that is lower, because versions below it can never decrypt
- * again. */
+/* Returns `restored_value`, adjusted if it is a transit key: its min_available_version is lowered
+ * to that of the currently stored key if it is higher. Key versions below that minimum can never
+ * decrypt again, so restoring a conflict must not raise it. */
 struct span conflict_preserve_min_transit_key_version(struct call *call,
                                                       const struct region_conflict *c,
                                                       struct span restored_value);

@@ -47,7 +47,7 @@ bool session_reject_token_if_not_federated(struct call *call)
     return true;
 }
 
-/* ---- the groups that a call touches ---- */
+/* ---- the replication groups that a call accesses ---- */
 
 /* Returns a mask with the bit of the replication group's index in the region table, or 0 if the
  * group is unknown. The index never changes, because groups are never removed. */
@@ -78,10 +78,10 @@ static bool awaits_existing_keys(const struct routing_call_state *x,
     return place.may == REGION_JOINING;
 }
 
-/* True if the key's prefix may have moved to another replication group without this member knowing.
- * The sign of this is a session token with an entry for another group, from a region table that is
- * newer than ours. The client's writes may then be in that group, so waiting for the old group's
- * records would not make them visible. */
+/* True if the key's prefix may have moved to another replication group without this member knowing
+ * yet. That is suspected if the client's session token has an entry for another group, written
+ * under a region table that is newer than ours. The client's writes may then be in that other
+ * group, so waiting for the old group's records would not make them visible. */
 static bool may_have_changed_group(const struct routing_call_state *x,
                                    struct region_key_placement place)
 {
@@ -272,9 +272,9 @@ static int64_t staleness_ms(const struct routing_call_state *x, struct span only
     return most;
 }
 
-/* True if the read demands fresh data (bounded staleness or home consistency) from keys that are no
- * longer updated here, because this region was removed from the federation. False if the region is
- * still in the federation and merely does not store those keys. */
+/* True if the read requires fresh data (bounded staleness or home consistency), but this region's
+ * copy of the keys is no longer updated because the region was removed from the federation. False
+ * if the region is still in the federation and merely does not store those keys. */
 static bool has_abandoned_copy(const struct routing_call_state *x, bool bounded)
 {
     return x->absent &&
@@ -310,9 +310,9 @@ static bool reject_without_authority(struct routing_call_state *x, bool bounded)
     return true;
 }
 
-/* True for a linearizable read with max_staleness_ms=0 of keys that only this region writes. Such a
- * read cannot miss a write. It is therefore allowed, although the other regions' last heartbeats
- * are always more than 0 ms old. */
+/* True for a linearizable read with max_staleness_ms=0 of keys that only this region writes.
+ * Staleness is normally judged by the other regions' last heartbeats, which are always more than 0
+ * ms old. This read is allowed anyway, because it cannot miss a write. */
 static bool meets_zero_staleness_at_home(const struct routing_call_state *x)
 {
     return !x->call->staleness_ms && !x->call->bounded &&

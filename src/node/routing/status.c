@@ -1,4 +1,4 @@
-/* Builds the responses of GET /v1/regions and what-if-lost. */
+/* Builds the responses of GET /v1/regions and of a region's "what-if-lost" endpoint. */
 #include <stdio.h>
 #include "core/keys/keys.h"
 #include "core/rollout/rollout.h"
@@ -130,7 +130,7 @@ void regions_respond_status(struct call *call)
     json_response_send(call, &a);
 }
 
-/* ---- what-if-lost ---- */
+/* ---- what-if-lost: the writes that would be lost if a region were destroyed ---- */
 
 struct inquiry {
     struct work work;

@@ -81,10 +81,10 @@ static struct kv_range_result deletion_markers(struct node *n, struct span ring_
     return entries_below(n, keyring_archive_key_prefix(KEYRING_DELETED, ring_key, &n->turn), 0);
 }
 
-/* Returns the deletion markers that apply to `ring_key`, the store path of a transit key. Each
- * marker lists the versions of a transit key that was deleted at that path. Markers for the transit
- * key that is stored there now are left out, because it has been restored. Such a marker can still
- * arrive after the restore, from a region that was expelled. */
+/* Returns the deletion markers that apply to `ring_key`, the store path of a Vault transit key.
+ * Each marker lists the versions of a transit key that was deleted at that path. If a deleted key
+ * has since been restored there, its markers are left out. Such a marker can exist because an
+ * expelled region may still send it after the restore. */
 static struct kv_range_result markers_in_force(struct node *n, struct span ring_key)
 {
     struct kv_range_result markers = deletion_markers(n, ring_key);
@@ -206,11 +206,12 @@ enum err key_archive_find_root_key(struct node *n, const uint8_t *id, uint8_t ro
     return found ? ERR_OK : ERR_CORRUPT;
 }
 
-/* ---- seals that lost a conflict ---- */
+/* ---- preserving a seal key that lost a write conflict between regions ---- */
 
-/* While a federation is split, one side can change its seal and then create a root key. If the
- * other side's seal wins the conflict, that root key cannot be decrypted until the losing seal key
- * has been archived, encrypted with the winning one. */
+/* While regions are partitioned, one side can change its seal key and then create a root key, which
+ * is encrypted with that seal key. When the regions reconnect, the other side's seal key may win
+ * the conflict. The new root key then cannot be decrypted until the losing seal key has been stored
+ * in the key archive, encrypted with the winning seal key. */
 
 static bool has_seal(const struct seal_keys *all, const uint8_t *id)
 {
@@ -377,10 +378,10 @@ void key_archive_remove_transit_key_tombstones(struct node *n, struct txn *t, st
         return;
     if (seal_read_ring(n, ring_key, &current) != ERR_OK)
         current.n = 0;
-    /* A deletion marker makes the archived versions of a deleted transit key unusable. Remove the
-     * markers of the transit key that is being restored. Also remove those of the transit key that
-     * it overwrites: they are ignored only while that key is stored, so they would take effect
-     * after the restore. */
+    /* Deleting a transit key leaves a marker that makes its archived versions unusable. Remove the
+     * markers of the key that is being restored. Also remove those of the current key, which the
+     * restore overwrites. Its markers are ignored only while it is stored, so they would otherwise
+     * take effect after the restore. */
     for (size_t i = 0; i < markers.n && t->n_ops < UNDO_OPS_MAX; i++)
         if (marker_is_of(markers.items[i], &key) || marker_is_of(markers.items[i], &current))
             txn_delete(t, arena_copy(t->arena, kv_key(markers.items[i])), SPAN_NONE);

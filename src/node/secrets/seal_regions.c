@@ -85,8 +85,8 @@ void seal_replicate_existing_config(struct node *n)
     (void)!replica_propose_txn(n, &t); /* Ignore errors: the next tick tries again. */
 }
 
-/* True if the local seal configuration `own` has no identical replicated copy, and so may hold the
- * only encrypted copy of a seal key. */
+/* True if this region's seal configuration `own` has no identical replicated copy. `own` may then
+ * hold the only encrypted copy of a seal key. */
 static bool is_irreplaceable(struct node *n, const struct kv_version *own)
 {
     struct secret_seal config;

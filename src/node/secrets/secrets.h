@@ -35,7 +35,8 @@ uint64_t secrets_seal_key_fingerprint(struct node *n, uint64_t federation_id);
 enum err secrets_read_for_reference(struct call *call, const struct secret_ask *ask,
                                     struct span *data) MUST_CHECK;
 struct referenced_secret;
-/* Like secrets_read_for_reference, but writes no audit record. See struct referenced_secret. */
+/* Like secrets_read_for_reference, but writes no audit record, because a stream audits the secrets
+ * when it sends them. `s` holds both the arguments and the results. */
 enum err secrets_read_for_stream(struct call *call, struct referenced_secret *s) MUST_CHECK;
 /* Executes a request of /v1/secrets or /v1/seal, once the read of its key is authorized. */
 void secrets_on_rest_reply(struct call *call, const struct reply *reply);
@@ -103,9 +104,9 @@ bool seal_has_bad_key_file(struct node *n);
  * ERR_NOT_FOUND if no root key exists yet, or ERR_CORRUPT if none has that id. The latter becomes
  * ERR_REGION_JOINING if the key may still arrive from another region. */
 enum err seal_get_root_key(struct node *n, const uint8_t *by, uint8_t root[CIPHER_KEY]) MUST_CHECK;
-/* Call on each tick. `in_sync` is true if all regions can write and this member receives their
- * writes. Once that has been true for a while, a missing encryption key is reported as corruption,
- * and no longer as a key that may still arrive. */
+/* Reports whether the regions are in sync, meaning that all can write and this member receives
+ * their writes. Call it on each tick. Once `in_sync` has been true for a while, a missing
+ * encryption key is reported as corruption instead of as a key that may still arrive. */
 void secrets_note_regions_in_sync(struct node *n, bool in_sync);
 /* Ensures that a root key exists and is encrypted with the current seal key. Returns true if it
  * started a write for that; otherwise *e holds the result. */
@@ -134,8 +135,8 @@ void key_archive_add_keys(struct node *n, struct txn *t, struct span ring_key,
 /* Adds to t a deletion marker for the versions of this transit key, so that saved copies which
  * arrive later from another region are ignored. */
 void key_archive_add_transit_key_tombstone(struct node *n, struct txn *t, struct span ring_key);
-/* Deleting a Vault transit key leaves markers that make its archived versions unusable. To restore
- * the key, this adds the removal of those markers to `t`. `restored` is the stored or archived
+/* Restores a deleted Vault transit key by adding operations to `t` that remove its deletion
+ * markers, which make the key's archived versions unusable. `restored` is the stored or archived
  * value that holds the key's versions. Other deleted keys of the same name stay deleted. */
 void key_archive_remove_transit_key_tombstones(struct node *n, struct txn *t, struct span ring_key,
                                                struct span restored);

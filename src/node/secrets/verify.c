@@ -195,15 +195,15 @@ void secrets_verify_transit_keys(struct node *n, struct secrets_verify_counts *c
     secrets_verify_records_under_prefix(n, SPAN(SECRET_TRANSIT), verify_transit, counts);
 }
 
-/* ---- a record that is about to be written ---- */
+/* ---- checking that a record can be decrypted before it is written ---- */
 
 static bool can_decrypt_ring(struct node *n, enum secret_purpose purpose, struct span name,
                              struct span value)
 {
     struct secret_keys keys;
-    /* The store key SECRET_SEAL, which holds the root keys, must exist; an archived copy of the
-     * root key is not enough. If SECRET_SEAL is missing, it cannot be created again once any other
-     * key ring has been stored. */
+    /* Require the store key SECRET_SEAL, which holds the root keys; an archived copy of the root
+     * key is not enough. If this key ring were stored while SECRET_SEAL is missing, SECRET_SEAL
+     * could not be created afterwards. */
     bool good = secrets_store_get(n, SPAN(SECRET_SEAL)) &&
                 secret_keys_read(value, &n->turn, &keys) == ERR_OK;
     for (size_t i = 0; good && i < keys.n; i++)

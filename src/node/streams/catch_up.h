@@ -13,8 +13,8 @@ struct node;
 
 struct watcher_catch_up {
     struct watch_hub *hub;
-    /* How many waiting watchers in a row were examined and could not resume. The scan pauses once
-     * this reaches the number of waiting watchers. */
+    /* Number of consecutive waiting watchers that were examined and could not resume. The scan
+     * pauses when this equals the number of waiting watchers, because all have then been tried. */
     size_t idle;
     bool (*has_room)(const struct watcher *w); /* true if the watcher can resume */
     void (*tell)(struct node *n, const struct watch_batch *batch);
@@ -25,9 +25,10 @@ struct watcher_catch_up {
     void (*told)(struct node *n);
 };
 
-/* After this region has left and rejoined the federation, the earlier history of shared keys has
- * changes that no client made, and counts as compacted. If the watcher needs that history, returns
- * the revision of the rejoin (that of MACHINE_REJOIN_KEY). Otherwise returns 0. */
+/* If this region has left and rejoined the federation, the history of shared keys before the rejoin
+ * contains changes that no client made. That history is therefore treated as compacted. If the
+ * watcher needs any of it, returns the revision of the rejoin (that of MACHINE_REJOIN_KEY).
+ * Otherwise returns 0. */
 int64_t catch_up_history_gap_revision(const struct node *n, const struct watcher *w);
 
 /* Sends history to lagging watchers until the time budget is used up. Returns true if more work is

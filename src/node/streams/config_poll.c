@@ -60,10 +60,10 @@ static bool may_read_config(void *context, struct span name)
     return allowed;
 }
 
-/* Returns the resource to authorize for reading the poll's prefix in one environment. Even for a
- * filtered list, the caller must be allowed to read some part of the prefix in every environment. A
- * missing or revoked permission then causes an error, instead of making the configs look
- * deleted. */
+/* Returns the resource on which the caller needs read permission for the poll's prefix in one
+ * environment. Even if the list is filtered by permissions, the caller must be allowed to read some
+ * part of the prefix in every environment. Otherwise a missing or revoked permission would make the
+ * configs look deleted, instead of causing an error. */
 static struct call_resource prefix_resource(struct config_poll *p, struct span environment)
 {
     const struct call_request *request = &p->request;

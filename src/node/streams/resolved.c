@@ -17,10 +17,11 @@ enum {
     RETRY_MS = 50, /* retry interval for a subscriber whose update has to wait */
     /* How long an update may wait in total, for an external secret provider or for free memory. */
     RETRY_MAX_MS = 10000,
-    /* If a client subscribes while this member has no leader, the subscription is ended after this
-     * long unless a leader appears. */
+    /* A member without a leader ends its subscriptions, so that clients try another member. A
+     * subscription that began after the leader was lost is kept for this long first. */
     STAY_MS = 30000,
-    /* A first message up to this size is sent without checking for free memory, as updates are. */
+    /* A subscription's first message is sent only if enough memory is free, unless it is at most
+     * this large. Later updates skip that check regardless of their size. */
     SMALL_VIEW = 64 << 10,
 };
 
@@ -67,8 +68,9 @@ struct resolved_subscriber {
     int64_t waits_since_ms; /* when the pending update first had to wait; 0 if it has not */
     int64_t retry_ms;       /* time of the next attempt to send the update */
     bool forced;            /* send the next message even if no config has changed */
-    /* True if flags were sent on the client's stream since this subscription's last update. The
-     * client applies them only once this subscription has reported the same revision. */
+    /* True if feature flags were sent on the client's stream since this subscription's last update.
+     * The subscription must then send a progress message, because the client applies those flags
+     * only after this subscription has reached the same revision. */
     bool owes_progress;
     bool failed; /* the subscriber was sent an error, and gets no more updates */
 };
@@ -380,9 +382,9 @@ static uint64_t hash_waves(const struct rollout_view *rollouts)
 }
 
 /* True if the client must be sent a new revision to acknowledge, even though its configs are
- * unchanged. One reason is that it now takes part in different rollouts, of which `waves` is a
- * hash. The other is that /v1/deliveries expects it to acknowledge a newer revision than it was
- * last sent. */
+ * unchanged. That is the case if the set of rollouts that it takes part in has changed; `waves` is
+ * a hash of the current set. It is also the case if /v1/deliveries expects the client to
+ * acknowledge a newer revision than it was last sent. */
 static bool needs_newer_revision(const struct resolved_subscriber *v, uint64_t waves)
 {
     const struct subscription *u = v->subscription;
@@ -570,8 +572,8 @@ bool resolved_views_send_updates_step(struct node *n)
 /* ---- events ---- */
 
 /* True if a rollout in `set` changes a key that the snapshot's configs depend on. If the snapshot
- * has an unresolved reference, its dependencies are not all known. Every rollout then counts,
- * because a rollout also waits for clients with unresolved references. */
+ * has an unresolved reference, not all of its dependencies are known, so the result is true for any
+ * rollout. A rollout waits for such clients too. */
 static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *set)
 {
     bool is = set->n && (s->unresolved || rest_subscription_in_rollout(&s->scope, set));
@@ -604,9 +606,9 @@ void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_cha
     const struct rollout_set *after = rollout_active_set(config_get_rollout_index(n));
     if (before == after)
         return;
-    /* The set of active rollouts has changed. Drop all cached reads first. That frees the snapshots
-     * that only the cache was using, so each snapshot in the loop below is kept alive by a
-     * subscriber. */
+    /* The set of active rollouts has changed. Empty the cache of reads first, which frees the
+     * snapshots that only the cache referred to. Every snapshot in the loop below then has a
+     * subscriber, and so stays allocated during the loop. */
     evict_all(x);
     for (struct ring *r = x->current.next, *next; r != &x->current; r = next) {
         next = r->next;
@@ -618,8 +620,8 @@ void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_cha
 void resolved_views_on_permissions_changed(struct node *n)
 {
     struct resolved_views *x = views_of(n);
-    /* This function is also called when only credentials have changed. The snapshots stay valid
-     * unless users or roles have changed. */
+    /* This function is also called when only credentials have changed. The snapshots of resolved
+     * configs stay valid in that case; only a change of users or roles invalidates them. */
     if (x->permissions == permissions_version(n))
         return;
     x->permissions = permissions_version(n);

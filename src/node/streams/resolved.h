@@ -35,9 +35,9 @@ void resolved_views_tick(struct node *n);
  * update. Stops when its time budget is used up, and returns true if some are still queued. */
 bool resolved_views_send_updates_step(struct node *n);
 
-/* Call after sending feature flags on a stream. Schedules a message for each of the stream's
- * subscriptions that receive configs with references expanded (the option `resolve`). The message
- * has the changed configs, or only reports progress if none changed. */
+/* Schedules a message for each subscription on the stream that receives configs with references
+ * expanded (the option `resolve`). The message contains the changed configs, or is only a progress
+ * notification if none changed. Call this after sending feature flags on the stream. */
 void resolved_views_schedule_stream_update(struct push_stream *s);
 
 /* True if the subscription uses the `resolve` option and its client may not have the current

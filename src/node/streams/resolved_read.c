@@ -13,8 +13,8 @@ struct reader {
     uint64_t seed;
     struct siphash_key external_key;
     const struct resolved_query *query;
-    /* With the option without_secrets: the config being read refers to a secret, and is left
-     * out. */
+    /* True if the config being read is left out, because it refers to a secret and the option
+     * without_secrets is set. */
     bool withheld;
 };
 

@@ -19,7 +19,7 @@ void secret_rotation_notify_subscribers(struct node *n, const struct kv_change *
 void secret_rotation_notify_new_subscription(struct subscription *subscription,
                                              int64_t read_revision, int64_t running_revision);
 
-/* A watch of /v1/watch with secrets=true. */
+/* A client's /v1/watch stream that was opened with secrets=true. */
 struct secret_watch {
     struct call *call;
     struct span user;

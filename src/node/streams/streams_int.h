@@ -34,7 +34,8 @@ struct streams {
     bool some_end;
     struct watch_stream *watches;
     int64_t n_watches;
-    struct watch_stream *schedule_cursor; /* the next stream to check for schedules, or NULL */
+    /* The next watch stream to check for flags whose schedule has started or ended, or NULL. */
+    struct watch_stream *schedule_cursor;
 
     struct locks locks;
     struct subscriptions *subscriptions;

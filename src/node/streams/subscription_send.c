@@ -56,8 +56,9 @@ static void resend_rollout_values(struct subscription *u)
     u->relabeled = 0;
 }
 
-/* A resuming client has received the changes up to revision u->seen, but is still using revision
- * `runs`. If a rollout changed its values in between, this marks the client as out of date. */
+/* Marks a resuming client as out of date if a rollout has changed its values since revision `runs`.
+ * That is the revision which the client is still using, although it has received the changes up to
+ * revision u->seen. */
 static void note_due(struct subscription *u, int64_t runs)
 {
     struct node *n = u->stream->call->node;

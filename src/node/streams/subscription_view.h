@@ -37,16 +37,17 @@ struct subscription {
     struct subscription *sibling;     /* next subscription of the same stream */
     int64_t id;
     int64_t seen; /* the client has everything up to this revision */
-    /* A read barrier, requested if the client resumed from a revision that this member does not
-     * have; otherwise 0. If the revision is still missing after the barrier, the store was restored
-     * from a backup. */
+    /* The read barrier that was requested because the client resumed from a revision that this
+     * member does not have, or 0 if there is none. If the revision is still missing once the
+     * barrier has passed, the store must have been restored from a backup. */
     uint64_t ahead_barrier;
     /* The watcher that replays history; NULL if the subscription gets live changes. */
     struct watcher *behind;
     /* Where the client's acknowledgements are recorded; NULL if the client has no name. */
     struct delivery_sub *known;
-    /* If the client's labels may have changed while it was disconnected, the revision that it
-     * resumed from; otherwise 0. Different labels can select different rollout values. */
+    /* Normally 0. If the client's labels may have changed while it was disconnected, this is the
+     * revision that it resumed from. The change matters because different labels can select
+     * different rollout values. */
     int64_t relabeled;
     bool wants_secrets; /* the client is notified of changed secrets */
     /* Copies of the subscribe message's fields "reads" and "uses_secrets". Their bytes follow this

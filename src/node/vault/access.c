@@ -94,8 +94,8 @@ static enum err authenticate(struct vault_work *w)
     if (span_starts(text, SPAN(BEARER_PREFIX)) &&
         (enabled || w->mount.engine == VAULT_ENGINE_TOKEN))
         return ERR_AUTH_TOKEN;
-    /* The token was valid in an earlier run of this request but no longer is, because another
-     * request has used up its last allowed use. */
+    /* The token was valid when this request's handler last ran, but another request has consumed
+     * the token's last allowed use since then. */
     if (w->caller.key.len)
         return ERR_AUTH_TOKEN;
     if (enabled && w->unproven != ERR_OK)
@@ -196,8 +196,9 @@ bool vault_authenticate(struct vault_work *w)
          * route is a password login, its result would otherwise be cached under that unrelated
          * credential. */
         w->call->caller.said = SPAN_NONE;
-        /* Listing the mounts needs no token, but a valid token changes the result. In that case
-         * make the token the caller, so that its rate limit applies. */
+        /* Listing the mounts needs no token, but a valid token changes the result. If the request
+         * has a valid token, treat its owner as the caller, so that the owner's rate limit
+         * applies. */
         if (w->route->op == VAULT_UI_MOUNTS && w->unproven == ERR_OK && w->caller.key.len)
             vault_set_caller(w, t);
         return w->call->http.body.len <= LOGIN_UNPROVEN_BYTES_MAX ||
@@ -311,8 +312,8 @@ static struct vault_match *match_live_and_lost(struct vault_work *w, const struc
     return first;
 }
 
-/* Returns the list of policy rules that decide the token's access to `path`. All of them must allow
- * a request.
+/* Returns the list of policy matches that decide the token's access to `path`. A request is allowed
+ * only if every one of them allows it.
  *
  * A rule with a templated path is skipped if the token has no usable value for the template. A
  * broader rule could then match and grant more. To prevent that, the path is matched a second time

@@ -271,8 +271,8 @@ static const char *find_by_accessor(struct vault_work *w, const struct role *r,
     return jsonr_get_string(id_list(w, r), accessor);
 }
 
-/* Counts the shared keys that the transaction writes, not including those under `prefix`, which it
- * deletes. */
+/* Counts the shared keys that the transaction writes, apart from its deletion of the keys under
+ * `prefix`. */
 static struct region_verdict count_other_writes(struct vault_work *w, struct span prefix)
 {
     struct txn others = { .arena = w->txn->arena };
@@ -306,9 +306,9 @@ bool vault_reduce_secret_ids(struct vault_work *w, const char *prefix)
     if (!w->node->machine.regions)
         return true;
     struct region_verdict others = count_other_writes(w, span_text(prefix));
-    /* Delete no secret IDs in advance if the transaction fits in one replication record. Do not
-     * either if its other writes alone exceed the limit. It is then refused, and the secret IDs
-     * stay intact. */
+    /* Secret IDs are deleted in advance only to make the transaction fit into one replication
+     * record, so do nothing if it already fits. Also do nothing if its other writes alone exceed
+     * the limit. The transaction is then refused, and the secret IDs must stay intact. */
     if (others.ops >= REGION_OPS_MAX ||
         others.ops + (size_t)vault_count_keys(w, prefix) <= REGION_OPS_MAX)
         return true;
@@ -381,9 +381,9 @@ static bool update_role_id(struct vault_work *w, const struct role *r, const cha
     return true;
 }
 
-/* Creates or updates an AppRole. There is one special case: an AppRole that root creates on the
- * built-in mount without any policies. A client that logs in with it acts as the confman user who
- * has the AppRole's name. */
+/* Creates or updates an AppRole. As a special case, if root creates an AppRole without policies on
+ * the built-in mount, a client that logs in with that AppRole acts as the confman user of the same
+ * name. */
 static bool update_role(struct vault_work *w, struct role r, json_t *fields)
 {
     const char *before = jsonr_get_string(r.record, "role_id");
@@ -410,8 +410,8 @@ static bool update_role(struct vault_work *w, struct role r, json_t *fields)
     if (vault_cluster_version_supports_api(w))
         vault_mark_legacy_field_names_used(w->route->fields, w->given, r.record);
     /* "as_user" makes an AppRole log in as the confman user of the same name. Clear it if the
-     * AppRole has its own policies or is being imported. An import is a request on the native API
-     * that sets "role_id". */
+     * AppRole has its own policies, or if it is being imported. An import is recognized as a
+     * request on the native API that sets "role_id". */
     if (json_array_size(json_object_get(r.record, "token_policies")) ||
         (w->request.native && vault_has_field(fields, "role_id")))
         json_object_del(r.record, "as_user");

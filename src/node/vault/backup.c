@@ -308,12 +308,13 @@ static bool restore_versions(struct vault_work *w, struct vault_key *k, json_t *
     return true;
 }
 
-/* Sets min_available_version and min_decryption_version of a restored key back to the original
- * values in `minimums`.
+/* Sets min_available_version and min_decryption_version of a restored key back to their original
+ * values, given in `minimums`.
  *
  * After a forced failover (core/region/era.h), a key's version numbers can start far above 1.
- * Vault's backup format can express that only by raising both settings. If they stayed raised,
- * lower versions that another region created could never be used. */
+ * Vault's backup format cannot express that, except by raising both settings in the backup. If they
+ * stayed raised after the restore, lower versions that another region created could never be
+ * used. */
 static void restore_minimums(struct vault_key *k, json_t *minimums)
 {
     int64_t first = jsonr_get_integer(minimums, "min_available_version");

@@ -30,9 +30,9 @@ static bool is_same_identity(const struct bearer_token *a, const struct bearer_t
            span_equal(a->alias_meta, b->alias_meta);
 }
 
-/* A token inherits the "deny" rules of its ancestor tokens and its user. This adds one of those,
- * `creator`, to the list for token `t`. It is skipped if it adds no rule: it is root, or has the
- * same policies and alias as `t` or as a token already listed. */
+/* Adds `creator`, which stands for an ancestor token or the user of token `t`, to the list of
+ * identities whose "deny" rules `t` inherits. `creator` is skipped if it would add no rule: it is
+ * root, or has the same policies and alias as `t` or as a token already listed. */
 static void add_creator(struct vault_work *w, const struct bearer_token *t,
                         const struct bearer_token *creator, struct vault_creator **list)
 {
@@ -193,8 +193,8 @@ bool vault_make_token_orphan(struct vault_work *w, struct bearer_token *t)
     buf_span(&all, vault_encode_originating_login_of_token(w, t));
     for (const struct vault_creator *c = creators; c && can_store; c = c->next) {
         /* An orphan token stores its former ancestors, so that their "deny" rules still apply. Skip
-         * an ancestor that has no policies of its own. Its rules come from its user's roles, which
-         * apply anyway because the orphan has the same user. */
+         * an ancestor that has no policies of its own. Such an ancestor gets its rules from its
+         * user's roles, and those apply to the orphan anyway, because it has the same user. */
         if (!c->token.chosen)
             continue;
         buf_reset(&one);

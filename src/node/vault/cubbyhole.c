@@ -89,10 +89,10 @@ bool vault_handle_cubbyhole_request(struct vault_work *w)
 
 /* ---- response wrapping ---- */
 
-/* Ties the response-wrapping token `t` to the login behind `creator`, the token that requested it.
- * `t` becomes invalid if that user, or the credential that the user logged in with, is revoked.
- * Revoking only the token `creator` has no effect on it. For an administrator, `t` is tied only to
- * the user. */
+/* Ties the response-wrapping token `t` to the login of `creator`, the token that requested the
+ * wrapping. `t` becomes invalid if the creator's user, or the credential that this user logged in
+ * with, is revoked. Revoking only the token `creator` does not affect `t`. If the creator is an
+ * administrator, `t` is tied only to the user. */
 static void bind_to_creator(struct vault_work *w, const struct bearer_token *creator,
                             struct bearer_token *t)
 {

@@ -6,9 +6,10 @@
  * check whether the credential that created it was revoked. */
 enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
 
-/* Used during an upgrade, while older members cannot read t->origin, the credential with which the
- * Vault token was obtained. Without that field, revoking the credential cannot revoke the token. So
- * this clears the field and limits the token's lifetime instead.
+/* Clears t->origin, the credential with which the Vault token was obtained, and limits the token's
+ * lifetime instead. This is used during an upgrade, while older members cannot read that field. The
+ * lifetime must be limited because, without the field, revoking the credential cannot revoke the
+ * token.
  *
  * The limit UNRECORDED_ORIGIN_TTL_MS does not apply to a token that depends only on a password or a
  * parent token, because a periodic scan fills in its origin after the upgrade. */

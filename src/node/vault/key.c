@@ -4,7 +4,8 @@
 #include "node/vault/key.h"
 
 /* NIST SP 800-38D 8.3 allows 2^32 encryptions with random nonces under one key. Each region counts
- * only its own encryptions, so keys are rotated well before that limit. */
+ * only its own encryptions and does not know the total, so keys are rotated well before that
+ * limit. */
 #define ENCRYPTIONS_MAX (1LL << 32)
 #define ENCRYPTIONS_ROTATE (1LL << 29)
 
@@ -90,8 +91,9 @@ static void insert_version(struct secret_keys *all, const struct secret_key *v)
     all->items[at] = *v;
 }
 
-/* Returns the name of a setting that forbids exporting or backing up `other`, or NULL if none does.
- * `other` is an archived transit key that another region created under the same name as `k`.
+/* Returns the name of a setting that must be enabled before `other` may be exported or backed up,
+ * or NULL if none is missing. `other` is an archived transit key that another region created under
+ * the same name as `k`.
  *
  * A setting such as "exportable" counts as enabled if `other` has it, or if `k` has
  * "kept_exportable", which only the config endpoint of `k` sets. It is not enough that `k` itself

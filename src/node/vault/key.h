@@ -73,8 +73,9 @@ const char *vault_key_encode_public(struct vault_work *w, const struct vault_key
 bool vault_key_add_version(struct vault_work *w, struct vault_key *k, int64_t version,
                            int64_t created_ms, const struct vault_key_material *m);
 bool vault_key_save(struct vault_work *w, struct vault_key *k);
-/* Keeps a transit key's id from changing, by saving it in the settings of `k`. The id is normally
- * computed from the key's first version, and other regions learn of the key's deletion by this id.
+/* Saves a transit key's id in the settings of `k`, so that the id does not change when the key's
+ * first version is removed. The id is normally computed from that version. It must stay the same,
+ * because other regions identify a deleted key by it.
  *
  * Call this before a trim or a restore removes the first version. `old_versions` are the versions
  * before that change. Does nothing if the cluster has no region table. */

@@ -587,8 +587,8 @@ static void remove_accessors(struct vault_work *w, const struct vault_mount *m)
 }
 
 /* Returns another Vault auth method whose roles or users are stored under the same key prefix as
- * those of `m`, or NULL. That can result from conflicting writes in two regions. If `placed` is
- * set, ignores methods that are inactive and have no stored mount record. */
+ * those of `m`, or NULL. Two methods can share a prefix after conflicting writes in two regions. If
+ * `placed` is set, a method is returned only if it is active or has a stored mount record. */
 static const struct mount *sharing_roles(struct vault_work *w, const struct vault_mount *m,
                                          bool placed)
 {
@@ -613,9 +613,9 @@ static void remove_store(struct vault_work *w, const struct vault_mount *m)
     vault_remove(w, VAULT_TEXT(w, MOUNT_STORES "%s", m->store));
 }
 
-/* Disables a Vault mount and deletes its data. A mount's store keys are derived from the name
- * `m->store`. After a conflict between regions, two mounts of different types can have the same
- * such name. Store keys that both use are kept until both mounts are disabled. */
+/* Disables a Vault mount and deletes its data. The mount's store keys are derived from its storage
+ * name, `m->store`. After a conflict between regions, two mounts of different types can have the
+ * same storage name. Keys that both of them use are kept until both are disabled. */
 static bool disable(struct vault_work *w, const struct vault_mount *m)
 {
     bool shared = mount_find_storage_conflict(all_mounts(w), m->type, m->store);
@@ -629,8 +629,9 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     if (!mount_is_auth_path(m->path) && !seal_is_unsealed(w->node))
         return vault_check_err(w, ERR_SEALED);
     vault_txn_require_unchanged(w, MOUNT_TABLE_VERSION);
-    /* Do not delete the prefix separately if remove_store deletes it too. Keys in two overlapping
-     * ranges would count twice against the limits on shared keys. */
+    /* Do not delete the prefix separately if remove_store deletes it too. A key in two overlapping
+     * deleted ranges would count twice against the limits for writes that are replicated between
+     * regions. */
     bool removed_with_store =
         !shared && span_starts(span_text(prefix), SPAN(VAULT_RECORDS "data/"));
     if (!removed_with_store && !sharing_roles(w, m, false))
@@ -649,8 +650,9 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
     }
     if (mount_is_auth_path(m->path))
         remove_accessors(w, m);
-    /* Tokens of a built-in auth method may not store a mount accessor, so deleting the accessors
-     * does not revoke them. Write a marker key that does. */
+    /* Deleting an auth method's mount accessors revokes the tokens that refer to them. But a token
+     * of a built-in auth method does not always refer to an accessor, so write a marker key that
+     * revokes those tokens too. */
     if (is_built_in_auth(m->store))
         vault_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
                   span_text(vault_make_uuid(w, NULL)));

@@ -73,9 +73,10 @@ size_t vault_policy_size(struct vault_work *w, const char *name)
     return text_of(w, name).len;
 }
 
-/* True if a name in the token's policy list grants the confman role of that name. It does not if a
- * policy has that name, or once had it, because deleting a policy must never add permissions. Nor
- * does it if the role was created after the token. */
+/* True if a name in the token's policy list gives the token the confman role of that name. The name
+ * gives no role if a Vault policy has that name. The same applies if such a policy was deleted,
+ * because deleting a policy must never add permissions. It also gives no role that was created
+ * after the token. */
 bool vault_policy_name_is_role(struct vault_work *w, const struct bearer_token *t, const char *name)
 {
     for (struct span rest = t->unknown_names; rest.len;)
@@ -116,9 +117,10 @@ const char *vault_restore_role_name_case(struct vault_work *w, const char *name)
     return find_roles(w, name, &role) == 1 ? role : name;
 }
 
-/* Adds a warning to the response if the policy has a "deny" rule that confman users can get around.
- * The policy "default" does not apply to those users at all. A policy with the name of one of their
- * roles applies only in the Vault API. */
+/* Adds a warning to the response if the policy has a "deny" rule that is not fully enforced for
+ * confman's own users. There are two such cases. The policy "default" does not apply to those users
+ * at all. A policy that is named after one of their roles applies only in the Vault API, not in
+ * confman's other APIs. */
 static void warn_if_deny_cannot_bind(struct vault_work *w, const char *name, json_t *rules)
 {
     const char *role = NULL;

@@ -79,8 +79,8 @@ static void dropped(struct node *n)
     forget_caches(n);
 }
 
-/* Counts the next page of tokens. Counting pauses while a large command is being applied in steps,
- * because its changes are reported only at the end. */
+/* Counts the next page of stored Vault tokens. Counting pauses while a large Raft command is being
+ * applied in steps, because that command's changes are reported only after its last step. */
 static bool step(struct node *n)
 {
     return !machine_is_bulk_delete_running(&n->machine) &&

@@ -21,7 +21,8 @@ void token_counts_open(struct token_counts *c, struct alloc *alloc, uint64_t see
 void token_counts_close(struct token_counts *c);
 void token_counts_reset(struct token_counts *c); /* called before the store is replaced */
 
-/* Starts counting once the number of tokens reaches a quarter of `capacity`. */
+/* Starts counting the Vault tokens of each owner once the total number of tokens reaches a quarter
+ * of `capacity`. */
 void token_counts_start_counting_if_needed(struct token_counts *c, const struct kv *kv,
                                            int64_t capacity, struct arena *scratch);
 /* Counts the next page of tokens, if any. Returns whether there are more. */
