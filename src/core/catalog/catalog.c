@@ -647,11 +647,6 @@ void catalog_begin_rebuild(struct catalog *c)
     buf_text(&c->at, CATALOG_SERVICES);
 }
 
-size_t catalog_count_instances(const struct catalog *c)
-{
-    return c->n_instances;
-}
-
 bool catalog_is_ready(const struct catalog *c)
 {
     return c->ready;

@@ -277,8 +277,6 @@ void catalog_apply_kv_changes(struct catalog *c, const struct kv *kv,
 void catalog_begin_rebuild(struct catalog *c);
 bool catalog_rebuild_step(struct catalog *c, const struct kv *kv, size_t budget);
 bool catalog_is_ready(const struct catalog *c);
-/* Returns the number of instances in all namespaces, including hidden ones and host records. */
-size_t catalog_count_instances(const struct catalog *c);
 
 /* Sets the list of cluster members, in any order. If several share an address, the first is
  * used. */

@@ -90,7 +90,6 @@ struct call {
     struct http_request http;
     struct buf body; /* the REST request body, or buffered gRPC messages */
     struct watch_stream *watch;
-    unsigned changing;   /* number of transactions proposed so far (node/rest) */
     bool begun;          /* the response headers have been sent */
     bool ended;          /* the response is complete */
     bool pushes;         /* the call is a push stream; admit_stream.c limits its send queue */
