@@ -2,7 +2,7 @@
 #include "base/take.h"
 #include "base/check.h"
 
-uint8_t decoder_read_byte(struct decoder *f, uint8_t max_value)
+uint8_t decoder_read_bounded_u8(struct decoder *f, uint8_t max_value)
 {
     uint8_t v = 0;
     if (f->bad || !span_u8(&f->rest, &v) || v > max_value)

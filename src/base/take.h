@@ -13,7 +13,7 @@ struct decoder {
     bool bad;
 };
 
-uint8_t decoder_read_byte(struct decoder *f, uint8_t max_value);
+uint8_t decoder_read_bounded_u8(struct decoder *f, uint8_t max_value);
 /* Reads a fixed-width 64-bit integer, as buf_u64 writes it. */
 uint64_t decoder_read_u64(struct decoder *f);
 /* Reads a varint, which must be in its shortest form. */

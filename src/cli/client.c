@@ -403,7 +403,7 @@ static bool login_is_for(const struct client *c, const char *endpoint)
 {
     struct buf token;
     buf_open(&token, &cli_heap);
-    bool same = login_find_token(c->options, endpoint, &token) &&
+    bool same = login_find_saved_token(c->options, endpoint, &token) &&
                 span_equal(buf_all(&token), buf_all(&c->token));
     buf_close(&token);
     return same;
@@ -424,7 +424,7 @@ static bool leave_silent_member(struct client *c)
     const char *rest = c->untried;
     char one[TCP_ADDRESS_MAX];
     if (!*rest || connection_is_pinned_to_member(o) || !send_all(c) || c->over ||
-        poll(&input, 1, readiness_timeout_ms(o)) != 0)
+        poll(&input, 1, endpoint_readiness_probe_timeout_ms(o)) != 0)
         return false;
     memcpy(one, c->endpoint, sizeof(one));
     if (!endpoints_fail_over_if_unresponsive(o, &rest, one) || !trusts(c, one))
@@ -622,7 +622,7 @@ static int prove(struct client *c)
         buf_text(&c->token, c->options->token);
         return EXIT_DONE;
     }
-    c->uses_login = !o->user && login_find_token(o, c->endpoint, &c->token);
+    c->uses_login = !o->user && login_find_saved_token(o, c->endpoint, &c->token);
     if (c->uses_login)
         return EXIT_DONE;
     if (o->context && o->user == o->context->user && !connection_trusts_endpoint(o, c->endpoint))

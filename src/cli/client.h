@@ -94,7 +94,7 @@ int cli_print_http_error(const struct options *o, int http_status, const char *r
                          struct span *answer);
 /* Makes cli_print_http_error skip an error whose detail contains `text`; NULL ends that. Returns
  * true if an error was skipped since the previous call. */
-bool cli_suppress_http_error(const char *text);
+bool cli_suppress_http_errors_containing(const char *text);
 /* Like cli_print_http_error, but returns EXIT_UNREACHABLE if the cluster has no quorum. That
  * matches other reads, which time out in this case and so exit with EXIT_UNREACHABLE. A download
  * instead waits long enough to receive the server's error. */

@@ -182,7 +182,7 @@ static const char *list_failover(const struct options *o, struct arena *arena)
         return NULL;
     const char *list = c->endpoint;
     for (const char *rest = c->members; endpoints_next(&rest, one);)
-        if (!endpoints_include(list, one, true))
+        if (!endpoint_list_contains(list, one, true))
             list = arena_format(arena, "%s,%s", list, one);
     return list;
 }
@@ -227,7 +227,7 @@ static bool uses_stored_login(const struct options *o)
     if (o->user)
         return o->context && o->user == o->context->user;
     buf_open(&token, &cli_heap);
-    bool hushed = cli_mute_errors(true), found = login_find_token(o, o->endpoint, &token);
+    bool hushed = cli_mute_errors(true), found = login_find_saved_token(o, o->endpoint, &token);
     cli_mute_errors(hushed);
     buf_close(&token);
     return found;

@@ -48,9 +48,9 @@ struct member_list connection_list_members(const struct options *o, struct arena
 
 /* Appends the stored token that is valid for all of the endpoints. Returns false if there is
  * none. */
-bool login_find_token(const struct options *o, const char *endpoints, struct buf *out);
+bool login_find_saved_token(const struct options *o, const char *endpoints, struct buf *out);
 /* Store and remove a login token. Both functions return an exit status, after printing any error.
  * `user` is NULL for single sign-on. */
-int login_store_token(const struct options *o, const char *user, const char *token,
-                      struct member_list members, struct arena *arena);
-int login_delete_token(const struct options *o, struct arena *arena);
+int login_save_token(const struct options *o, const char *user, const char *token,
+                     struct member_list members, struct arena *arena);
+int login_delete_saved_token(const struct options *o, struct arena *arena);

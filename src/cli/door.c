@@ -108,9 +108,9 @@ int door_write(const struct options *o, struct buf *path, struct span body, bool
 int door_post_expecting(const struct options *o, struct buf *path, struct span body,
                         const char *expected, bool *met, json_t **out)
 {
-    cli_suppress_http_error(expected);
+    cli_suppress_http_errors_containing(expected);
     int status = door_read(o, "POST", path, body, out);
-    *met = cli_suppress_http_error(NULL);
+    *met = cli_suppress_http_errors_containing(NULL);
     return status;
 }
 

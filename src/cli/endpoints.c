@@ -24,7 +24,7 @@ static bool same_address(const struct tcp_address *a, const struct tcp_address *
            strcasecmp(a->host[0] ? a->host : "127.0.0.1", b->host[0] ? b->host : "127.0.0.1") == 0;
 }
 
-bool endpoints_include(const char *list, const char *endpoint, bool tls)
+bool endpoint_list_contains(const char *list, const char *endpoint, bool tls)
 {
     char entry[TCP_ADDRESS_MAX];
     struct tcp_address a, b;
@@ -43,7 +43,7 @@ bool endpoints_include_all(const char *list, const char *others, bool tls)
     char one[TCP_ADDRESS_MAX];
     bool any = false;
     for (; endpoints_next(&others, one); any = true)
-        if (!endpoints_include(list, one, tls))
+        if (!endpoint_list_contains(list, one, tls))
             return false;
     return any;
 }
@@ -52,7 +52,7 @@ bool endpoints_overlap(const char *list, const char *others)
 {
     char one[TCP_ADDRESS_MAX];
     while (endpoints_next(&others, one))
-        if (endpoints_include(list, one, true))
+        if (endpoint_list_contains(list, one, true))
             return true;
     return false;
 }

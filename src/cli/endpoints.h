@@ -9,7 +9,7 @@ bool endpoints_next(const char **list, char out[TCP_ADDRESS_MAX]);
 /* True if the list contains the address `endpoint`. Hosts are compared as text, and never resolved.
  * An https:// entry matches only a connection with TLS. `tls` means that the options turn on TLS
  * for every address. */
-bool endpoints_include(const char *list, const char *endpoint, bool tls);
+bool endpoint_list_contains(const char *list, const char *endpoint, bool tls);
 /* True if the list contains every address in `others`. False if `others` is empty. */
 bool endpoints_include_all(const char *list, const char *others, bool tls);
 /* True if the lists have an address in common, whether or not it uses TLS. */

@@ -11,7 +11,7 @@
 
 enum { PROBE_TIMEOUT_MS = 2000, SILENCE_REMEMBERED_MS = 10000 };
 
-int readiness_timeout_ms(const struct options *o)
+int endpoint_readiness_probe_timeout_ms(const struct options *o)
 {
     return o->timeout_ms <= 2 * PROBE_TIMEOUT_MS ? PROBE_TIMEOUT_MS / 2 : PROBE_TIMEOUT_MS;
 }
@@ -42,7 +42,7 @@ static void read_within(const struct options *o, const char *endpoint, int64_t t
 void endpoint_fetch_readiness_page(const struct options *o, const char *endpoint,
                                    char page[READINESS_BYTES_MAX])
 {
-    read_within(o, endpoint, readiness_timeout_ms(o), page);
+    read_within(o, endpoint, endpoint_readiness_probe_timeout_ms(o), page);
 }
 
 bool readiness_page_reports_no_leader(const char *page)
@@ -77,8 +77,8 @@ bool endpoint_is_in_expected_cluster(const struct options *o, const char *endpoi
 {
     char page[READINESS_BYTES_MAX];
     if (!o->failover || !o->context || !o->context->cluster ||
-        !endpoints_include(o->failover, endpoint, true) ||
-        endpoints_include(o->named_endpoint, endpoint, true))
+        !endpoint_list_contains(o->failover, endpoint, true) ||
+        endpoint_list_contains(o->named_endpoint, endpoint, true))
         return true;
     read_within(o, endpoint, o->timeout_ms, page);
     struct span id = find_cluster_id(page);
@@ -107,8 +107,8 @@ static bool is_not_ready(const char *page)
 enum probe_result { PROBE_PASSED, PROBE_NO_LEADER, PROBE_NOT_READY, PROBE_SILENT };
 
 /* Probes a member's readiness. The result is cached, because some commands reconnect for every
- * request. A success is cached for less than readiness_timeout_ms, so that if a request to the
- * member hangs for that long, the next connection probes the member again. */
+ * request. A success is cached for less than endpoint_readiness_probe_timeout_ms, so that if a
+ * request to the member hangs for that long, the next connection probes the member again. */
 static enum probe_result probe_member(const struct options *o, const char *endpoint)
 {
     static struct {
@@ -129,7 +129,7 @@ static enum probe_result probe_member(const struct options *o, const char *endpo
     /* Report the member as silent only if the probe took long to fail, as in a timeout. After a
      * quick failure, such as a refused connection, let the probe pass. The caller's own request
      * will then fail and report the real error. */
-    if (!page[0] && loop_lasting_ms() - start > readiness_timeout_ms(o) / 2) {
+    if (!page[0] && loop_lasting_ms() - start > endpoint_readiness_probe_timeout_ms(o) / 2) {
         snprintf(silent.endpoint, sizeof(silent.endpoint), "%s", endpoint);
         silent.until_ms = loop_lasting_ms() + SILENCE_REMEMBERED_MS;
         return PROBE_SILENT;

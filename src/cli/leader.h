@@ -15,7 +15,7 @@ enum { READINESS_BYTES_MAX = 512 };
  * `page` is empty if the server does not answer. */
 void endpoint_fetch_readiness_page(const struct options *o, const char *endpoint,
                                    char page[READINESS_BYTES_MAX]);
-int readiness_timeout_ms(const struct options *o);
+int endpoint_readiness_probe_timeout_ms(const struct options *o);
 bool readiness_page_reports_no_leader(const char *page);
 /* Checks that a failover address stored in the context still belongs to the context's cluster. If
  * it cannot confirm that, returns false with a reason of up to TCP_WHY_MAX bytes. Other endpoints

@@ -48,7 +48,7 @@ static const char *find_token(const struct session_line *lines, const char *endp
     while (endpoints_next(&endpoints, one)) {
         const char *token = NULL;
         for (const struct session_line *l = lines; l; l = l->next)
-            if (endpoints_include(l->endpoints, one, tls))
+            if (endpoint_list_contains(l->endpoints, one, tls))
                 token = l->token;
         if (!token || (common && strcmp(common, token) != 0))
             return exact;
@@ -57,7 +57,7 @@ static const char *find_token(const struct session_line *lines, const char *endp
     return common;
 }
 
-bool login_find_token(const struct options *o, const char *endpoints, struct buf *out)
+bool login_find_saved_token(const struct options *o, const char *endpoints, struct buf *out)
 {
     const char *token = o->context ? o->context->token : NULL, *named = o->named_endpoint;
     bool tls = connection_forces_tls(o);
@@ -149,14 +149,14 @@ static int store_in_sessions(const char *endpoints, const char *token, const cha
     return status;
 }
 
-int login_store_token(const struct options *o, const char *user, const char *token,
-                      struct member_list members, struct arena *arena)
+int login_save_token(const struct options *o, const char *user, const char *token,
+                     struct member_list members, struct arena *arena)
 {
     return o->context ? store_in_context(o->context, user, token, members, arena)
                       : store_in_sessions(o->endpoint, token, members.addresses, arena);
 }
 
-int login_delete_token(const struct options *o, struct arena *arena)
+int login_delete_saved_token(const struct options *o, struct arena *arena)
 {
     const struct context *c = o->context;
     if (!c)

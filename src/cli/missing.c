@@ -25,7 +25,8 @@ static bool is_empty(const struct options *o, struct buf *path, const char *list
 
 /* ---- configs and flags ---- */
 
-bool cli_key_has_no_history(const struct options *o, const char *environment, const char *name)
+bool cli_config_or_flag_has_no_history(const struct options *o, const char *environment,
+                                       const char *name)
 {
     struct buf path;
     bool flag = is_about_flags(o);

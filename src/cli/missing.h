@@ -6,11 +6,12 @@
 #include "base/err.h"
 #include "cli/options.h"
 
-/* cli_key_has_no_history returns true if `name` has no history in `environment`.
+/* cli_config_or_flag_has_no_history returns true if `name` has no history in `environment`.
  * cli_prefix_has_no_keys returns true if no key in `environment` starts with `prefix`. Both look at
  * feature flags during a `confman flag` command, and at configs otherwise. Values inherited from a
  * parent environment do not count. */
-bool cli_key_has_no_history(const struct options *o, const char *environment, const char *name);
+bool cli_config_or_flag_has_no_history(const struct options *o, const char *environment,
+                                       const char *name);
 bool cli_prefix_has_no_keys(const struct options *o, const char *environment, const char *prefix);
 /* Prints that the name has no history, as a warning if status is EXIT_DONE. Returns status. */
 int cli_print_no_history_message(const struct options *o, int exit_status, const char *name);

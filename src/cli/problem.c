@@ -9,7 +9,7 @@
 static const char *expected_text;
 static bool expected_error_occurred;
 
-bool cli_suppress_http_error(const char *text)
+bool cli_suppress_http_errors_containing(const char *text)
 {
     bool occurred = expected_error_occurred;
     expected_text = text;

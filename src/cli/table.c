@@ -294,8 +294,8 @@ void table_print(const struct column *columns, const char *header_if_piped, cons
     table_close(t);
 }
 
-void table_print_one(const struct column *columns, const json_t *item,
-                     void (*cells)(struct table *t, const json_t *item))
+void table_print_single_row(const struct column *columns, const json_t *item,
+                            void (*cells)(struct table *t, const json_t *item))
 {
     struct table *t = table_open(columns, NULL);
     if (cells)

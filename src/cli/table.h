@@ -58,8 +58,8 @@ void table_close(struct table *t);
 void table_print(const struct column *columns, const char *header_if_piped, const json_t *items,
                  void (*cells)(struct table *t, const json_t *item));
 /* Like table_print, for a single item. */
-void table_print_one(const struct column *columns, const json_t *item,
-                     void (*cells)(struct table *t, const json_t *item));
+void table_print_single_row(const struct column *columns, const json_t *item,
+                            void (*cells)(struct table *t, const json_t *item));
 
 /* Appends a size such as "512 B" or "1.5 MiB". */
 void table_format_size(int64_t bytes, struct buf *out);

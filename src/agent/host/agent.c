@@ -386,7 +386,7 @@ int agent_run(const struct options *o, struct arena *arena)
     arena_open_small(&a->sync.arena, &cli_heap);
     bool ok = start(a);
     if (ok) {
-        agent_sync_start(a);
+        agent_start_catalog_sync(a);
         tick(a);
         loop_run(a->loop, end_turn, a, 0);
     }

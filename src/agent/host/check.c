@@ -410,7 +410,7 @@ static void on_ttl_expired(void *context)
     buf_close(&b);
 }
 
-void agent_check_start(struct agent_registration *e)
+void agent_schedule_health_check(struct agent_registration *e)
 {
     if (e->is.check.target.len)
         agent_set_timer(e->agent, &e->timer, (int64_t)(loop_random() % FIRST_RUN_MS), run, e);
@@ -422,7 +422,7 @@ void agent_check_set_ttl_status(struct agent_registration *e, enum catalog_statu
                                 struct span output)
 {
     set_status(e, status, output);
-    agent_check_start(e);
+    agent_schedule_health_check(e);
 }
 
 void agent_reap_critical_services(struct agent *a)

@@ -86,7 +86,8 @@ static struct agent_registration *renew_check(struct agent_registration *e, bool
     e->refused_token = 0;
     e->critical_ms = loop_now_ms(e->agent->loop);
     if (!e->run && e->status != CATALOG_PASSING)
-        agent_check_start(e); /* Run the check now, because the service may have just restarted. */
+        agent_schedule_health_check(
+            e); /* Run the check now, because the service may have just restarted. */
     agent_sync_wake_up(e->agent);
     return e;
 }
@@ -133,7 +134,7 @@ struct agent_registration *agent_registration_put(struct agent *a,
     if (old)
         agent_registration_free(old);
     if (d->kind == CONSUL_IS_CHECK)
-        agent_check_start(e);
+        agent_schedule_health_check(e);
     return e;
 }
 
@@ -443,7 +444,7 @@ bool agent_save_registrations(struct agent *a)
         if (!a->entries.items[i]->from_file && !a->entries.items[i]->gone)
             VEC_PUSH(&list, &cli_heap, &a->entries.items[i]->is);
     buf_open(&b, &cli_heap);
-    consul_write_definitions(list.items, list.n, &b);
+    consul_write_agent_definitions_json(list.items, list.n, &b);
     uint64_t hash = hash_bytes(buf_all(&b), 0);
     errno = EFBIG;
     bool ok = hash == a->saved_hash ||

@@ -209,7 +209,7 @@ static void forget_failures(struct agent *a)
             c->exchange->tried = 0;
 }
 
-bool agent_is_provisional_response(const struct http1_response *r)
+bool agent_response_is_accepted_without_quorum(const struct http1_response *r)
 {
     return r && r->status == 200 && http1_response_header(r, "x-confman-provisional").len;
 }
@@ -236,7 +236,7 @@ static void deliver(struct member_connection *c, const struct http1_response *r)
     struct span quorum = http1_response_header(r, CONSUL_QUORUM_HEADER);
     if (quorum.len && (x == &a->sync.heartbeat || x == &a->sync.exchange))
         a->sync.lacks_quorum = span_is(quorum, "false");
-    if (x == &a->sync.exchange && agent_is_provisional_response(r))
+    if (x == &a->sync.exchange && agent_response_is_accepted_without_quorum(r))
         a->sync.unconfirmed = true;
     if (x == &a->sync.heartbeat)
         forget_failures(a);

@@ -106,7 +106,7 @@ void agent_upstream_cancel_request(struct upstream_request *request);
 void agent_upstream_close_all(struct agent *a);
 /* True if the member has accepted a write provisionally, that is, without a quorum to commit it.
  * `r` may be NULL. */
-bool agent_is_provisional_response(const struct http1_response *r);
+bool agent_response_is_accepted_without_quorum(const struct http1_response *r);
 /* Call one of these functions when a member's response to a heartbeat says whether the member has a
  * quorum. agent_move_reads_to_server_with_quorum moves the client reads that are waiting at other
  * members to this member. */
@@ -191,9 +191,9 @@ void agent_respond_from_local_state(struct agent *a, const struct consul_call *c
                                     struct http_answer *out);
 /* Returns an HTTP header line that asks a cluster member which of this agent's services the ACL
  * token may read, and whether it may read the node. */
-struct span agent_build_header_to_query_read_permissions(const struct agent *a,
-                                                         const struct consul_call *c,
-                                                         struct span token, struct arena *arena);
+struct span agent_build_permission_query_http_header(const struct agent *a,
+                                                     const struct consul_call *c, struct span token,
+                                                     struct arena *arena);
 bool agent_all_registrations_use_token(const struct agent *a, struct span token);
 
 /* ---- entry.c: the node's services, checks and maintenance marks ---- */
@@ -294,7 +294,7 @@ struct agent_registration *maintenance_mode_find_entry(const struct agent *a,
  * maintenance. */
 bool maintenance_mode_is_on_for_node_or_any_service(const struct agent *a);
 /* Compares the agent's copy of the maintenance mode of its node and services with the cluster's, as
- * reported by GET /v1/health/node. Call maintenance_mode_end_or_reenable
+ * reported by GET /v1/health/node. Call agent_reconcile_maintenance_with_catalog
  * afterwards. */
 void maintenance_mode_reconcile_with_catalog(struct agent *a,
                                              const struct http1_response *node_health_response,
@@ -310,7 +310,7 @@ bool agent_detect_cluster_restored_from_backup(const struct agent *a,
  * `catalog_services` is the catalog's list of this node's services; pass NULL if the catalog has
  * lost none. A service is skipped if the agent has yet to read it from the catalog with the
  * service's own ACL token. */
-void maintenance_mode_end_or_reenable(struct agent *a, const struct jdoc *catalog_services);
+void agent_reconcile_maintenance_with_catalog(struct agent *a, const struct jdoc *catalog_services);
 /* Reconciles the agent's copy of one service's maintenance mode with the cluster's. `checks` is a
  * member's response to /v1/agent/checks, requested with that service's own ACL token. */
 void maintenance_mode_reconcile_service(struct agent *a, struct span service_id,
@@ -322,16 +322,16 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
                                              bool enable, bool accepted, bool outcome_unknown);
 /* Records that the service's maintenance, if any, was turned off by a provisional write (one
  * accepted without a quorum). The agent repeats the change with that write's `token`. */
-void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id,
+void maintenance_mode_record_provisional_disable(struct agent *a, struct span service_id,
                                                  struct span token);
 /* Handles the response after the agent has resent a maintenance change that a member had accepted
  * without a quorum. Returns false if the request has to be retried. Otherwise `mark` may have been
  * freed. */
-bool maintenance_mode_on_resend_response(struct agent_registration *mark,
-                                         const struct http1_response *r);
+bool maintenance_mode_on_response_to_resent_change(struct agent_registration *mark,
+                                                   const struct http1_response *r);
 /* Records that the agent is about to register the service again, to correct its name in the
  * catalog. */
-void maintenance_mode_prepare_for_service_rename(struct agent *a, struct span service_id);
+void maintenance_mode_on_service_reregistration(struct agent *a, struct span service_id);
 
 /* ---- drift.c: comparing with the catalog; `listed` is NULL if the catalog lacks the entry ---- */
 
@@ -355,7 +355,7 @@ bool agent_node_meta_differs_from_catalog(struct agent *a, struct span register_
 /* Returns why the agent cannot run the check, or NULL. */
 const char *agent_check_validate(const struct agent *a, const struct consul_definition *d,
                                  bool from_file);
-void agent_check_start(struct agent_registration *e);
+void agent_schedule_health_check(struct agent_registration *e);
 void agent_check_stop(struct agent_registration *e);
 void agent_check_set_ttl_status(struct agent_registration *e, enum catalog_status status,
                                 struct span output);
@@ -472,7 +472,7 @@ struct agent_sync {
     char why[1024]; /* the error message of the last failure */
 };
 
-void agent_sync_start(struct agent *a);
+void agent_start_catalog_sync(struct agent *a);
 void agent_sync_close(struct agent *a);
 void agent_sync_wake_up(struct agent *a); /* Call when there may be something to send. */
 /* Sends the pending change of an entry. No other request may be in progress. */

@@ -80,7 +80,7 @@ void maintenance_mode_record_request_outcome(struct agent *a, const struct consu
         (void)add_late_write(a, d, enable);
 }
 
-void maintenance_mode_on_disabled_without_quorum(struct agent *a, struct span service_id,
+void maintenance_mode_record_provisional_disable(struct agent *a, struct span service_id,
                                                  struct span token)
 {
     struct agent_registration *mark = maintenance_mode_find_entry(a, service_id);
@@ -108,8 +108,8 @@ static bool is_not_found_final(const struct agent_registration *mark)
            !(service && service->unsent);
 }
 
-bool maintenance_mode_on_resend_response(struct agent_registration *mark,
-                                         const struct http1_response *r)
+bool maintenance_mode_on_response_to_resent_change(struct agent_registration *mark,
+                                                   const struct http1_response *r)
 {
     struct agent *a = mark->agent;
     if (!r)
@@ -123,14 +123,14 @@ bool maintenance_mode_on_resend_response(struct agent_registration *mark,
                   SPAN_ARG(mark->is.id));
     }
     a->sync.marks_version++;
-    mark->is.provisional = agent_is_provisional_response(r);
+    mark->is.provisional = agent_response_is_accepted_without_quorum(r);
     if (r->status != 200 || (mark->gone && !mark->is.provisional))
         agent_registration_free(mark);
     (void)agent_save_registrations(a);
     return true;
 }
 
-void maintenance_mode_prepare_for_service_rename(struct agent *a, struct span service_id)
+void maintenance_mode_on_service_reregistration(struct agent *a, struct span service_id)
 {
     for (size_t i = 0; i < AGENT_LATE_WRITES_MAX; i++)
         if (a->sync.late_writes[i].service_hash == hash_bytes(service_id, 0))
@@ -413,7 +413,7 @@ void maintenance_mode_reconcile_with_catalog(struct agent *a,
     save_history(a);
 }
 
-void maintenance_mode_end_or_reenable(struct agent *a, const struct jdoc *catalog_services)
+void agent_reconcile_maintenance_with_catalog(struct agent *a, const struct jdoc *catalog_services)
 {
     for (size_t i = a->entries.n; i-- > 0;) {
         struct agent_registration *e = a->entries.items[i];

@@ -391,7 +391,7 @@ static void compare_list(struct agent *a, const struct jdoc *list, bool services
         else
             remove_foreign_check(a, &list->items[i]);
     if (services)
-        maintenance_mode_end_or_reenable(a, list);
+        agent_reconcile_maintenance_with_catalog(a, list);
 }
 
 /* Returns the body of a successful response if it is JSON of this type, or else NULL. */
@@ -537,7 +537,7 @@ static bool handle_special_response(struct agent_registration *e, const struct h
 {
     agent_evict_cache_if_token_invalid(e->agent, agent_registration_effective_acl_token(e), r);
     if (e->is.provisional)
-        return maintenance_mode_on_resend_response(e, r);
+        return maintenance_mode_on_response_to_resent_change(e, r);
     return postpones_removal(e, r) || retries_removal(e, r);
 }
 
@@ -666,19 +666,19 @@ static struct span definition_body(struct agent_registration *e)
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     if (e->is.kind == CONSUL_IS_CHECK) {
-        consul_write_check_registration(&w, &e->is, e->status);
+        consul_write_check_registration_json(&w, &e->is, e->status);
         e->status_unsent = true;
         return arena_take(&a->sync.arena, &b);
     }
     struct consul_definition service = agent_build_service_definition_for_sync(e);
     jsonw_object(&w);
-    consul_write_service_fields(&w, &service, span_text(a->address));
+    consul_write_service_definition_json_fields(&w, &service, span_text(a->address));
     jsonw_put_array(&w, "Checks");
     for (size_t i = 0; i < a->entries.n; i++) {
         struct agent_registration *check = a->entries.items[i];
         if (check->is.kind == CONSUL_IS_CHECK &&
             agent_registration_belongs_to_service(check, e->is.id))
-            consul_write_check_registration(&w, &check->is, check->status);
+            consul_write_check_registration_json(&w, &check->is, check->status);
     }
     jsonw_array_end(&w);
     jsonw_object_end(&w);
@@ -806,7 +806,7 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
         e->list_due = hidden ? LIST_CHECKS : LIST_NOTHING;
     }
     maintenance_mode_reconcile_with_catalog(a, r, checks);
-    maintenance_mode_end_or_reenable(a, NULL);
+    agent_reconcile_maintenance_with_catalog(a, NULL);
     agent_sync_wake_up(a);
 }
 
@@ -906,7 +906,7 @@ static void proceed(void *context)
         agent_on_node_registration_attempted(a);
 }
 
-void agent_sync_start(struct agent *a)
+void agent_start_catalog_sync(struct agent *a)
 {
     a->sync.step = STEP_NONE;
     a->sync.node_unsent = true;

@@ -149,7 +149,7 @@ static void apply_update(struct client_write *w, struct agent_registration *e, b
  * of the member that accepted the write, or NULL if no member is reachable. */
 static void apply(struct client_write *w, const struct http1_response *r)
 {
-    bool sent = r != NULL, provisional = agent_is_provisional_response(r);
+    bool sent = r != NULL, provisional = agent_response_is_accepted_without_quorum(r);
     enum consul_op op = w->call.op;
     if (is_update(op))
         apply_update(w, target_of(w), sent);
@@ -259,8 +259,8 @@ static void note_maintenance(struct client_write *w, const struct upstream_reque
     struct span id = mark ? mark->is.service_id : replaces ? w->defined.items[0].id : c->name;
     bool ends = mark || replaces || c->op == CONSUL_SERVICE_DEREGISTER ||
                 (is_maintenance(c->op) && !c->enable);
-    if (ends && agent_is_provisional_response(r))
-        maintenance_mode_on_disabled_without_quorum(w->agent, id, w->token);
+    if (ends && agent_response_is_accepted_without_quorum(r))
+        maintenance_mode_record_provisional_disable(w->agent, id, w->token);
     if (!(replaces || is_maintenance(c->op)) || (r && r->status / 100 == 4))
         return;
     consul_build_maintenance_definition(id, c->reason, w->token, &w->arena, &d);
@@ -312,14 +312,15 @@ static struct span registration_body(struct client_write *w)
     jsonw_open(&json, &b);
     if (service) {
         jsonw_object(&json);
-        consul_write_service_fields(&json, &all->items[0], span_text(w->agent->address));
+        consul_write_service_definition_json_fields(&json, &all->items[0],
+                                                    span_text(w->agent->address));
         jsonw_put_array(&json, "Checks");
     }
     for (size_t i = service; i < all->n; i++) {
         const struct agent_registration *old =
             agent_registration_get(w->agent, CONSUL_IS_CHECK, all->items[i].id);
-        consul_write_check_registration(&json, &all->items[i],
-                                        old ? old->status : all->items[i].check.initial);
+        consul_write_check_registration_json(&json, &all->items[i],
+                                             old ? old->status : all->items[i].check.initial);
     }
     if (service) {
         jsonw_array_end(&json);

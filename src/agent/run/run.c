@@ -252,7 +252,7 @@ static void on_drained(void *context)
  * second signal does not wait. */
 static void stop_by(struct running *r, int number)
 {
-    bool waits = service_registration_deregister(r->served) && drain_seconds(r->o) > 0;
+    bool waits = service_deregister_instance(r->served) && drain_seconds(r->o) > 0;
     loop_timer_clear(r->loop, &r->drain);
     r->drained = number;
     if (waits)
@@ -583,7 +583,7 @@ static void on_signal(void *context, int fd, int events)
         if (ends && !typed)
             stop_by(r, number);
         else if (ends)
-            (void)service_registration_deregister(r->served); /* the program is ending already */
+            (void)service_deregister_instance(r->served); /* the program is ending already */
         else if (!typed && !r->exited)
             process_send(r->child, number);
     }
@@ -846,7 +846,7 @@ int run_run(const struct options *o, struct arena *arena)
         options.password = arena_text(arena, password);
     }
     buf_open(&kept, &cli_heap);
-    if (!o->token && !user.len && login_find_token(o, o->endpoint, &kept))
+    if (!o->token && !user.len && login_find_saved_token(o, o->endpoint, &kept))
         options.token = arena_text(arena, buf_all(&kept));
     buf_close(&kept);
     options.timeout_ms = o->timeout_ms;

@@ -85,7 +85,7 @@ int service_registration_validate_options(const struct options *o);
 struct loop;
 struct service_registration;
 /* Returns NULL without --service. service_registration_start, service_registration_on_child_exit,
- * service_registration_deregister and service_registration_close then do nothing. */
+ * service_deregister_instance and service_registration_close then do nothing. */
 struct service_registration *service_registration_open(const struct options *o,
                                                        struct confman *client, struct loop *loop);
 void service_registration_start(
@@ -104,5 +104,5 @@ bool service_registration_is_check_failing(const struct service_registration *s)
 void service_registration_on_child_exit(struct service_registration *s, int pid, int status);
 /* Deregisters the instance, before the program is stopped or after it has exited. Returns true if
  * it was registered. */
-bool service_registration_deregister(struct service_registration *s);
+bool service_deregister_instance(struct service_registration *s);
 void service_registration_close(struct service_registration *s);

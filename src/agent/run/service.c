@@ -155,7 +155,7 @@ void service_registration_on_child_exit(struct service_registration *s, int pid,
         health_check_on_child_exit(&s->look, pid, status);
 }
 
-bool service_registration_deregister(struct service_registration *s)
+bool service_deregister_instance(struct service_registration *s)
 {
     if (!s)
         return false;
@@ -170,7 +170,7 @@ bool service_registration_deregister(struct service_registration *s)
 
 void service_registration_close(struct service_registration *s)
 {
-    (void)service_registration_deregister(s);
+    (void)service_deregister_instance(s);
     if (s)
         mem_free(&cli_heap, s, sizeof(*s));
 }

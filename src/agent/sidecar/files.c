@@ -41,7 +41,7 @@ int sidecar_read_trimmed_file(const char *path, struct arena *arena, struct span
     buf_open(&room, arena->alloc);
     int status = door_file(path, &raw);
     if (status == EXIT_DONE &&
-        text_normalize_file(buf_all(&raw), &room, &text, &why, &line) != ERR_OK)
+        text_normalize_to_utf8_and_lf(buf_all(&raw), &room, &text, &why, &line) != ERR_OK)
         status = cli_error(EXIT_USAGE, "%s:%zu: %s", path, line, why);
     while (text.len && text.data[text.len - 1] <= ' ')
         text.len--;

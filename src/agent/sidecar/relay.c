@@ -548,7 +548,7 @@ static int relay_run(void *sidecar)
     if (s->options->token)
         buf_text(&r.token, s->options->token);
     else
-        login_find_token(s->options, s->options->endpoint, &r.token);
+        login_find_saved_token(s->options, s->options->endpoint, &r.token);
     xds_relay_load_cache(&r);
     loop_on_signal(r.loop, on_signal, r.loop);
     loop_watch(r.loop, s->xds_fd, LOOP_READ, guest_open, &r);

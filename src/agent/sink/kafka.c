@@ -56,7 +56,7 @@ static bool check_owner(struct sink_target *t)
     struct position_search s = { .target = t };
     return kafka_read_topic(t->connection, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s) &&
            search_whole_topic(t, &s) && may_use_topic(t, &s) &&
-           sink_target_check_same_cluster(t, t->position);
+           sink_target_check_not_owned_by_other_cluster(t, t->position);
 }
 
 /* Reads the feed position that is stored in Kafka. Reading to the end of the partition is not
@@ -136,7 +136,7 @@ static bool write_kafka(struct sink_target *t)
             buf_format(&value, "%lld", (long long)c->revision);
             good = kafka_produce(k, KAFKA_DATA, buf_all(&key), SPAN_NONE, buf_all(&value));
         } else {
-            sink_encode_message(c, &value);
+            sink_encode_change_as_json(c, &value);
             good = kafka_produce(k, KAFKA_DATA, buf_all(&key), buf_all(&value), SPAN_NONE);
         }
     }
@@ -158,7 +158,7 @@ static void on_data_record(void *context, const struct kafka_record *record)
     if (e && e->partition != record->partition && e->written_ms > record->written_ms)
         return;
     c.deleted = !record->value.len;
-    e = sink_add_entry_from_target_message(t, &c, record->value);
+    e = sink_record_message_read_back_from_target(t, &c, record->value);
     e->partition = record->partition;
     e->written_ms = record->written_ms;
 }

@@ -197,7 +197,7 @@ static void on_content_row(void *context, const struct span *columns, size_t n)
      * has changed them. Use the impossible version -1, so that the entry is treated as wrong. */
     if (repeated && sink_entries_find(context, &c)->version != c.version)
         c.version = -1;
-    sink_entries_record_latest_version(context, &c)->digest =
+    sink_entries_upsert_from_change(context, &c)->digest =
         sink_postgres_row_digest(columns + LISTED_VALUE, n - LISTED_VALUE);
 }
 

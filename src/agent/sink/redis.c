@@ -83,8 +83,9 @@ static bool transact(struct sink_target *t, bool news)
     if (!check_redis(t))
         return false;
     RESP_COMMAND(out, SPAN("MULTI"));
-    size_t n =
-        sink_redis_write_commands(t->settings, t->batch.changes, t->batch.n, news, out) + news;
+    size_t n = sink_redis_encode_commands_for_changes(t->settings, t->batch.changes, t->batch.n,
+                                                      news, out) +
+               news;
     if (news)
         RESP_COMMAND(out, SPAN("SET"), position_key(t), span_text(t->batch.position));
     RESP_COMMAND(out, SPAN("EXEC"));
@@ -120,7 +121,7 @@ static void add_version_key(struct listing *l, struct span key, struct span valu
     if (span_starts(rest, infix) &&
         sink_redis_parse_key(ARENA_JOIN(arena, kind, span_from(rest, infix.len)), arena, &c) &&
         number_read(value, &c.version))
-        (void)sink_entries_record_latest_version(&l->versions, &c);
+        (void)sink_entries_upsert_from_change(&l->versions, &c);
 }
 
 static void on_key(void *context, struct span key, struct span value)
@@ -133,7 +134,7 @@ static void on_key(void *context, struct span key, struct span value)
         return;
     key = span_from(key, prefix.len);
     if (sink_redis_parse_key(key, &t->scratch, &c))
-        (void)sink_add_entry_from_target_message(t, &c, value);
+        (void)sink_record_message_read_back_from_target(t, &c, value);
     else if (span_starts(key, SPAN("flag:")) || span_starts(key, SPAN("config:")))
         add_version_key(l, key, value);
 }

@@ -210,7 +210,8 @@ static void report(struct runner *r, bool now)
         return;
     r->reported_ms = loop_lasting_ms();
     bool muted = cli_mute_errors(cli_errors_are_muted() || r->report_failed);
-    r->unreported = r->report_failed = sink_session_write_status(&r->session) != EXIT_DONE;
+    r->unreported = r->report_failed =
+        sink_session_publish_status_to_cluster(&r->session) != EXIT_DONE;
     cli_mute_errors(muted);
 }
 
@@ -382,7 +383,7 @@ static int open_target(struct runner *r)
     if (t->forgets)
         memcpy(t->position, r->session.report.position, POSITION_MAX);
     enum origin origin = position_read(r, t->position);
-    if (!(t->forgets && r->resync) && !sink_target_check_same_cluster(t, t->position))
+    if (!(t->forgets && r->resync) && !sink_target_check_not_owned_by_other_cluster(t, t->position))
         return TARGET_FAILED;
     if (!s->overwrite && !t->forgets && is_from_earlier_cluster(r))
         return fail_permanently(r, "the target is filled by another cluster that had the same ID; "

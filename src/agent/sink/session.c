@@ -360,7 +360,7 @@ void sink_session_release_lease(struct sink_session *s)
     (void)call(s, "/etcdserverpb.Lease/LeaseRevoke", &request, &answer);
 }
 
-int sink_session_write_status(struct sink_session *s)
+int sink_session_publish_status_to_cluster(struct sink_session *s)
 {
     arena_reset(&s->arena);
     const char *const texts[][2] = { { "type", sink_type_name(s->settings->type) },

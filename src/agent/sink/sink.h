@@ -126,8 +126,9 @@ struct sink_entry *sink_find_next_entry_in_scope(const struct sink_target *t, st
 const struct sink_entry *sink_first_unverified_entry(const struct sink_target *t);
 /* Adds an entry to t->content for a message that was read back from Redis or Kafka. `c` identifies
  * the config or flag that the message is about. */
-struct sink_entry *sink_add_entry_from_target_message(struct sink_target *t, struct feed_change *c,
-                                                      struct span message);
+struct sink_entry *sink_record_message_read_back_from_target(struct sink_target *t,
+                                                             struct feed_change *c,
+                                                             struct span message);
 uint64_t sink_hash_feed_change(struct sink_target *t, const struct feed_change *c);
 void sink_copy_feed_position(char out[POSITION_MAX], struct span text);
 /* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a
@@ -139,7 +140,8 @@ void sink_format_feed_position_prefix(const struct sink_target *t, struct buf *o
 bool sink_fail_with_feed_position_mismatch(struct sink_target *t);
 /* Returns false and records an error if another cluster wrote the given feed position and the
  * "overwrite" setting is off. */
-bool sink_target_check_same_cluster(struct sink_target *t, const char *stored_feed_position);
+bool sink_target_check_not_owned_by_other_cluster(struct sink_target *t,
+                                                  const char *stored_feed_position);
 /* Connects to the Redis server at a URL. `confman import` uses this function too. */
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
                              int64_t timeout_s, struct alloc *alloc, struct sink_error *error);
@@ -194,7 +196,7 @@ int sink_session_read_status(struct sink_session *s, bool *active);
  * reads the sink's last status report. */
 int sink_session_acquire_lease(struct sink_session *s);
 int sink_session_renew_lease(struct sink_session *s); /* renews the lease if a renewal is due */
-int sink_session_write_status(struct sink_session *s);
+int sink_session_publish_status_to_cluster(struct sink_session *s);
 void sink_session_release_lease(struct sink_session *s);
 /* Reads the next page of changes after the cursor. If `from` is not NULL, reads a page of the
  * snapshot at the cursor's revision instead (0 means the newest), starting at that page token. */

@@ -61,7 +61,8 @@ bool sink_fail_with_feed_position_mismatch(struct sink_target *t)
         "the target's position has changed: it lost writes, or another runner wrote");
 }
 
-bool sink_target_check_same_cluster(struct sink_target *t, const char *stored_feed_position)
+bool sink_target_check_not_owned_by_other_cluster(struct sink_target *t,
+                                                  const char *stored_feed_position)
 {
     return !stored_feed_position[0] ||
            span_starts(span_text(stored_feed_position), span_text(t->cluster)) ||
@@ -108,11 +109,12 @@ const struct sink_entry *sink_first_unverified_entry(const struct sink_target *t
     return e;
 }
 
-struct sink_entry *sink_add_entry_from_target_message(struct sink_target *t, struct feed_change *c,
-                                                      struct span message)
+struct sink_entry *sink_record_message_read_back_from_target(struct sink_target *t,
+                                                             struct feed_change *c,
+                                                             struct span message)
 {
     sink_parse_message_version(message, c);
-    struct sink_entry *e = sink_entries_record_latest_version(&t->content, c);
+    struct sink_entry *e = sink_entries_upsert_from_change(&t->content, c);
     e->digest = message.len ? sink_message_digest(message) : 0;
     return e;
 }
@@ -121,7 +123,7 @@ uint64_t sink_hash_feed_change(struct sink_target *t, const struct feed_change *
 {
     struct buf message;
     buf_open(&message, &t->heap);
-    sink_encode_message(c, &message);
+    sink_encode_change_as_json(c, &message);
     uint64_t digest = sink_message_digest(buf_all(&message));
     buf_close(&message);
     return digest;

@@ -98,7 +98,7 @@ static int collect_later_changes(struct verifier *v)
         const struct feed_cursor after = page.cursor;
         status = read_page(v, &after, NULL, &page);
         for (size_t i = 0; status == EXIT_DONE && i < page.n; i++)
-            (void)sink_entries_record_latest_version(&v->changed, &page.changes[i]);
+            (void)sink_entries_upsert_from_change(&v->changed, &page.changes[i]);
     }
     return status;
 }

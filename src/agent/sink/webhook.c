@@ -46,7 +46,7 @@ static size_t message_bytes(struct sink_target *t, const struct feed_change *c)
 {
     struct buf message;
     buf_open(&message, &t->heap);
-    sink_encode_message(c, &message);
+    sink_encode_change_as_json(c, &message);
     size_t bytes = message.len + 1;
     buf_close(&message);
     return bytes;
@@ -191,7 +191,7 @@ static bool write_webhook(struct sink_target *t)
     buf_format(&b, ",\"position\":\"%s\",\"changes\":[", batch->position);
     for (size_t i = 0; i < batch->n; i++) {
         buf_text(&b, i ? "," : "");
-        sink_encode_message(&batch->changes[i], &b);
+        sink_encode_change_as_json(&batch->changes[i], &b);
     }
     buf_put(&b, "]}", 3);
     /* This write also verifies the feed position that the webhook has stored, because the webhook

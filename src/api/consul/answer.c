@@ -63,8 +63,8 @@ static void answer_agent_services(struct consul_response_writer *t)
         consul_parse_stored_instance_json(t, a->instances.items[i], &s);
         struct list_item_start mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
-        consul_write_service(t, &s, true);
-        (void)consul_end_list_item_and_apply_filter(t, mark, true);
+        consul_write_service_instance_json(t, &s, true);
+        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, true);
     }
     jsonw_object_end(&t->w);
 }
@@ -76,12 +76,12 @@ static void answer_agent_checks(struct consul_response_writer *t)
     t->named = t->filters = true;
     jsonw_object(&t->w);
     if (a && consul_may_read_node_record(t, a))
-        consul_write_node_checks(t, a, false);
+        consul_write_node_checks_json(t, a, false);
     for (uint32_t i = 0; a && i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (!is_visible(t, a->instances.items[i]))
             continue;
         consul_parse_stored_instance_json(t, a->instances.items[i], &s);
-        consul_write_instance_checks(t, &s);
+        consul_write_instance_checks_json(t, &s);
     }
     jsonw_object_end(&t->w);
 }
@@ -105,7 +105,7 @@ void consul_respond_agent_service_by_id(struct consul_response_writer *t,
     }
     size_t from = t->w.out->len;
     jsonw_object(&t->w);
-    consul_write_instance_fields(t, s, true);
+    consul_write_instance_json_fields(t, s, true);
     unsigned long long sum = hash_bytes(span_from(buf_all(t->w.out), from), 0);
     struct span hash = arena_format_span(t->arena, "%016llx", sum);
     jsonw_put_text(&t->w, "ContentHash", hash);
@@ -131,16 +131,17 @@ static void write_instance_health(struct consul_response_writer *t,
     jsonw_put_text(&t->w, "AggregatedStatus",
                    span_text(catalog_status_text(catalog_instance_status(i))));
     jsonw_name(&t->w, "Service");
-    consul_write_service(t, &s, true);
+    consul_write_service_instance_json(t, &s, true);
     jsonw_put_array(&t->w, "Checks");
     if (consul_may_read_service(t, i->service->key) || consul_may_read_node_record(t, s.agent))
-        consul_write_node_checks(t, s.agent, false);
-    consul_write_instance_checks(t, &s);
+        consul_write_node_checks_json(t, s.agent, false);
+    consul_write_instance_checks_json(t, &s);
     jsonw_array_end(&t->w);
     jsonw_object_end(&t->w);
 }
 
-void consul_respond_health_status(struct consul_response_writer *t, enum catalog_status status)
+void consul_set_http_status_from_health(struct consul_response_writer *t,
+                                        enum catalog_status status)
 {
     static const int codes[CATALOG_STATUSES] = { 200, 429, 503, 503 };
     struct span reason = span_text(catalog_status_text(status));
@@ -153,7 +154,7 @@ void consul_respond_health_status(struct consul_response_writer *t, enum catalog
     buf_span(t->w.out, reason);
 }
 
-void consul_respond_health_not_found(struct consul_response_writer *t)
+void consul_respond_health_service_not_found(struct consul_response_writer *t)
 {
     bool by_id = t->call->op == CONSUL_AGENT_HEALTH_ID;
     struct buf b;
@@ -183,11 +184,11 @@ static void answer_health_id(struct consul_response_writer *t)
     const struct catalog_instance *i = find_caller_instance(t);
     t->untyped = true;
     if (!i) {
-        consul_respond_health_not_found(t);
+        consul_respond_health_service_not_found(t);
         return;
     }
     write_instance_health(t, i);
-    consul_respond_health_status(t, catalog_instance_status(i));
+    consul_set_http_status_from_health(t, catalog_instance_status(i));
 }
 
 static void answer_health_name(struct consul_response_writer *t)
@@ -209,9 +210,9 @@ static void answer_health_name(struct consul_response_writer *t)
     }
     jsonw_array_end(&t->w);
     if (n)
-        consul_respond_health_status(t, worst);
+        consul_set_http_status_from_health(t, worst);
     else
-        consul_respond_health_not_found(t);
+        consul_respond_health_service_not_found(t);
 }
 
 /* ---- services ---- */
@@ -261,10 +262,10 @@ static void write_health_entry(struct consul_response_writer *t,
 {
     jsonw_object(&t->w);
     jsonw_name(&t->w, "Node");
-    consul_write_node(t, s->agent);
+    consul_write_node_json(t, s->agent);
     jsonw_name(&t->w, "Service");
-    consul_write_service(t, s, false);
-    consul_write_node_and_instance_checks(t, s);
+    consul_write_service_instance_json(t, s, false);
+    consul_write_node_and_instance_checks_json(t, s);
     jsonw_object_end(&t->w);
 }
 
@@ -276,7 +277,7 @@ static void answer_health_service(struct consul_response_writer *t)
     while (next_instance(t, &e, &s)) {
         struct list_item_start mark = consul_begin_list_item(t);
         write_health_entry(t, &s);
-        (void)consul_end_list_item_and_apply_filter(t, mark, false);
+        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -371,9 +372,9 @@ static void write_catalog_service(struct consul_response_writer *t,
     const struct catalog_record *r = &s->record;
     jsonw_object(&t->w);
     if (fields & FIELDS_NODE)
-        consul_write_node_fields(t, s->agent, "NodeMeta");
+        consul_write_node_fields_json(t, s->agent, "NodeMeta");
     else
-        consul_charge_node_to_filter_budget(t, s->agent);
+        consul_add_node_to_filter_cpu_cost(t, s->agent);
     if (fields & FIELDS_IDENTITY) {
         jsonw_put_text(&t->w, "ServiceKind", r->kind);
         jsonw_put_text(&t->w, "ServiceID", s->id);
@@ -383,18 +384,18 @@ static void write_catalog_service(struct consul_response_writer *t,
         jsonw_put_texts(&t->w, "ServiceTags", r->tags, r->n_tags);
     if (fields & FIELDS_ADDRESSES) {
         jsonw_put_text(&t->w, "ServiceAddress", r->address.len ? r->address : s->agent->text);
-        consul_write_tagged_addresses(t, "ServiceTaggedAddresses", r);
+        consul_write_tagged_addresses_json(t, "ServiceTaggedAddresses", r);
     }
     if (fields & FIELDS_OTHER)
-        consul_write_weights(t, "ServiceWeights", r);
+        consul_write_weights_json(t, "ServiceWeights", r);
     if (fields & FIELDS_META)
-        consul_write_meta(t, "ServiceMeta", r);
+        consul_write_service_or_node_meta_json(t, "ServiceMeta", r);
     if (fields & FIELDS_PORT)
         jsonw_put_number(&t->w, "ServicePort", r->port);
     if (fields & FIELDS_OTHER) {
         jsonw_put_bool(&t->w, "ServiceEnableTagOverride", r->tag_override);
-        consul_write_empty_proxy_and_connect(t, "ServiceProxy", "ServiceConnect");
-        consul_write_raft_indexes(t, s->created, s->modified);
+        consul_write_empty_proxy_and_connect_json(t, "ServiceProxy", "ServiceConnect");
+        consul_write_raft_indexes_json(t, s->created, s->modified);
     }
     jsonw_object_end(&t->w);
 }
@@ -407,7 +408,7 @@ static void answer_catalog_service(struct consul_response_writer *t)
     while (next_instance(t, &e, &s)) {
         struct list_item_start mark = consul_begin_list_item(t);
         write_catalog_service(t, &s, FIELDS_ALL);
-        (void)consul_end_list_item_and_apply_filter(t, mark, false);
+        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -419,7 +420,7 @@ static void answer_health_checks(struct consul_response_writer *t)
     t->filters = true;
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s))
-        consul_write_instance_checks(t, &s);
+        consul_write_instance_checks_json(t, &s);
     jsonw_array_end(&t->w);
 }
 
@@ -456,7 +457,7 @@ static bool is_selected(struct consul_response_writer *t, const struct catalog_i
     consul_parse_stored_instance_json(t, i, &one);
     struct list_item_start mark = consul_begin_list_item(t);
     write_catalog_service(t, &one, fields);
-    bool fit = consul_end_list_item_and_apply_filter(t, mark, false);
+    bool fit = consul_end_json_item_or_drop_if_filtered_out(t, mark, false);
     t->w.out->len = mark.at;
     t->w.comma = mark.comma;
     return fit;
@@ -481,8 +482,8 @@ static void tag_set_open(struct consul_response_writer *t, const struct catalog_
 
 /* Writes the service's name and the distinct tags of its instances that match the request.
  * Consecutive instances usually point to the same tag set, which is then scanned only once. */
-void consul_write_service_tags(struct consul_response_writer *t, const struct catalog_service *s,
-                               unsigned fields)
+void consul_write_service_name_and_tags_json(struct consul_response_writer *t,
+                                             const struct catalog_service *s, unsigned fields)
 {
     struct tag_set seen = { .size = 0 };
     const struct catalog_tags *last = NULL;
@@ -514,7 +515,7 @@ static void answer_services(struct consul_response_writer *t)
     catalog_iterate_services(t->view->catalog, t->call->name_space, &walk);
     while (consul_response_is_within_limits(t) && (s = catalog_next_service(&walk)) != NULL)
         if (consul_may_read_service(t, s->key))
-            consul_write_service_tags(t, s, fields);
+            consul_write_service_name_and_tags_json(t, s, fields);
     jsonw_object_end(&t->w);
 }
 
@@ -565,8 +566,8 @@ static void answer_nodes(struct consul_response_writer *t)
     catalog_iterate_agents(t->view->catalog, t->call->name_space, &walk);
     while ((a = next_node(t, &walk)) != NULL) {
         struct list_item_start mark = consul_begin_list_item(t);
-        consul_write_node(t, a);
-        (void)consul_end_list_item_and_apply_filter(t, mark, false);
+        consul_write_node_json(t, a);
+        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -601,7 +602,7 @@ static void answer_catalog_node(struct consul_response_writer *t)
     }
     jsonw_object(&t->w);
     jsonw_name(&t->w, "Node");
-    consul_write_node(t, a);
+    consul_write_node_json(t, a);
     jsonw_name(&t->w, "Services");
     (named ? jsonw_object : jsonw_array)(&t->w);
     for (uint32_t i = 0; i < a->instances.n && consul_response_is_within_limits(t); i++) {
@@ -611,23 +612,23 @@ static void answer_catalog_node(struct consul_response_writer *t)
         struct list_item_start mark = consul_begin_list_item(t);
         if (named)
             jsonw_key(&t->w, s.id);
-        consul_write_service(t, &s, false);
-        (void)consul_end_list_item_and_apply_filter(t, mark, named);
+        consul_write_service_instance_json(t, &s, false);
+        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, named);
     }
     (named ? jsonw_object_end : jsonw_array_end)(&t->w);
     jsonw_object_end(&t->w);
 }
 
-void consul_write_checks_of_node_and_its_services(struct consul_response_writer *t,
-                                                  const struct catalog_agent *a)
+void consul_write_node_and_service_checks_json(struct consul_response_writer *t,
+                                               const struct catalog_agent *a)
 {
     struct consul_parsed_instance s;
-    consul_write_node_checks(t, a, true);
+    consul_write_node_checks_json(t, a, true);
     for (uint32_t i = 0; i < a->instances.n && consul_response_is_within_limits(t); i++) {
         if (!consul_node_response_includes_instance(t, a->instances.items[i]))
             continue;
         consul_parse_stored_instance_json(t, a->instances.items[i], &s);
-        consul_write_instance_checks(t, &s);
+        consul_write_instance_checks_json(t, &s);
     }
 }
 
@@ -637,7 +638,7 @@ static void answer_health_node(struct consul_response_writer *t)
     t->filters = true;
     jsonw_array(&t->w);
     if (a)
-        consul_write_checks_of_node_and_its_services(t, a);
+        consul_write_node_and_service_checks_json(t, a);
     jsonw_array_end(&t->w);
 }
 
@@ -650,7 +651,7 @@ static void answer_health_state(struct consul_response_writer *t)
     jsonw_array(&t->w);
     catalog_iterate_agents(t->view->catalog, t->call->name_space, &walk);
     while ((a = next_node(t, &walk)) != NULL)
-        consul_write_checks_of_node_and_its_services(t, a);
+        consul_write_node_and_service_checks_json(t, a);
     jsonw_array_end(&t->w);
 }
 
@@ -703,8 +704,8 @@ static void write_member(struct consul_response_writer *t, const struct consul_m
     jsonw_put_text(&t->w, "role", server ? SPAN("consul") : SPAN("node"));
     jsonw_put_text(&t->w, "dc", t->view->datacenter);
     jsonw_put_text(&t->w, "build", SPAN(CONSUL_VERSION ":"));
-    consul_write_node_id(t, "id", catalog_find_agent(t->view->catalog, SPAN(CATALOG_NS), agent),
-                         agent);
+    consul_write_node_id_json(t, "id",
+                              catalog_find_agent(t->view->catalog, SPAN(CATALOG_NS), agent), agent);
     jsonw_object_end(&t->w);
     jsonw_put_number(&t->w, "Status", m->alive ? 1 : 4); /* Serf status: alive or failed */
     for (int i = 0; i < 6; i++) {
@@ -765,7 +766,7 @@ static void answer_self(struct consul_response_writer *t)
     jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     jsonw_put_text(&t->w, "PrimaryDatacenter", t->view->datacenter);
     jsonw_put_text(&t->w, "NodeName", m->place.name);
-    consul_write_node_id(t, "NodeID", a, agent);
+    consul_write_node_id_json(t, "NodeID", a, agent);
     jsonw_put_text(&t->w, "Revision", SPAN("confman"));
     jsonw_put_bool(&t->w, "Server", server);
     jsonw_put_text(&t->w, "Version", SPAN(CONSUL_VERSION));
@@ -776,8 +777,9 @@ static void answer_self(struct consul_response_writer *t)
     jsonw_object_end(&t->w);
     jsonw_name(&t->w, "Member");
     write_member(t, m, agent, server);
-    consul_write_empty_object(t, "Stats");
-    consul_write_meta(t, "Meta", readable ? &node : &(struct catalog_record){ 0 });
+    consul_write_empty_json_object(t, "Stats");
+    consul_write_service_or_node_meta_json(t, "Meta",
+                                           readable ? &node : &(struct catalog_record){ 0 });
     jsonw_object_end(&t->w);
 }
 
@@ -882,7 +884,7 @@ void consul_run_response_writer(struct consul_response_writer *t,
     arena_close(&t->parse);
 }
 
-void consul_write_route_response(struct consul_response_writer *t)
+void consul_write_service_or_node_response_json(struct consul_response_writer *t)
 {
     answers[t->call->op](t);
 }

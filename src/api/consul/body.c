@@ -246,7 +246,7 @@ static bool check_service(struct consul_request_parser *r, const struct given_se
     return check_port(r, s->port) && check_weights(r, s) && check_meta(r, s);
 }
 
-bool consul_decode_service(struct consul_request_parser *r, const struct jdoc *doc)
+bool consul_decode_service_registration(struct consul_request_parser *r, const struct jdoc *doc)
 {
     struct parsed_check *checks = NULL;
     struct given_service s = { .passing = 1, .warning = 1 };
@@ -285,7 +285,7 @@ bool consul_decode_service(struct consul_request_parser *r, const struct jdoc *d
 bool consul_parse_service(struct consul_request_parser *r)
 {
     const struct jdoc *doc = NULL;
-    return consul_parse_json_body(r, &doc) && consul_decode_service(r, doc);
+    return consul_parse_json_body(r, &doc) && consul_decode_service_registration(r, doc);
 }
 
 bool consul_parse_check(struct consul_request_parser *r)

@@ -310,8 +310,8 @@ static void write_target(struct jsonw *w, const struct catalog_check *c, struct 
     }
 }
 
-void consul_write_check_definition(struct jsonw *w, const struct catalog_check *c,
-                                   bool include_credentials, struct arena *arena)
+void consul_write_check_definition_json(struct jsonw *w, const struct catalog_check *c,
+                                        bool include_credentials, struct arena *arena)
 {
     jsonw_put_object(w, "Definition");
     if (c && !c->ttl_ms) {

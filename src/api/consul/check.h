@@ -40,5 +40,5 @@ struct catalog_check consul_check_to_catalog(const struct parsed_check *check);
 /* Writes the JSON field "Definition" of the check `c`, which is NULL for a built-in check. Headers,
  * the body and parts of the URL may hold credentials, and are left out unless `include_credentials`
  * is set. */
-void consul_write_check_definition(struct jsonw *w, const struct catalog_check *c,
-                                   bool include_credentials, struct arena *arena);
+void consul_write_check_definition_json(struct jsonw *w, const struct catalog_check *c,
+                                        bool include_credentials, struct arena *arena);

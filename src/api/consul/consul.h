@@ -232,7 +232,7 @@ uint64_t consul_blocking_index_for_event(struct span event);
 struct span consul_encode_prepared_query_record(struct span id, struct span definition,
                                                 struct arena *arena);
 /* Appends a prepared query as JSON, with the create and modify indexes of its stored record. */
-void consul_write_prepared_query(const struct prepared_query *q, struct buf *out);
+void consul_write_prepared_query_json(const struct prepared_query *q, struct buf *out);
 
 /* Parses a Go duration, such as "1h30m", "1.5s" or "-2ms". Returns false if it is invalid. */
 bool consul_parse_duration(struct span s, int64_t *ns) MUST_CHECK;

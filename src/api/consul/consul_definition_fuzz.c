@@ -14,7 +14,7 @@ static void check_round_trip(const struct consul_definition *d, struct arena *ar
     consul_copy_definition(d, arena, &copy);
     CHECK(d->id.len && span_equal(copy.id, d->id) && span_equal(copy.token, d->token));
     buf_open(&b, arena->alloc);
-    consul_write_definitions(&d, 1, &b);
+    consul_write_agent_definitions_json(&d, 1, &b);
     if (consul_parse_definitions(buf_all(&b), CONSUL_SAVED_FILE, SPAN_NONE, arena, &again))
         CHECK(again.n == 1 && span_equal(again.items[0].id, d->id));
     buf_close(&b);

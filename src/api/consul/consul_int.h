@@ -38,7 +38,8 @@ bool consul_parse_uint(struct span s, uint64_t *out) MUST_CHECK;
 /* ---- body.c: JSON bodies ---- */
 
 bool consul_parse_service(struct consul_request_parser *r) MUST_CHECK;
-bool consul_decode_service(struct consul_request_parser *r, const struct jdoc *doc) MUST_CHECK;
+bool consul_decode_service_registration(struct consul_request_parser *r,
+                                        const struct jdoc *doc) MUST_CHECK;
 bool consul_parse_check(struct consul_request_parser *r) MUST_CHECK;
 bool consul_decode_check_update(struct consul_request_parser *r) MUST_CHECK;
 

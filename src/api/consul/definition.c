@@ -111,7 +111,7 @@ static bool decode(struct consul_request_parser *r, const struct jdoc *v,
                       : SPAN("_node_maintenance");
         return true;
     }
-    if (!consul_decode_service(r, v))
+    if (!consul_decode_service_registration(r, v))
         return false;
     out->id = r->call->id;
     out->service = r->call->record;
@@ -499,8 +499,8 @@ bool consul_parse_definitions(struct span text, enum consul_source source, struc
     return false;
 }
 
-void consul_write_definitions(const struct consul_definition *const *list, size_t n,
-                              struct buf *out)
+void consul_write_agent_definitions_json(const struct consul_definition *const *list, size_t n,
+                                         struct buf *out)
 {
     static const char *const names[] = { "services", "checks", "maintenance" };
     struct jsonw w;
@@ -520,8 +520,8 @@ void consul_write_definitions(const struct consul_definition *const *list, size_
 
 /* ---- building the requests that register services and checks at a member ---- */
 
-void consul_write_service_fields(struct jsonw *w, const struct consul_definition *d,
-                                 struct span node_address)
+void consul_write_service_definition_json_fields(struct jsonw *w, const struct consul_definition *d,
+                                                 struct span node_address)
 {
     const struct catalog_record *r = &d->service;
     jsonw_put_text(w, "ID", d->id);
@@ -559,8 +559,8 @@ static void put_duration(struct jsonw *w, const char *name, int64_t ms)
     jsonw_put_string(w, name, text);
 }
 
-void consul_write_check_registration(struct jsonw *w, const struct consul_definition *d,
-                                     enum catalog_status status)
+void consul_write_check_registration_json(struct jsonw *w, const struct consul_definition *d,
+                                          enum catalog_status status)
 {
     const struct catalog_check *c = &d->check;
     jsonw_object(w);

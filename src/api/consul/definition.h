@@ -46,7 +46,7 @@ struct consul_definitions {
 enum consul_source {
     CONSUL_JSON_FILE,
     CONSUL_HCL_FILE,   /* parsed with jansson, so call jsonr_use first */
-    CONSUL_SAVED_FILE, /* JSON from consul_write_definitions */
+    CONSUL_SAVED_FILE, /* JSON from consul_write_agent_definitions_json */
     CONSUL_SERVICE_BODY,
     CONSUL_CHECK_BODY,
 };
@@ -60,8 +60,8 @@ void consul_copy_definition(const struct consul_definition *d, struct arena *are
 void consul_build_maintenance_definition(struct span service_id, struct span reason,
                                          struct span token, struct arena *arena,
                                          struct consul_definition *out);
-void consul_write_definitions(const struct consul_definition *const *list, size_t n,
-                              struct buf *out);
+void consul_write_agent_definitions_json(const struct consul_definition *const *list, size_t n,
+                                         struct buf *out);
 /* True if the text can be sent in a header as it is. */
 bool consul_token_is_valid_header_value(struct span text);
 
@@ -70,11 +70,11 @@ bool consul_token_is_valid_header_value(struct span text);
 enum { CONSUL_AGENT_CHECK_TTL_S = 24 * 3600 };
 
 /* Writes the fields of agent/service/register, except for the checks. */
-void consul_write_service_fields(struct jsonw *w, const struct consul_definition *d,
-                                 struct span node_address);
+void consul_write_service_definition_json_fields(struct jsonw *w, const struct consul_definition *d,
+                                                 struct span node_address);
 /* Writes an object for agent/check/register, or for the "Checks" of a service. */
-void consul_write_check_registration(struct jsonw *w, const struct consul_definition *d,
-                                     enum catalog_status status);
+void consul_write_check_registration_json(struct jsonw *w, const struct consul_definition *d,
+                                          enum catalog_status status);
 
 /* ---- an agent's responses about its own host (host.c) ---- */
 
@@ -95,10 +95,11 @@ struct consul_host {
     size_t n;
 };
 
-/* True for the reads that consul_build_agent_local_read_response answers. */
+/* True for the reads that consul_build_agent_services_or_checks_response answers. */
 bool consul_is_agent_local_read(const struct consul_call *c);
 /* Answers a read of the agent's own services or checks, which `host` lists. Writes the response
  * body into `body`, to which *out then points. */
-void consul_build_agent_local_read_response(const struct consul_call *c,
-                                            const struct consul_host *host, struct buf *body,
-                                            struct arena *arena, struct http_answer *out);
+void consul_build_agent_services_or_checks_response(const struct consul_call *c,
+                                                    const struct consul_host *host,
+                                                    struct buf *body, struct arena *arena,
+                                                    struct http_answer *out);

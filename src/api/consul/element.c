@@ -63,8 +63,8 @@ static const struct catalog_record *node_record(struct consul_response_writer *t
 
 /* Writes a node's ID as the JSON field `field_name`. If the node was registered without an ID, a
  * UUID is derived from the first 16 bytes of the SHA-256 of `address`. */
-void consul_write_node_id(struct consul_response_writer *t, const char *field_name,
-                          const struct catalog_agent *a, struct span address)
+void consul_write_node_id_json(struct consul_response_writer *t, const char *field_name,
+                               const struct catalog_agent *a, struct span address)
 {
     uint8_t hash[EVP_MAX_MD_SIZE];
     char id[UUID_TEXT];
@@ -118,32 +118,33 @@ static void write_node_addresses(struct consul_response_writer *t, const struct 
     jsonw_object_end(&t->w);
 }
 
-void consul_write_empty_object(struct consul_response_writer *t, const char *field_name)
+void consul_write_empty_json_object(struct consul_response_writer *t, const char *field_name)
 {
     jsonw_put_object(&t->w, field_name);
     jsonw_object_end(&t->w);
 }
 
-void consul_write_raft_indexes(struct consul_response_writer *t, int64_t create, int64_t modify)
+void consul_write_raft_indexes_json(struct consul_response_writer *t, int64_t create,
+                                    int64_t modify)
 {
     jsonw_put_number(&t->w, "CreateIndex", create);
     jsonw_put_number(&t->w, "ModifyIndex", modify);
 }
 
-void consul_write_node_fields(struct consul_response_writer *t, const struct catalog_agent *a,
-                              const char *meta_field)
+void consul_write_node_fields_json(struct consul_response_writer *t, const struct catalog_agent *a,
+                                   const char *meta_field)
 {
     struct catalog_record r = *node_record(t, a);
-    consul_write_node_id(t, "ID", a, a->text);
+    consul_write_node_id_json(t, "ID", a, a->text);
     write_node_name(t, a);
     jsonw_put_text(&t->w, "Address", r.address);
     jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     write_node_addresses(t, a, &r);
-    consul_write_meta(t, meta_field, &r);
+    consul_write_service_or_node_meta_json(t, meta_field, &r);
 }
 
-void consul_charge_node_to_filter_budget(struct consul_response_writer *t,
-                                         const struct catalog_agent *a)
+void consul_add_node_to_filter_cpu_cost(struct consul_response_writer *t,
+                                        const struct catalog_agent *a)
 {
     (void)node_record(t, a);
 }
@@ -161,15 +162,15 @@ bool consul_node_meta_matches(struct consul_response_writer *t, const struct cat
     return found == t->call->n_node_meta;
 }
 
-void consul_write_node(struct consul_response_writer *t, const struct catalog_agent *a)
+void consul_write_node_json(struct consul_response_writer *t, const struct catalog_agent *a)
 {
     jsonw_object(&t->w);
-    consul_write_node_fields(t, a, "Meta");
+    consul_write_node_fields_json(t, a, "Meta");
     if (a->itself)
-        consul_write_raft_indexes(t, catalog_instance_create_revision(a->itself),
-                                  catalog_instance_mod_revision(a->itself));
+        consul_write_raft_indexes_json(t, catalog_instance_get_create_revision(a->itself),
+                                       catalog_instance_mod_revision(a->itself));
     else
-        consul_write_raft_indexes(t, 1, 1);
+        consul_write_raft_indexes_json(t, 1, 1);
     jsonw_object_end(&t->w);
 }
 
@@ -204,8 +205,9 @@ static bool passes_filter(struct consul_response_writer *t, struct span element,
 /* Applies the request's ?filter= to the JSON written since `start`. That JSON is one array element
  * or, if `is_object_field` is set, one object field. If it does not match, removes it from the
  * output and returns false. */
-bool consul_end_list_item_and_apply_filter(struct consul_response_writer *t,
-                                           struct list_item_start start, bool is_object_field)
+bool consul_end_json_item_or_drop_if_filtered_out(struct consul_response_writer *t,
+                                                  struct list_item_start start,
+                                                  bool is_object_field)
 {
     if (!t->call->filter ||
         passes_filter(t, span_from(buf_all(t->w.out), start.at + start.comma), is_object_field))
@@ -222,7 +224,7 @@ static void describe(const struct catalog_instance *i, struct consul_parsed_inst
     *out = (struct consul_parsed_instance){ .instance = i,
                                             .id = catalog_instance_id(i),
                                             .agent = i->agent,
-                                            .created = catalog_instance_create_revision(i),
+                                            .created = catalog_instance_get_create_revision(i),
                                             .modified = catalog_instance_mod_revision(i) };
 }
 
@@ -236,8 +238,8 @@ void consul_parse_stored_instance_json(struct consul_response_writer *t,
     catalog_read_instance_record(i, &t->record, &out->record);
 }
 
-void consul_write_meta(struct consul_response_writer *t, const char *field_name,
-                       const struct catalog_record *r)
+void consul_write_service_or_node_meta_json(struct consul_response_writer *t,
+                                            const char *field_name, const struct catalog_record *r)
 {
     jsonw_put_object(&t->w, field_name);
     for (size_t i = 0; i < r->n_meta; i++) {
@@ -260,8 +262,8 @@ static void write_tagged_address(struct consul_response_writer *t, struct span n
 /* Writes an instance's tagged addresses as Consul does. If the instance was registered with an IP
  * address, adds "lan_ipv4" and "wan_ipv4" (or their IPv6 forms). Writes no field if there are no
  * addresses. */
-void consul_write_tagged_addresses(struct consul_response_writer *t, const char *field_name,
-                                   const struct catalog_record *r)
+void consul_write_tagged_addresses_json(struct consul_response_writer *t, const char *field_name,
+                                        const struct catalog_record *r)
 {
     static const char *const added[][2] = { { "lan_ipv4", "wan_ipv4" },
                                             { "lan_ipv6", "wan_ipv6" } };
@@ -280,8 +282,8 @@ void consul_write_tagged_addresses(struct consul_response_writer *t, const char 
     jsonw_object_end(&t->w);
 }
 
-void consul_write_weights(struct consul_response_writer *t, const char *field_name,
-                          const struct catalog_record *r)
+void consul_write_weights_json(struct consul_response_writer *t, const char *field_name,
+                               const struct catalog_record *r)
 {
     jsonw_put_object(&t->w, field_name);
     jsonw_put_number(&t->w, "Passing", r->passing);
@@ -291,41 +293,41 @@ void consul_write_weights(struct consul_response_writer *t, const char *field_na
 
 /* Writes the empty Proxy and Connect fields that Consul returns for an instance outside its service
  * mesh. */
-void consul_write_empty_proxy_and_connect(struct consul_response_writer *t, const char *proxy_field,
-                                          const char *connect_field)
+void consul_write_empty_proxy_and_connect_json(struct consul_response_writer *t,
+                                               const char *proxy_field, const char *connect_field)
 {
     jsonw_put_raw(&t->w, proxy_field, SPAN("{\"MeshGateway\":{},\"Expose\":{}}"));
-    consul_write_empty_object(t, connect_field);
+    consul_write_empty_json_object(t, connect_field);
 }
 
 /* Writes the fields of AgentService in Consul's api package. */
-void consul_write_instance_fields(struct consul_response_writer *t,
-                                  const struct consul_parsed_instance *s, bool registered)
+void consul_write_instance_json_fields(struct consul_response_writer *t,
+                                       const struct consul_parsed_instance *s, bool registered)
 {
     const struct catalog_record *r = &s->record;
     jsonw_put_text_if_set(&t->w, "Kind", r->kind);
     jsonw_put_text(&t->w, "ID", s->id);
     jsonw_put_text(&t->w, "Service", r->name);
     jsonw_put_texts(&t->w, "Tags", r->tags, r->n_tags);
-    consul_write_meta(t, "Meta", r);
+    consul_write_service_or_node_meta_json(t, "Meta", r);
     jsonw_put_number(&t->w, "Port", r->port);
     jsonw_put_text(&t->w, "Address", r->address.len || registered ? r->address : s->agent->text);
-    consul_write_tagged_addresses(t, "TaggedAddresses", r);
-    consul_write_weights(t, "Weights", r);
+    consul_write_tagged_addresses_json(t, "TaggedAddresses", r);
+    consul_write_weights_json(t, "Weights", r);
     jsonw_put_bool(&t->w, "EnableTagOverride", r->tag_override);
     if (registered) {
         jsonw_put_text(&t->w, "Datacenter", t->view->datacenter);
     } else {
-        consul_write_empty_proxy_and_connect(t, "Proxy", "Connect");
-        consul_write_raft_indexes(t, s->created, s->modified);
+        consul_write_empty_proxy_and_connect_json(t, "Proxy", "Connect");
+        consul_write_raft_indexes_json(t, s->created, s->modified);
     }
 }
 
-void consul_write_service(struct consul_response_writer *t, const struct consul_parsed_instance *s,
-                          bool registered)
+void consul_write_service_instance_json(struct consul_response_writer *t,
+                                        const struct consul_parsed_instance *s, bool registered)
 {
     jsonw_object(&t->w);
-    consul_write_instance_fields(t, s, registered);
+    consul_write_instance_json_fields(t, s, registered);
     jsonw_object_end(&t->w);
 }
 
@@ -353,13 +355,13 @@ static void write_check_object(struct consul_response_writer *t,
     jsonw_put_text(&t->w, "Type", t->untyped ? SPAN_NONE : c->type);
     /* As in Consul, readers see a check's full definition only if it was registered through
      * catalog/register, not by an agent. */
-    consul_write_check_definition(&t->w, c->definition, s->agent->named, &t->own);
-    consul_write_raft_indexes(t, s->created, c->modified);
+    consul_write_check_definition_json(&t->w, c->definition, s->agent->named, &t->own);
+    consul_write_raft_indexes_json(t, s->created, c->modified);
     jsonw_object_end(&t->w);
 }
 
-void consul_write_check(struct consul_response_writer *t, const struct consul_parsed_instance *s,
-                        const struct check_fields *c)
+void consul_write_check_json(struct consul_response_writer *t,
+                             const struct consul_parsed_instance *s, const struct check_fields *c)
 {
     if (t->state.len && !span_equal(t->state, status_text(c->status)))
         return;
@@ -368,12 +370,12 @@ void consul_write_check(struct consul_response_writer *t, const struct consul_pa
         jsonw_key(&t->w, c->id);
     write_check_object(t, s, c);
     if (t->filters)
-        (void)consul_end_list_item_and_apply_filter(t, mark, t->named);
+        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, t->named);
 }
 
-void consul_write_maintenance_check(struct consul_response_writer *t,
-                                    const struct consul_parsed_instance *s, struct span reason,
-                                    int64_t modified)
+void consul_write_maintenance_check_json(struct consul_response_writer *t,
+                                         const struct consul_parsed_instance *s, struct span reason,
+                                         int64_t modified)
 {
     bool own = s->id.len > 0;
     struct check_fields c = { .id = SPAN("_node_maintenance"),
@@ -391,7 +393,7 @@ void consul_write_maintenance_check(struct consul_response_writer *t,
         c.id = ARENA_JOIN(&t->own, SPAN("_service_maintenance:"), s->id);
         c.name = SPAN("Service Maintenance Mode");
     }
-    consul_write_check(t, s, &c);
+    consul_write_check_json(t, s, &c);
 }
 
 static void write_checks(struct consul_response_writer *t, const struct consul_parsed_instance *s,
@@ -401,7 +403,7 @@ static void write_checks(struct consul_response_writer *t, const struct consul_p
     struct span reason;
     arena_reset(&t->own);
     if (catalog_instance_is_in_maintenance(s->instance, &t->own, &reason))
-        consul_write_maintenance_check(t, s, reason, s->instance->maintenance->mod_revision);
+        consul_write_maintenance_check_json(t, s, reason, s->instance->maintenance->mod_revision);
     for (size_t i = 0; i < s->record.n_checks; i++) {
         const struct catalog_check *from = &s->record.checks[i];
         struct check_fields c = { .id = from->id,
@@ -416,12 +418,12 @@ static void write_checks(struct consul_response_writer *t, const struct consul_p
         if (!s->id.len && from->ttl_ms && span_is(from->id, CONSUL_HOST_CHECK))
             c.type = SPAN_NONE;
         if (from != except)
-            consul_write_check(t, s, &c);
+            consul_write_check_json(t, s, &c);
     }
 }
 
-void consul_write_instance_checks(struct consul_response_writer *t,
-                                  const struct consul_parsed_instance *s)
+void consul_write_instance_checks_json(struct consul_response_writer *t,
+                                       const struct consul_parsed_instance *s)
 {
     write_checks(t, s, NULL);
 }
@@ -434,8 +436,8 @@ const struct catalog_check *consul_find_agent_liveness_check(const struct catalo
     return NULL;
 }
 
-void consul_write_node_checks(struct consul_response_writer *t, const struct catalog_agent *a,
-                              bool serf)
+void consul_write_node_checks_json(struct consul_response_writer *t, const struct catalog_agent *a,
+                                   bool serf)
 {
     struct consul_parsed_instance s = { .agent = a, .created = 1 };
     struct check_fields alive = { .id = SPAN(CONSUL_HOST_CHECK),
@@ -443,7 +445,7 @@ void consul_write_node_checks(struct consul_response_writer *t, const struct cat
                                   .output = SPAN("Agent alive and reachable"),
                                   .modified = 1 };
     if (serf && !a->named && !(a->itself && consul_find_agent_liveness_check(node_record(t, a))))
-        consul_write_check(t, &s, &alive);
+        consul_write_check_json(t, &s, &alive);
     if (!a->itself)
         return;
     describe(a->itself, &s);
@@ -452,11 +454,11 @@ void consul_write_node_checks(struct consul_response_writer *t, const struct cat
     write_checks(t, &s, serf ? NULL : consul_find_agent_liveness_check(&s.record));
 }
 
-void consul_write_node_and_instance_checks(struct consul_response_writer *t,
-                                           const struct consul_parsed_instance *s)
+void consul_write_node_and_instance_checks_json(struct consul_response_writer *t,
+                                                const struct consul_parsed_instance *s)
 {
     jsonw_put_array(&t->w, "Checks");
-    consul_write_node_checks(t, s->agent, true);
-    consul_write_instance_checks(t, s);
+    consul_write_node_checks_json(t, s->agent, true);
+    consul_write_instance_checks_json(t, s);
     jsonw_array_end(&t->w);
 }

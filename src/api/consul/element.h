@@ -53,48 +53,50 @@ bool consul_response_is_within_limits(struct consul_response_writer *t);
 
 /* ---- fields and elements ---- */
 
-void consul_write_raft_indexes(struct consul_response_writer *t, int64_t create, int64_t modify);
+void consul_write_raft_indexes_json(struct consul_response_writer *t, int64_t create,
+                                    int64_t modify);
 /* True if the caller is allowed to read the service. `service` is the name as escaped in keys; ""
  * stands for node checks. */
 bool consul_may_read_service(const struct consul_response_writer *t, struct span service);
-void consul_write_node_id(struct consul_response_writer *t, const char *field_name,
-                          const struct catalog_agent *a, struct span address);
-void consul_write_empty_object(struct consul_response_writer *t, const char *field_name);
+void consul_write_node_id_json(struct consul_response_writer *t, const char *field_name,
+                               const struct catalog_agent *a, struct span address);
+void consul_write_empty_json_object(struct consul_response_writer *t, const char *field_name);
 /* True if the node has all the metadata pairs in the query. */
 bool consul_node_meta_matches(struct consul_response_writer *t, const struct catalog_agent *a);
-void consul_write_node_fields(struct consul_response_writer *t, const struct catalog_agent *a,
-                              const char *meta_field);
-/* Updates the CPU budget for ?filter= as if consul_write_node_fields had written this node. Writes
- * nothing. */
-void consul_charge_node_to_filter_budget(struct consul_response_writer *t,
-                                         const struct catalog_agent *a);
-void consul_write_node(struct consul_response_writer *t, const struct catalog_agent *a);
+void consul_write_node_fields_json(struct consul_response_writer *t, const struct catalog_agent *a,
+                                   const char *meta_field);
+/* Updates the CPU budget for ?filter= as if consul_write_node_fields_json had written this node.
+ * Writes nothing. */
+void consul_add_node_to_filter_cpu_cost(struct consul_response_writer *t,
+                                        const struct catalog_agent *a);
+void consul_write_node_json(struct consul_response_writer *t, const struct catalog_agent *a);
 /* Marks the start of one array element or object field in the output, so that
- * consul_end_list_item_and_apply_filter can remove it again. */
+ * consul_end_json_item_or_drop_if_filtered_out can remove it again. */
 struct list_item_start consul_begin_list_item(const struct consul_response_writer *t);
 /* Ends the array element or, if is_object_field is set, the object field that began at `start`. If
  * it fails the request's filter, removes it from the output and returns false. */
-bool consul_end_list_item_and_apply_filter(struct consul_response_writer *t,
-                                           struct list_item_start start, bool is_object_field);
+bool consul_end_json_item_or_drop_if_filtered_out(struct consul_response_writer *t,
+                                                  struct list_item_start start,
+                                                  bool is_object_field);
 /* Parses an instance's record into *out. The record is valid until the next call. */
 void consul_parse_stored_instance_json(struct consul_response_writer *t,
                                        const struct catalog_instance *i,
                                        struct consul_parsed_instance *out);
-void consul_write_meta(struct consul_response_writer *t, const char *field_name,
-                       const struct catalog_record *r);
-void consul_write_tagged_addresses(struct consul_response_writer *t, const char *field_name,
-                                   const struct catalog_record *r);
-void consul_write_empty_proxy_and_connect(struct consul_response_writer *t, const char *proxy_field,
-                                          const char *connect_field);
-void consul_write_weights(struct consul_response_writer *t, const char *field_name,
-                          const struct catalog_record *r);
-void consul_write_instance_fields(struct consul_response_writer *t,
-                                  const struct consul_parsed_instance *s, bool as_registered);
+void consul_write_service_or_node_meta_json(struct consul_response_writer *t,
+                                            const char *field_name, const struct catalog_record *r);
+void consul_write_tagged_addresses_json(struct consul_response_writer *t, const char *field_name,
+                                        const struct catalog_record *r);
+void consul_write_empty_proxy_and_connect_json(struct consul_response_writer *t,
+                                               const char *proxy_field, const char *connect_field);
+void consul_write_weights_json(struct consul_response_writer *t, const char *field_name,
+                               const struct catalog_record *r);
+void consul_write_instance_json_fields(struct consul_response_writer *t,
+                                       const struct consul_parsed_instance *s, bool as_registered);
 /* Writes an instance. If as_registered is set, writes it exactly as it was registered, because
  * clients compare the result with their registration. Otherwise an empty address is replaced by the
  * agent's. */
-void consul_write_service(struct consul_response_writer *t, const struct consul_parsed_instance *s,
-                          bool as_registered);
+void consul_write_service_instance_json(struct consul_response_writer *t,
+                                        const struct consul_parsed_instance *s, bool as_registered);
 
 struct check_fields {
     struct span id, name, notes, output, type;
@@ -103,22 +105,22 @@ struct check_fields {
     const struct catalog_check *definition; /* NULL for a built-in check */
 };
 /* Writes a check of the instance or node, if it passes the request's filter. */
-void consul_write_check(struct consul_response_writer *t, const struct consul_parsed_instance *s,
-                        const struct check_fields *c);
+void consul_write_check_json(struct consul_response_writer *t,
+                             const struct consul_parsed_instance *s, const struct check_fields *c);
 /* Writes the check that shows the maintenance of the instance or node. */
-void consul_write_maintenance_check(struct consul_response_writer *t,
-                                    const struct consul_parsed_instance *s, struct span reason,
-                                    int64_t modified);
+void consul_write_maintenance_check_json(struct consul_response_writer *t,
+                                         const struct consul_parsed_instance *s, struct span reason,
+                                         int64_t modified);
 /* Writes the instance's own checks, and a maintenance check if it is in maintenance. */
-void consul_write_instance_checks(struct consul_response_writer *t,
-                                  const struct consul_parsed_instance *s);
+void consul_write_instance_checks_json(struct consul_response_writer *t,
+                                       const struct consul_parsed_instance *s);
 /* Writes the host's checks, which apply to all its instances, and optionally Consul's "serfHealth"
  * check. */
-void consul_write_node_checks(struct consul_response_writer *t, const struct catalog_agent *a,
-                              bool with_serf_health);
+void consul_write_node_checks_json(struct consul_response_writer *t, const struct catalog_agent *a,
+                                   bool with_serf_health);
 /* Writes the field "Checks" with the host's and the instance's checks. */
-void consul_write_node_and_instance_checks(struct consul_response_writer *t,
-                                           const struct consul_parsed_instance *s);
+void consul_write_node_and_instance_checks_json(struct consul_response_writer *t,
+                                                const struct consul_parsed_instance *s);
 /* Returns the check that an agent's heartbeats keep passing, or NULL if the node has none. */
 const struct catalog_check *consul_find_agent_liveness_check(const struct catalog_record *node);
 
@@ -131,13 +133,14 @@ void consul_run_response_writer(struct consul_response_writer *t,
 /* Writes the response to GET agent/service/ID. `s` is NULL if the service is unknown. */
 void consul_respond_agent_service_by_id(struct consul_response_writer *t,
                                         const struct consul_parsed_instance *s);
-void consul_respond_health_status(struct consul_response_writer *t, enum catalog_status status);
-void consul_respond_health_not_found(struct consul_response_writer *t);
+void consul_set_http_status_from_health(struct consul_response_writer *t,
+                                        enum catalog_status status);
+void consul_respond_health_service_not_found(struct consul_response_writer *t);
 
 /* ---- parts of the large lists (answer.c) ---- */
 
 /* Writes the route's response for t->service or t->requested_node. */
-void consul_write_route_response(struct consul_response_writer *t);
+void consul_write_service_or_node_response_json(struct consul_response_writer *t);
 /* Returns the node whose services or checks the request lists, or NULL. For the routes below
  * agent/, that is the caller's host. */
 const struct catalog_agent *consul_find_requested_node(const struct consul_response_writer *t);
@@ -149,12 +152,12 @@ bool consul_may_read_node_record(const struct consul_response_writer *t,
 /* True if the node has a visible instance or a record, and the caller may read the node. */
 bool consul_node_is_visible(const struct consul_response_writer *t, const struct catalog_agent *a);
 /* Writes the checks of the node, and of those of its instances that the caller may read. */
-void consul_write_checks_of_node_and_its_services(struct consul_response_writer *t,
-                                                  const struct catalog_agent *a);
+void consul_write_node_and_service_checks_json(struct consul_response_writer *t,
+                                               const struct catalog_agent *a);
 /* Returns a bit mask (the FIELDS_ constants in answer.c) of the instance fields that the ?filter=
  * expression reads. */
 unsigned consul_instance_fields_used_by_filter(const struct filter *filter);
 /* Writes the service's name and the union of the selected instances' tags, or nothing if none is
  * selected. `fields` comes from consul_instance_fields_used_by_filter. */
-void consul_write_service_tags(struct consul_response_writer *t, const struct catalog_service *s,
-                               unsigned fields);
+void consul_write_service_name_and_tags_json(struct consul_response_writer *t,
+                                             const struct catalog_service *s, unsigned fields);

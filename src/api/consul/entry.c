@@ -219,7 +219,8 @@ static bool read_registration(struct consul_request_parser *r, struct given_entr
     if (fault)
         return consul_reject(r, 400, "Invalid node: %s", fault);
     out->has_service = g->service && g->service->type != JDOC_NULL;
-    return (!out->has_service || consul_decode_service(r, g->service)) && read_checks(r, g, out);
+    return (!out->has_service || consul_decode_service_registration(r, g->service)) &&
+           read_checks(r, g, out);
 }
 
 bool consul_parse_catalog_register(struct consul_request_parser *r)

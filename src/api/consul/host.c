@@ -56,15 +56,15 @@ static void write_checks(struct consul_response_writer *t, const struct consul_h
         if (!i->visible || !is_check_of(i, s.id))
             continue;
         if (i->is->kind == CONSUL_IS_MAINTENANCE)
-            consul_write_maintenance_check(t, &s, c->notes, 0);
+            consul_write_maintenance_check_json(t, &s, c->notes, 0);
         else
-            consul_write_check(t, &s,
-                               &(struct check_fields){ .id = i->is->id,
-                                                       .name = c->name,
-                                                       .notes = c->notes,
-                                                       .output = i->output,
-                                                       .type = c->type,
-                                                       .status = i->status });
+            consul_write_check_json(t, &s,
+                                    &(struct check_fields){ .id = i->is->id,
+                                                            .name = c->name,
+                                                            .notes = c->notes,
+                                                            .output = i->output,
+                                                            .type = c->type,
+                                                            .status = i->status });
     }
 }
 
@@ -90,8 +90,8 @@ static void answer_services(struct consul_response_writer *t)
         struct consul_parsed_instance s = describe(t, &h->items[i]);
         struct list_item_start mark = consul_begin_list_item(t);
         jsonw_key(&t->w, s.id);
-        consul_write_service(t, &s, true);
-        (void)consul_end_list_item_and_apply_filter(t, mark, true);
+        consul_write_service_instance_json(t, &s, true);
+        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, true);
     }
     jsonw_object_end(&t->w);
 }
@@ -120,7 +120,7 @@ static enum catalog_status write_health(struct consul_response_writer *t,
     jsonw_object(&t->w);
     jsonw_put_string(&t->w, "AggregatedStatus", catalog_status_text(worst));
     jsonw_name(&t->w, "Service");
-    consul_write_service(t, &s, true);
+    consul_write_service_instance_json(t, &s, true);
     jsonw_put_array(&t->w, "Checks");
     write_checks(t, NULL);
     write_checks(t, service);
@@ -147,9 +147,9 @@ static void answer_health(struct consul_response_writer *t)
     if (list)
         jsonw_array_end(&t->w);
     if (found)
-        consul_respond_health_status(t, worst);
+        consul_set_http_status_from_health(t, worst);
     else
-        consul_respond_health_not_found(t);
+        consul_respond_health_service_not_found(t);
 }
 
 static void (*const answers[CONSUL_OPS])(struct consul_response_writer *t) = {
@@ -166,9 +166,10 @@ bool consul_is_agent_local_read(const struct consul_call *c)
            !(c->op == CONSUL_AGENT_SERVICE && c->hash.len);
 }
 
-void consul_build_agent_local_read_response(const struct consul_call *c,
-                                            const struct consul_host *host, struct buf *body,
-                                            struct arena *arena, struct http_answer *out)
+void consul_build_agent_services_or_checks_response(const struct consul_call *c,
+                                                    const struct consul_host *host,
+                                                    struct buf *body, struct arena *arena,
+                                                    struct http_answer *out)
 {
     struct host_view v = { .view = { .datacenter = host->datacenter, .context = &v },
                            .host = host,

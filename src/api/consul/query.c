@@ -145,7 +145,7 @@ struct span consul_encode_prepared_query_record(struct span id, struct span defi
     return ARENA_JOIN(arena, SPAN(PREPARED_VALUE_FRONT), id, SPAN("\","), span_from(definition, 1));
 }
 
-void consul_write_prepared_query(const struct prepared_query *q, struct buf *out)
+void consul_write_prepared_query_json(const struct prepared_query *q, struct buf *out)
 {
     struct jsonw w;
     jsonw_open(&w, out);

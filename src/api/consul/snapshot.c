@@ -270,7 +270,7 @@ static void write_services(struct consul_response_writer *t)
     unsigned fields = consul_instance_fields_used_by_filter(t->call->filter);
     jsonw_object(&t->w);
     for (; consul_response_is_within_limits(t) && e; e = e->next)
-        consul_write_service_tags(t, e->service, fields);
+        consul_write_service_name_and_tags_json(t, e->service, fields);
     jsonw_object_end(&t->w);
 }
 
@@ -282,8 +282,8 @@ static void write_nodes(struct consul_response_writer *t)
         if (!consul_node_meta_matches(t, e->node))
             continue;
         struct list_item_start mark = consul_begin_list_item(t);
-        consul_write_node(t, e->node);
-        (void)consul_end_list_item_and_apply_filter(t, mark, false);
+        consul_write_node_json(t, e->node);
+        (void)consul_end_json_item_or_drop_if_filtered_out(t, mark, false);
     }
     jsonw_array_end(&t->w);
 }
@@ -296,7 +296,7 @@ static void write_checks(struct consul_response_writer *t)
     jsonw_array(&t->w);
     for (; consul_response_is_within_limits(t) && e; e = e->next)
         if (consul_node_meta_matches(t, e->node))
-            consul_write_checks_of_node_and_its_services(t, e->node);
+            consul_write_node_and_service_checks_json(t, e->node);
     jsonw_array_end(&t->w);
 }
 
@@ -336,7 +336,7 @@ void consul_snapshot_write_list_response(const struct consul_snapshot *s, size_t
                                            .out = out };
     bool single = is_lookup(call.op) || is_list_of_one_node(call.op);
     consul_run_response_writer(&w.t,
-                               single     ? consul_write_route_response
+                               single     ? consul_write_service_or_node_response_json
                                : services ? write_services
                                : nodes    ? write_nodes
                                           : write_checks,

@@ -109,7 +109,7 @@ static bool points_to_itself(const struct dns_lookup *l, const struct catalog_in
     struct catalog_record r;
     if (i->address.host != CATALOG_HOST_NAME || !i->record || l->zone->parsed == ZONE_TAGGED_MAX)
         return false;
-    struct span name = dns_zone_join_first_query_labels(l, l->n + l->domain->labels, room);
+    struct span name = dns_zone_format_query_name_prefix(l, l->n + l->domain->labels, room);
     /* Search the raw record for the name first, which avoids parsing most records. */
     if (!has_string_with_prefix(kv_value(i->record), name))
         return false;
@@ -340,7 +340,7 @@ static void split(const struct dns_lookup *l, size_t n, struct span *name, struc
         *tag = span_is(last, "_tcp") ? SPAN_NONE : span_from(last, 1);
         return;
     }
-    *tag = dns_zone_join_first_query_labels(l, n - 1, out);
+    *tag = dns_zone_format_query_name_prefix(l, n - 1, out);
 }
 
 static void put_walked_records(struct dns_lookup *l, struct walk *w)
@@ -460,7 +460,7 @@ static enum dns_code execute_query(struct dns_lookup *l, const struct prepared_q
 enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labels)
 {
     char room[DNS_NAME_MAX];
-    struct span name = dns_zone_join_first_query_labels(l, n_labels, room),
+    struct span name = dns_zone_format_query_name_prefix(l, n_labels, room),
                 first = dns_name_label_at(&l->name, 0);
     /* Use separate arenas, because the view's arena is reset while records are written. */
     struct arena arena, scratch;
@@ -471,7 +471,7 @@ enum dns_code dns_zone_lookup_prepared_query(struct dns_lookup *l, size_t n_labe
     if (n_labels >= 2 && first.data[0] == '_' &&
         dns_name_label_at(&l->name, n_labels - 1).data[0] == '_')
         /* The name has the form _NAME._PROTOCOL (RFC 2782), so extract NAME. */
-        name = span_from(dns_zone_join_first_query_labels(l, n_labels - 1, room), 1);
+        name = span_from(dns_zone_format_query_name_prefix(l, n_labels - 1, room), 1);
     arena_open(&arena, l->zone->alloc);
     arena_open(&scratch, l->zone->alloc);
     if (here && l->view->kv && !is_protocol &&
@@ -511,7 +511,8 @@ enum dns_code dns_zone_lookup_service_with_geodns(struct dns_lookup *l, size_t n
         return DNS_SERVFAIL;
     split(l, n_labels, &wish.service, &wish.tag, room);
     struct geo_answer found = locate(l);
-    struct catalog_region_choice c = catalog_choose_region(&wish, found.regions, found.n);
+    struct catalog_region_choice c =
+        catalog_choose_region_for_service_lookup(&wish, found.regions, found.n);
     bool visible = c.service && (!l->view->may || l->view->may(l->view->context, c.service));
     if (l->view->regions_loading && !(visible && c.fit < CATALOG_FIT_FAILING))
         return DNS_SERVFAIL;

@@ -667,7 +667,7 @@ static void write_apps(struct response_writer *t)
     if (t->call->op == EUREKA_DELTA) {
         catalog_visit_deregistered_since(t->view->catalog, SPAN(CATALOG_NS), t->view->since,
                                          visit_tombstone, t);
-        catalog_visit_recent_uncommitted_values(t->view->catalog, visit_provisional, t);
+        catalog_visit_provisional_value_history(t->view->catalog, visit_provisional, t);
     }
     catalog_iterate_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
     while ((s = catalog_next_service(&walk)) != NULL)

@@ -136,7 +136,7 @@ static void list_tools(const struct message *m)
 {
     struct buf b;
     buf_open(&b, m->arena->alloc);
-    mcp_write_tool_list(&b);
+    mcp_write_tool_list_json(&b);
     buf_text(&b, m->call->modern ? ",\"ttlMs\":3600000,\"cacheScope\":\"public\"" : "");
     respond_result(m, buf_all(&b));
     buf_close(&b);

@@ -4,7 +4,7 @@
 #include "wire/jdoc/jdoc.h"
 
 /* Writes the "tools" field of a tools/list result. */
-void mcp_write_tool_list(struct buf *out);
+void mcp_write_tool_list_json(struct buf *out);
 /* Builds the REST request for a tool call; arguments may be NULL. On failure, sets *why.
  * call->tool is set if the tool exists. */
 bool mcp_tool_call_to_rest(struct span name, const struct jdoc *arguments, struct arena *arena,

@@ -76,7 +76,7 @@ static void write_arguments(const struct tool *t, struct buf *out)
     buf_text(out, "],\"additionalProperties\":false}");
 }
 
-void mcp_write_tool_list(struct buf *out)
+void mcp_write_tool_list_json(struct buf *out)
 {
     buf_text(out, "\"tools\":[");
     for (int i = 0; i < TOOLS; i++) {

@@ -124,9 +124,9 @@ static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
     return e;
 }
 
-enum err rest_rewrite_for_home_region(const struct rest_call *c, const struct kv *kv,
-                                      struct arena *arena, struct http_request *http,
-                                      const char **detail)
+enum err rest_translate_revisions_for_home_region(const struct rest_call *c, const struct kv *kv,
+                                                  struct arena *arena, struct http_request *http,
+                                                  const char **detail)
 {
     if (!c->change || c->consistency == CONSISTENCY_HOME)
         return ERR_OK;
@@ -170,8 +170,8 @@ static int64_t published_revision(const struct kv *kv, int64_t id, struct arena 
 /* Searches the body as text instead of parsing it, because it may exceed the parser's limits. That
  * is safe because the fields that are needed precede all nested objects; see head_write in
  * change/draft_write.c. */
-void rest_translate_draft_revision_to_local(const struct rest_call *c, const struct kv *kv,
-                                            struct arena *arena, struct http_answer *a)
+void rest_translate_draft_revision_to_local_region(const struct rest_call *c, const struct kv *kv,
+                                                   struct arena *arena, struct http_answer *a)
 {
     const struct span body = a->body, start = SPAN("{\"id\":");
     int64_t id = 0, edit = 0, revision = 0;

@@ -120,7 +120,7 @@ struct rest_call {
     int64_t staleness_ms;
     int64_t revision;   /* to read at; 0: newest */
     struct span after;  /* of a list: the page before ended so */
-    struct span why;    /* a config is changed: see change_log_get_message */
+    struct span why;    /* a config is changed: see change_log_get_message_for_key_version */
     struct span parent; /* PUT of an environment */
     int64_t limit;
     bool head;                                 /* HEAD: no body */

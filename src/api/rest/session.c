@@ -62,7 +62,8 @@ static struct version_vector merged(const struct version_vector *a, const struct
     return out;
 }
 
-bool session_add_token(struct session_tokens *s, const struct session_token *t, struct arena *arena)
+bool session_merge_consistency_token(struct session_tokens *s, const struct session_token *t,
+                                     struct arena *arena)
 {
     size_t at = 0;
     while (at < s->n && s->items[at].group != t->group)
@@ -90,7 +91,7 @@ static bool token_read(struct span text, struct arena *arena, struct session_tok
     bool good = base64_decode(text, true, &b);
     struct span bytes = arena_take(arena, &b);
     struct decoder f = { .rest = bytes };
-    good = good && decoder_read_byte(&f, TOKEN_VERSION) == TOKEN_VERSION;
+    good = good && decoder_read_bounded_u8(&f, TOKEN_VERSION) == TOKEN_VERSION;
     out->region = decoder_read_length_prefixed(&f, REGION_NAME_MAX);
     out->revision = decoder_read_varint(&f);
     uint64_t group = decoder_read_varint(&f);
@@ -110,7 +111,8 @@ enum err session_parse_tokens(struct span text, struct arena *arena, struct sess
         size_t len = comma ? (size_t)(comma - text.data) : text.len;
         struct span one = http_trim(span_of(text.data, len));
         struct session_token t;
-        if (one.len && !(token_read(one, arena, &t) && session_add_token(s, &t, arena)))
+        if (one.len &&
+            !(token_read(one, arena, &t) && session_merge_consistency_token(s, &t, arena)))
             return ERR_SESSION_TOKEN;
         text = span_from(text, len + (comma != NULL));
     }

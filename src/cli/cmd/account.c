@@ -53,7 +53,7 @@ static void print_account(const json_t *a)
         { 0 },
     };
     const json_t *keys = json_object_get(a, "keys");
-    table_print_one(account_columns, a, account_cells);
+    table_print_single_row(account_columns, a, account_cells);
     if (json_array_size(keys))
         table_print(columns, "  KEY       MADE                  ENDS", keys, key_cells);
 }

@@ -89,7 +89,7 @@ static int run_batch(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE && a && (resume || o->json))
         cli_print_batch_result(o, a);
     else if (status == EXIT_DONE && a)
-        table_print_one(columns, a, batch_cells);
+        table_print_single_row(columns, a, batch_cells);
     json_decref(a);
     return status;
 }

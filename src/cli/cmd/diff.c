@@ -21,7 +21,8 @@ static void explain_empty_diff(const struct options *o, const char *name)
                   o->of == &flag_command ? "flag" : "config");
     if (!name || option_flag(o, "inherited"))
         cli_explain_empty_result(o, "no differences; if you expected some, check the name");
-    else if (cli_key_has_no_history(o, from, name) && (!to || cli_key_has_no_history(o, to, name)))
+    else if (cli_config_or_flag_has_no_history(o, from, name) &&
+             (!to || cli_config_or_flag_has_no_history(o, to, name)))
         cli_print_no_history_message(o, EXIT_DONE, name);
 }
 

@@ -61,7 +61,7 @@ static void print_draft(const json_t *d)
     const json_t *approvals = json_object_get(d, "approvals");
     const json_t *conflicts = json_object_get(d, "conflicts");
     size_t i;
-    table_print_one(draft_columns, d, NULL);
+    table_print_single_row(draft_columns, d, NULL);
     printf("edit %lld, of revision %lld\n", jsonr_get_integer(d, "edit"),
            jsonr_get_integer(d, "revision"));
     if (text_in(d, "publish_at")[0])

@@ -22,7 +22,7 @@ static void print(const json_t *answer)
     if (items)
         table_print(columns, NULL, items, NULL);
     else
-        table_print_one(columns, answer, NULL);
+        table_print_single_row(columns, answer, NULL);
     if (jsonr_get_bool(answer, "more"))
         fputs("confman: there are more environments than are listed\n", stderr);
 }

@@ -10,7 +10,7 @@ json_t *health_fetch_report(struct client *c);
  * leader. In that case it frees and clears *report and returns true, and the caller must fetch the
  * report again. This handles a member that was just partitioned, and was chosen because it still
  * reported a leader. */
-bool health_switch_member_if_no_quorum(struct client *c, json_t **report);
+bool health_reconnect_to_other_member_if_no_quorum(struct client *c, json_t **report);
 /* Asks /health why writes fail, and returns NULL if it names no reason. It sends no credentials,
  * because a password cannot be verified without a quorum. */
 const char *health_fetch_write_failure_reason(const struct options *o, struct arena *arena);

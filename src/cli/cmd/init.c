@@ -493,7 +493,7 @@ static void print_json_result(const struct init *x, bool generated)
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    setup_write_summary(&x->setup, &w);
+    setup_write_summary_json(&x->setup, &w);
     jsonw_put_text_if_set(&w, "root_password", generated ? x->password : SPAN_NONE);
     jsonw_put_text_if_set(&w, "token", jsonr_get_text(x->token, "token"));
     if (!x->setup.own_seal)
@@ -558,7 +558,7 @@ static int run_init(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = setup_validate_peer_certs(&x.setup, SPAN_NONE);
     if (status == EXIT_DONE)
-        status = setup_commit_settings_file(&x.setup);
+        status = setup_write_settings_file(&x.setup);
     setup_unlock_dir_and_clean_up_on_error(&x.setup, status, false);
     if (status == EXIT_DONE) {
         bool lasts = file && strcmp(file, "-") != 0 && strncmp(file, "/dev/", 5) != 0;

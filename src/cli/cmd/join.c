@@ -47,7 +47,7 @@ static int read_token(struct join *j, const struct options *o)
     j->token = span_of(text, strcspn(text, " \r\n"));
     if (status != EXIT_DONE)
         return status;
-    if (!enroll_parse_token(j->token, j->arena, &token) || token.kind > ENROLL_REGION)
+    if (!enroll_parse_join_token(j->token, j->arena, &token) || token.kind > ENROLL_REGION)
         return cli_error(EXIT_USAGE, "join: the token is mistyped or incomplete; copy all of it, "
                                      "starting with cmjoin_");
     char *digits = arena_zero(j->arena, 2 * token.pin.len + 1);
@@ -251,7 +251,7 @@ static int store_answer(struct join *j)
         setup_set_setting(s, "await-region", "true");
         status = setup_init_data_dir_for_new_region(s, jsonr_get_text(j->answer, "seal_config"));
     }
-    return status == EXIT_DONE ? setup_commit_settings_file(s) : status;
+    return status == EXIT_DONE ? setup_write_settings_file(s) : status;
 }
 
 /* Describes the deadline for the new member's first start: when its pending join or its certificate
@@ -277,7 +277,7 @@ static void print_result(const struct join *j)
         buf_open(&b, &cli_heap);
         jsonw_open(&w, &b);
         jsonw_object(&w);
-        setup_write_summary(s, &w);
+        setup_write_summary_json(s, &w);
         jsonw_put_text_if_set(&w, "region", region);
         jsonw_object_end(&w);
         print_json(&b);

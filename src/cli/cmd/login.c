@@ -92,7 +92,7 @@ static int run_login(const struct options *o, struct arena *arena)
         return status;
     const char *name =
         user.user ? arena_text(arena, span_of(user.user, strcspn(user.user, ":"))) : NULL;
-    return login_store_token(o, name, nobody.token, connection_list_members(&nobody, arena), arena);
+    return login_save_token(o, name, nobody.token, connection_list_members(&nobody, arena), arena);
 }
 
 static int run_logout(const struct options *o, struct arena *arena)
@@ -112,7 +112,7 @@ static int run_logout(const struct options *o, struct arena *arena)
     if (detail && json_is_false(json_object_get(answer, "logged_out")))
         status = cli_error(EXIT_REFUSED, "%s", terminal_escape_single_line(detail));
     json_decref(answer);
-    int kept = login_delete_token(o, arena); /* also when the server is away */
+    int kept = login_delete_saved_token(o, arena); /* also when the server is away */
     if (status == EXIT_UNREACHABLE && kept == EXIT_DONE)
         cli_error(status, "no login is stored here any more, but no session was revoked: a copy "
                           "of its token is valid until it expires");

@@ -254,7 +254,7 @@ static int print_response(const struct options *o, const struct verb *v, json_t 
         return 0;
     }
     v->print(a);
-    return v->print == print_exposure ? cli_print_conflicts_at_risk(o, a) : 0;
+    return v->print == print_exposure ? cli_print_conflicts_lost_if_region_fails(o, a) : 0;
 }
 
 /* Sends the verb's request and prints the response. On entry *page is the page token, or NULL for
@@ -290,7 +290,7 @@ static int send_verb(const struct options *o, const struct verb *v, struct arena
     int status = door_read(&patient, v->method, &path, buf_all(&body), &a);
     int printed = a ? print_response(o, v, a) : 0;
     if (is_about_conflicts(v))
-        region_warn_unreachable(a);
+        region_warn_about_unreachable_regions(a);
     const char *next = json_string_value(json_object_get(a, "next_page_token"));
     *page =
         next && !option_number_if_declared(o, "limit") ? arena_text(arena, span_text(next)) : NULL;

@@ -60,7 +60,7 @@ static bool has_denied_access(const json_t *answer, const json_t *region)
     return false;
 }
 
-void region_warn_unreachable(const json_t *answer)
+void region_warn_about_unreachable_regions(const json_t *answer)
 {
     const json_t *names = json_object_get(answer, "unreachable");
     for (size_t i = 0; i < json_array_size(names); i++) {
@@ -92,7 +92,7 @@ static int fetch_conflicts(const struct options *o, const char *scope,
         json_decref(page);
         status = door_read(o, "GET", &path, SPAN_NONE, &page);
         buf_close(&path);
-        region_warn_unreachable(page);
+        region_warn_about_unreachable_regions(page);
         *incomplete |= json_array_size(json_object_get(page, "unreachable")) > 0;
         const json_t *items = json_object_get(page, "items");
         for (size_t i = 0; i < json_array_size(items); i++) {
@@ -107,7 +107,8 @@ static int fetch_conflicts(const struct options *o, const char *scope,
     return status;
 }
 
-int cli_print_conflicts_at_risk(const struct options *o, const json_t *data_loss_report)
+int cli_print_conflicts_lost_if_region_fails(const struct options *o,
+                                             const json_t *data_loss_report)
 {
     const char *name = o->args[1];
     if (!json_object_get(data_loss_report, "conflicts")) {
@@ -150,7 +151,7 @@ static int resolve_conflict(const struct options *o, const json_t *c, bool resto
     path_query(&path, "force", restore && option_flag_if_declared(o, "force") ? "true" : NULL);
     int status = door_read(o, restore ? "POST" : "DELETE", &path, SPAN_NONE, &answer);
     if (!*incomplete)
-        region_warn_unreachable(answer);
+        region_warn_about_unreachable_regions(answer);
     *incomplete |= json_array_size(json_object_get(answer, "unreachable")) > 0;
     json_decref(answer);
     buf_close(&path);

@@ -63,7 +63,7 @@ static int check_names(const struct options *o, int64_t changed)
     const char *unknown[VERB_ARGS_MAX];
     int n = 0;
     for (int i = 1; i < o->n_args && changed < o->n_args - 1; i++)
-        if (cli_key_has_no_history(o, environment, o->args[i]))
+        if (cli_config_or_flag_has_no_history(o, environment, o->args[i]))
             unknown[n++] = o->args[i];
     int status = !changed && n == o->n_args - 1 ? EXIT_REFUSED : EXIT_DONE;
     for (int i = 0; i < n; i++)

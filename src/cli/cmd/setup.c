@@ -718,7 +718,7 @@ int setup_validate_options_and_lock_dir(struct setup *s, const struct options *o
     return status;
 }
 
-int setup_commit_settings_file(struct setup *s)
+int setup_write_settings_file(struct setup *s)
 {
     int status = write_settings(s);
     if (status == EXIT_DONE &&
@@ -805,7 +805,7 @@ void setup_print_summary(const struct setup *s)
                s->context);
 }
 
-void setup_write_summary(const struct setup *s, struct jsonw *w)
+void setup_write_summary_json(const struct setup *s, struct jsonw *w)
 {
     jsonw_put_string(w, "name", s->name);
     jsonw_put_string(w, "config", setup_file_path(s, SETTINGS_FILE));

@@ -54,7 +54,7 @@ int setup_validate_settings(const struct setup *s, struct span seal_config);
  * trusts, or empty. */
 int setup_validate_peer_certs(const struct setup *s, struct span cluster_cas);
 /* Writes the settings file, which completes the setup. */
-int setup_commit_settings_file(struct setup *s);
+int setup_write_settings_file(struct setup *s);
 /* Unlocks the member's directory. Unless status is EXIT_DONE, removes the files that were written.
  * The marker file "unfinished" is kept if `resumable` is set. */
 void setup_unlock_dir_and_clean_up_on_error(struct setup *s, int exit_status, bool resumable);
@@ -62,7 +62,7 @@ void setup_unlock_dir_and_clean_up_on_error(struct setup *s, int exit_status, bo
 void setup_store_cli_context(struct setup *s, const char *members, const char *cluster,
                              const char *password_file);
 void setup_print_summary(const struct setup *s);
-void setup_write_summary(const struct setup *s, struct jsonw *w);
+void setup_write_summary_json(const struct setup *s, struct jsonw *w);
 
 bool setup_is_loopback(const char *host);
 const char *setup_absolute_path(const char *path, struct arena *arena);

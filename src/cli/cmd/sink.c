@@ -26,7 +26,7 @@ static int read_file(const char *path, struct sink_settings *s, struct arena *ar
     if (status != EXIT_DONE)
         cli_error(status, "a sink needs its target: give --to URL, or its settings with --file");
     if (status == EXIT_DONE) {
-        if (text_normalize_file(buf_all(&file), &room, &text, &fault, &line) != ERR_OK)
+        if (text_normalize_to_utf8_and_lf(buf_all(&file), &room, &text, &fault, &line) != ERR_OK)
             fault = arena_format(arena, "line %zu: %s", line, fault);
         else if (yaml_json(text, NULL, &json, why) != ERR_OK)
             fault = why;

@@ -258,7 +258,8 @@ static int add_config(struct directory_command *r, struct span environment, cons
         (struct managed_object){
             .kind = KIND(CONFIG),
             .name = ARENA_JOIN(&r->scratch, environment, SPAN("/"), jdoc_get_text(item, "key")),
-            .value = directory_normalize_config(value, jdoc_get_text(item, "type"), &r->scratch),
+            .value = directory_config_value_to_comparable_json(value, jdoc_get_text(item, "type"),
+                                                               &r->scratch),
             .version = jdoc_get_uint(item, "version", 0),
             .revision = jdoc_get_uint(item, "revision", 0) });
     return EXIT_DONE;
@@ -591,7 +592,7 @@ static int request_version(struct directory_command *r, const struct managed_obj
     }
     buf_open(&b, &cli_heap);
     jsonw_array(&w);
-    directory_write_txn_item(&w, x->kind, x->name, SPAN_NONE, 0);
+    directory_write_txn_item_json(&w, x->kind, x->name, SPAN_NONE, 0);
     jsonw_array_end(&w);
     status = directory_send_request(r, "POST", "/v1/txn?dry_run=draft", arena_take(&r->scratch, &b),
                                     &answer);

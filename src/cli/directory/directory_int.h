@@ -224,7 +224,8 @@ void directory_objects_sort(struct directory_objects *list);
 int directory_object_compare(const struct managed_object *a, const struct managed_object *b);
 struct managed_object *directory_objects_find(const struct directory_objects *list,
                                               const struct object_kind *kind, struct span name);
-void directory_add_managed_name_or_prefix(struct directory_command *r, struct object_selector s);
+void directory_mark_name_or_prefix_as_managed(struct directory_command *r,
+                                              struct object_selector s);
 void directory_dedup_managed_names_and_prefixes(struct directory_command *r);
 bool directory_manages_object(const struct directory_command *r, const struct object_kind *kind,
                               struct span name);
@@ -243,13 +244,13 @@ const struct jdoc *directory_parse_json(struct span json, struct arena *arena);
 const struct object_kind *directory_find_object_kind(struct span section);
 /* These functions convert between a config's value and type in the REST API, and the normal form in
  * which values are compared. The type is NULL if the value implies it. */
-struct span directory_normalize_config(const struct jdoc *value, struct span type,
-                                       struct arena *arena);
+struct span directory_config_value_to_comparable_json(const struct jdoc *value, struct span type,
+                                                      struct arena *arena);
 struct span directory_split_config_value_and_type(struct span normalized, const char **type);
 struct span directory_encode_quota_limits(const struct jdoc *quota, struct arena *arena);
 /* Writes an item of /v1/txn. An empty value deletes, and a negative version is left out. */
-void directory_write_txn_item(struct jsonw *w, const struct object_kind *kind, struct span name,
-                              struct span value, int64_t version);
+void directory_write_txn_item_json(struct jsonw *w, const struct object_kind *kind,
+                                   struct span name, struct span value, int64_t version);
 const char *directory_object_url_path(const struct object_kind *kind, struct span name,
                                       struct arena *arena);
 struct span directory_build_put_body(const struct object_kind *kind, struct span value,
@@ -343,7 +344,7 @@ struct directory_error directory_find_schema_violation(struct managed_object *sc
                                                        struct arena *arena);
 /* True if a schema named by the first `prefix_len` bytes of `key` would apply to that config. For
  * the key "a/b", such names are "", "a/" and "a/b". */
-bool directory_key_prefix_can_name_schema(struct span key, size_t prefix_len);
+bool directory_schema_prefix_applies_to_key(struct span key, size_t prefix_len);
 void directory_fetch_schemas(struct directory_command *r); /* fills r->schemas */
 /* Returns a bit mask with one bit for each schema that the config violates. `after_apply` selects
  * the schemas as they will be after the apply, instead of the current ones. */

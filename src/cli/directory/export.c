@@ -24,7 +24,7 @@ static void own_kind(struct directory_command *r, const struct object_kind *kind
         s = (struct object_selector){ kind, span_text(environment), false };
     else if (environment && kind->scope == SCOPE_IN_ENVIRONMENT)
         s.name = ARENA_JOIN(r->arena, span_text(environment), SPAN("/"), s.name);
-    directory_add_managed_name_or_prefix(r, s);
+    directory_mark_name_or_prefix_as_managed(r, s);
 }
 
 static int select_objects(struct directory_command *r)

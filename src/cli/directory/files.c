@@ -105,7 +105,7 @@ static void read_owned(struct loader *l, const struct object_kind *kind, const s
     else if (s.name.len && memchr(s.name.data, '*', s.name.len))
         refuse(l, entry, "can have a * only at its end; list each prefix");
     else
-        directory_add_managed_name_or_prefix(l->run, s);
+        directory_mark_name_or_prefix_as_managed(l->run, s);
 }
 
 static void read_owns(struct loader *l, const struct jdoc *owns)
@@ -222,7 +222,8 @@ static void read_document(struct loader *l, struct source_file *file, enum docfi
         return;
     }
     buf_open(&room, &cli_heap);
-    if (text_normalize_file(file->text, &room, &file->text, &why, &line) == ERR_OK && room.len)
+    if (text_normalize_to_utf8_and_lf(file->text, &room, &file->text, &why, &line) == ERR_OK &&
+        room.len)
         file->text = arena_copy(r->arena, file->text);
     buf_close(&room);
     l->file = file;

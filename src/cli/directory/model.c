@@ -189,7 +189,7 @@ static bool resolve_config(struct model *m, struct span environment, struct kv_p
 static void check_schemas(struct model *m, struct span key, const struct kv_put *resolved)
 {
     for (size_t len = 0; len <= key.len; len++) {
-        if (!directory_key_prefix_can_name_schema(key, len))
+        if (!directory_schema_prefix_applies_to_key(key, len))
             continue;
         struct span name = span_of(key.data, len);
         struct managed_object *schema = directory_objects_find(m->objects, KIND(SCHEMA), name);

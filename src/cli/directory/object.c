@@ -90,7 +90,7 @@ struct managed_object *directory_objects_find(const struct directory_objects *li
 
 /* ---- ownership ---- */
 
-void directory_add_managed_name_or_prefix(struct directory_command *r, struct object_selector s)
+void directory_mark_name_or_prefix_as_managed(struct directory_command *r, struct object_selector s)
 {
     directory_objects_add(s.is_prefix ? &r->owned_prefixes : &r->owned_names,
                           (struct managed_object){ .kind = s.kind, .name = s.name });

@@ -94,7 +94,7 @@ static void watch(struct orderer *o, struct tracked *t, struct planned_change *c
 static struct simulation_result evaluate(struct orderer *o, struct tracked *t,
                                          struct planned_change **next)
 {
-    struct simulation_result e = plan_simulation_validate_value(&o->state, t->value);
+    struct simulation_result e = plan_simulation_validate_config_or_flag(&o->state, t->value);
     *next = NULL;
     for (size_t i = o->state.consulted.n; i-- > 0;) {
         struct planned_change *c = o->state.consulted.items[i];

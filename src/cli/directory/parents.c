@@ -94,7 +94,7 @@ static void simulate_all(struct plan_simulation *s, bool applied)
 static bool is_unresolved(struct plan_simulation *s, const struct simulated_value *v)
 {
     return v->kind == KIND(CONFIG) &&
-           plan_simulation_validate_value(s, v).faults & (FAULT_REFERENCE | FAULT_CYCLE);
+           plan_simulation_validate_config_or_flag(s, v).faults & (FAULT_REFERENCE | FAULT_CYCLE);
 }
 
 /* Reports a config whose references break when an environment's parent changes. Returns true if the

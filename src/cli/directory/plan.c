@@ -184,7 +184,8 @@ static struct span encode_changes(struct directory_command *r, struct plan_step 
         const struct managed_object *to = undo ? c->before : c->after;
         int64_t version = undo ? c->written_version : c->before ? c->before->version : 0;
         if (!undo || c->written)
-            directory_write_txn_item(&w, c->kind, c->name, to ? to->value : SPAN_NONE, version);
+            directory_write_txn_item_json(&w, c->kind, c->name, to ? to->value : SPAN_NONE,
+                                          version);
     }
     jsonw_array_end(&w);
     jsonw_object_end(&w);

@@ -106,7 +106,8 @@ static const struct planned_change *find_oversized(struct directory_command *r,
         struct span environment, key = directory_split_env_and_name(c->kind, c->name, &environment);
         arena_reset(&r->scratch);
         if (c->kind == KIND(CONFIG) && span_equal(environment, x->environment) &&
-            span_starts(key, x->guard) && directory_key_prefix_can_name_schema(key, x->guard.len) &&
+            span_starts(key, x->guard) &&
+            directory_schema_prefix_applies_to_key(key, x->guard.len) &&
             stored_bytes(c->before, SPAN_NONE, &r->scratch) > max)
             return c;
     }

@@ -26,7 +26,7 @@ struct directory_error directory_find_schema_violation(struct managed_object *sc
                                      first.pointer };
 }
 
-bool directory_key_prefix_can_name_schema(struct span key, size_t prefix_len)
+bool directory_schema_prefix_applies_to_key(struct span key, size_t prefix_len)
 {
     return !prefix_len || prefix_len == key.len || key.data[prefix_len - 1] == '/';
 }
@@ -47,7 +47,7 @@ uint32_t directory_get_violated_schemas_bitmask(struct directory_command *r, str
 {
     uint32_t all = 0, bit = 1;
     for (size_t len = 0; len <= key.len; len++) {
-        if (!directory_key_prefix_can_name_schema(key, len))
+        if (!directory_schema_prefix_applies_to_key(key, len))
             continue;
         struct span name = span_of(key.data, len);
         struct managed_object *schema =

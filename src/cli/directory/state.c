@@ -293,8 +293,8 @@ static uint64_t evaluate(struct plan_simulation *s, const struct simulated_value
     return v->kind == KIND(CONFIG) ? evaluate_config(s, v, value) : evaluate_flag(s, v, value);
 }
 
-struct simulation_result plan_simulation_validate_value(struct plan_simulation *s,
-                                                        const struct simulated_value *v)
+struct simulation_result plan_simulation_validate_config_or_flag(struct plan_simulation *s,
+                                                                 const struct simulated_value *v)
 {
     arena_reset(&s->scratch);
     s->result = (struct simulation_result){ 0 };

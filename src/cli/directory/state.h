@@ -55,7 +55,7 @@ struct plan_simulation {
     /* the values that some order of the changes could make invalid */
     VEC(struct simulated_value) values;
 
-    /* Results of the last call of plan_simulation_validate_value: */
+    /* Results of the last call of plan_simulation_validate_config_or_flag: */
     struct simulation_result result;
     /* The planned changes that could affect the result of the last validation, including changes
      * that the simulation has not applied yet. */
@@ -70,5 +70,5 @@ void plan_simulation_add_configs(struct plan_simulation *s,
 void plan_simulation_close(struct plan_simulation *s);
 void plan_simulation_set_change_applied(struct plan_simulation *s, struct planned_change *c,
                                         bool applied);
-struct simulation_result plan_simulation_validate_value(struct plan_simulation *s,
-                                                        const struct simulated_value *v);
+struct simulation_result plan_simulation_validate_config_or_flag(struct plan_simulation *s,
+                                                                 const struct simulated_value *v);

@@ -58,7 +58,7 @@ void import_read_redis(struct import_session *h);
 void import_read_consul_kv(struct import_session *h);
 void import_read_apollo(struct import_session *h);
 void import_read_nacos(struct import_session *h);
-void import_read_spring(struct import_session *h);
+void import_read_spring_cloud_config(struct import_session *h);
 
 /* Reads a JSON value of the given type from Consul. Returns JSON null after an error, or for a
  * prefix without keys. */

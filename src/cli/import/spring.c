@@ -489,8 +489,9 @@ static const char *parse_file(struct repository *r, const struct source_file *f,
             room.len += utf8_encode(file.data[i], to);
         }
         text = buf_all(&room);
-    } else if (text_normalize_file(buf_all(&file), &room, &text, &why, &line) != ERR_OK) {
-        fault = arena_format(arena, "line %zu, column %zu: %s", line, text_end_column(text), why);
+    } else if (text_normalize_to_utf8_and_lf(buf_all(&file), &room, &text, &why, &line) != ERR_OK) {
+        fault = arena_format(arena, "line %zu, column %zu: %s", line,
+                             text_column_after_last_character(text), why);
     }
     if (!fault)
         fault = f->extension == PROPERTIES
@@ -627,7 +628,7 @@ static void add_numbers(struct repository *r, const char *profile, const char *a
     json_decref(kept);
 }
 
-void import_read_spring(struct import_session *h)
+void import_read_spring_cloud_config(struct import_session *h)
 {
     struct repository r = { .h = h,
                             .at = "",

@@ -142,5 +142,5 @@ const char *spring_parse_properties(struct span text, size_t bytes_max, json_t *
         return NULL;
     struct span before = span_of(text.data, text.len - start.len);
     return arena_format(arena, "line %zu, column %zu: %s", last_line(before),
-                        text_end_column(before), f.fault);
+                        text_column_after_last_character(before), f.fault);
 }

@@ -38,7 +38,7 @@ static const struct kind {
     { "consul", "http", "http://HOST:8500", import_read_consul_kv },
     { "apollo", "http", "http://PORTAL:8070", import_read_apollo },
     { "nacos", "http", "http://HOST:8848/nacos", import_read_nacos },
-    { "spring", NULL, NULL, import_read_spring },
+    { "spring", NULL, NULL, import_read_spring_cloud_config },
 };
 
 struct import_state {
@@ -118,7 +118,7 @@ static bool has_flags(const char *id)
 static bool must_keep_labels(const struct import_state *m, const char *id)
 {
     struct buf path;
-    if (m->kind->read != import_read_spring || (m->below && m->below[0]))
+    if (m->kind->read != import_read_spring_cloud_config || (m->below && m->below[0]))
         return false;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/config?limit=1&consistency=linearizable");
@@ -231,7 +231,7 @@ static int import_unit(struct import_state *m, const char *id, int64_t *changed)
     int status = EXIT_DONE;
     if (m->mirrors && !option_flag(m->o, "dry-run") && !json_object_get(m->owned, id))
         status = write_marker(m, id);
-    if (status == EXIT_DONE && m->kind->read == import_read_spring &&
+    if (status == EXIT_DONE && m->kind->read == import_read_spring_cloud_config &&
         strcmp(environment, "default") != 0)
         status = set_default_parent(m, environment);
     if (status != EXIT_DONE)
@@ -385,7 +385,7 @@ static int check_label(const struct import_state *m)
 {
     struct span label = span_text(m->below ? m->below : "");
     int64_t number;
-    if (m->kind->read != import_read_spring || !span_starts(label, SPAN(LABEL_MARK)) ||
+    if (m->kind->read != import_read_spring_cloud_config || !span_starts(label, SPAN(LABEL_MARK)) ||
         option_text(m->o, "source-prefix"))
         return EXIT_DONE;
     if (label.len < 3 || label.data[label.len - 1] != '/')
@@ -435,7 +435,7 @@ static int prepare(struct import_state *m, struct arena *arena)
     return status == EXIT_DONE ? read_credentials(&m->h, arena) : status;
 }
 
-void import_warn_partial_option_ignored(const struct options *o)
+void import_warn_that_partial_flag_is_ignored(const struct options *o)
 {
     if (option_flag(o, "partial"))
         cli_error(EXIT_DONE, "warning: --partial has no effect; an import is always complete");
@@ -444,7 +444,7 @@ void import_warn_partial_option_ignored(const struct options *o)
 int import_from_external_system(const struct options *o, struct arena *arena)
 {
     struct import_state m = { .o = o, .h = { .o = o, .address = o->args[1] } };
-    import_warn_partial_option_ignored(o);
+    import_warn_that_partial_flag_is_ignored(o);
     int status = prepare(&m, arena);
     if (status != EXIT_DONE)
         return status;

@@ -200,7 +200,7 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     catalog_set_instance_address(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
     if (i->service) {
         struct catalog_service *s = i->service;
-        if (!i->hidden && !catalog_adjacent_instance_has_same_tags(i))
+        if (!i->hidden && !catalog_list_neighbor_has_same_tags(i))
             catalog_invalidate_service_list_hash(c, s);
         catalog_list_remove(&s->by_id, c->alloc, i, catalog_compare_by_id_and_agent);
         catalog_list_remove(i->hidden ? &s->hidden : &s->instances, c->alloc, i,
@@ -338,7 +338,7 @@ static void set_instance(struct catalog *c, const struct catalog_key_parts *p,
     /* A hash of all service names and tags is used to wake blocking queries on the list of
      * services. Invalidate this service's part of the hash only if that part may change, because
      * recomputing it visits all of the service's instances. */
-    if (fresh ? h.hidden || !catalog_adjacent_instance_has_same_tags(i)
+    if (fresh ? h.hidden || !catalog_list_neighbor_has_same_tags(i)
               : !had_record || !same_tags || h.hidden != was_hidden)
         catalog_invalidate_service_list_hash(c, s);
     if (h.hidden || was_hidden)

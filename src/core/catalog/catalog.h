@@ -308,7 +308,7 @@ struct span catalog_service_name(const struct catalog_service *s, struct arena *
 struct span catalog_instance_id(const struct catalog_instance *i);
 int64_t
 /* the record's create revision */
-catalog_instance_create_revision(const struct catalog_instance *i);
+catalog_instance_get_create_revision(const struct catalog_instance *i);
 int64_t catalog_instance_mod_revision(const struct catalog_instance *i);
 /* Returns the worse of the instance's own status and its agent's status. */
 enum catalog_status catalog_instance_status(const struct catalog_instance *i);
@@ -437,7 +437,7 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
                           int64_t ms_ago, uint8_t via);
 /* Sets the time that is assumed as the last heartbeat of a check that has never received one. A new
  * leader calls this when it begins to expire checks. */
-void catalog_set_assumed_heartbeat_time(struct catalog *c, int64_t at_ms);
+void catalog_set_default_last_heartbeat_time(struct catalog *c, int64_t at_ms);
 /* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
 int64_t catalog_next_ttl_expiry(const struct catalog *c);
 /* Returns the timer of a check whose TTL has expired. The caller must pass it to
@@ -480,7 +480,7 @@ struct catalog_probers {
 
 const struct catalog_probers *catalog_get_prober_list(const struct catalog *c);
 void catalog_encode_prober_list(const struct catalog_probers *p, struct buf *out);
-void catalog_set_member_id(struct catalog *c, uint64_t member); /* sets this member's ID */
+void catalog_set_local_member_id(struct catalog *c, uint64_t member); /* sets this member's ID */
 /* Returns the ID of the member that probes the instance; 0 means the leader. */
 uint64_t catalog_get_probing_member(const struct catalog *c, const struct catalog_instance *i);
 /* True if the latest assignment of probes moved the instance from another member to this member. */
@@ -488,7 +488,7 @@ bool catalog_probe_was_reassigned_to_self(const struct catalog *c,
                                           const struct catalog_instance *i);
 /* Call this for an instance that this member has just taken over probing. It schedules an early
  * probe for each check that is failing, or whose last probe may have been missed. */
-void catalog_schedule_reassigned_probes(struct catalog *c, const struct catalog_instance *i);
+void catalog_schedule_probes_after_takeover(struct catalog *c, const struct catalog_instance *i);
 /* True if any instance has been registered, so that there is probing work to assign. */
 bool catalog_has_registrations(const struct catalog *c);
 
@@ -552,12 +552,12 @@ void catalog_mass_failure_guard_tick(struct catalog_mass_failure_guard *g, int64
 /* True if the instance is allowed to become critical after one member's probe timed out, without
  * confirmation by a second member. Only a limited number of a service's instances are allowed to
  * fail that way (guard.c). If the result is true, this instance counts against that limit. */
-bool catalog_admit_unconfirmed_failure(struct catalog_mass_failure_guard *g,
-                                       const struct catalog_instance *i, int64_t now_ms,
-                                       int64_t wall_ms);
+bool catalog_admit_failure_seen_by_single_prober(struct catalog_mass_failure_guard *g,
+                                                 const struct catalog_instance *i, int64_t now_ms,
+                                                 int64_t wall_ms);
 /* True if the recovery of this flapping instance may be delayed. At most half of a service's
  * instances are delayed at a time. */
-bool catalog_may_delay_flapping_recovery(const struct catalog_instance *i);
+bool catalog_may_keep_flapping_instance_unhealthy(const struct catalog_instance *i);
 
 struct span catalog_format_member_id(uint64_t id,
                                      char out[CATALOG_MEMBER_TEXT]); /* in hexadecimal */
@@ -589,13 +589,13 @@ void catalog_visit_deregistered_since(const struct catalog *c, struct span ns, i
  * health or maintenance key. An instance can be visited several times. */
 typedef void catalog_uncommitted_visit(void *context, const struct catalog_key_parts *instance,
                                        const struct kv_version *record);
-void catalog_visit_recent_uncommitted_values(const struct catalog *c,
+void catalog_visit_provisional_value_history(const struct catalog *c,
                                              catalog_uncommitted_visit *visit, void *context);
 /* Expires old uncommitted values; call it periodically. After such a value is replaced, merged or
- * dropped, catalog_visit_recent_uncommitted_values keeps reporting it until this function has been
+ * dropped, catalog_visit_provisional_value_history keeps reporting it until this function has been
  * called `periods` times. */
-void catalog_expire_recent_uncommitted_values(struct catalog *c, unsigned periods);
-size_t catalog_recent_uncommitted_bytes(const struct catalog *c);
+void catalog_expire_provisional_value_history(struct catalog *c, unsigned periods);
+size_t catalog_provisional_value_history_bytes(const struct catalog *c);
 
 /* ---- revisions of responses; they depend only on the replicated state ---- */
 
@@ -676,10 +676,10 @@ enum err catalog_build_overwrite_instance_txn(const struct catalog_write_context
  * API does. It stores the record `r`, or keeps the current record if `r` is NULL. Existing checks
  * stay; the given checks are added or replaced, with their given status. An empty id means the
  * host's own record. */
-enum err catalog_build_register_external_txn(const struct catalog_write_context *context,
-                                             struct span id, const struct catalog_record *r,
-                                             const struct catalog_check *checks, size_t n,
-                                             struct txn *out) MUST_CHECK;
+enum err catalog_build_external_registration_txn(const struct catalog_write_context *context,
+                                                 struct span id, const struct catalog_record *r,
+                                                 const struct catalog_check *checks, size_t n,
+                                                 struct txn *out) MUST_CHECK;
 /* Builds the transaction that deregisters an instance, or the host's own record if id is empty.
  * Returns ERR_INSTANCE_NOT_FOUND for an unknown id. */
 enum err catalog_build_deregister_txn(const struct catalog_write_context *context, struct span id,
@@ -743,7 +743,8 @@ enum err catalog_build_hide_critical_instance_txn(const struct catalog_write_con
  * values only at the end. */
 enum catalog_op {
     CATALOG_REGISTER,
-    CATALOG_PUT, /* registers on behalf of another host; see catalog_build_register_external_txn */
+    /* Registers on behalf of another host; see catalog_build_external_registration_txn. */
+    CATALOG_PUT,
     CATALOG_DEREGISTER,
     CATALOG_MAINTAIN,
     CATALOG_CHECK_ADD,
@@ -796,17 +797,18 @@ struct catalog_write {
 
 /* True if the write names a service, but its instance ID now belongs to a different service on that
  * host. The instance that the client means no longer exists then. */
-bool catalog_write_has_service_name_mismatch(const struct catalog *c, const struct catalog_write *w,
-                                             struct arena *arena);
+bool catalog_write_instance_belongs_to_other_service(const struct catalog *c,
+                                                     const struct catalog_write *w,
+                                                     struct arena *arena);
 /* Returns the instance that the write refers to, or NULL. For CATALOG_CHECK_REMOVE and
  * CATALOG_CHECK_UPDATE, sets *check_index to the check's index. */
 const struct catalog_instance *catalog_find_instance_for_write(const struct catalog *c,
                                                                const struct catalog_write *w,
                                                                size_t *check_index,
                                                                struct arena *arena);
-struct catalog_key_parts catalog_key_parts_for_write(const struct catalog *c,
-                                                     const struct catalog_write *w,
-                                                     struct arena *arena);
+struct catalog_key_parts catalog_get_store_key_parts_for_write(const struct catalog *c,
+                                                               const struct catalog_write *w,
+                                                               struct arena *arena);
 enum err catalog_build_write_txn(const struct catalog_write_context *context,
                                  const struct catalog_write *w, struct txn *out) MUST_CHECK;
 
@@ -839,8 +841,8 @@ void catalog_build_purge_tombstones_txn(const struct catalog_write_context *cont
                                         struct txn *out);
 /* Each namespace stores a hash of its list of services. Adds a write to the transaction for each
  * stored hash that is outdated. */
-void catalog_add_service_list_hash_updates(struct catalog *c, struct txn *out);
+void catalog_add_changed_service_list_hashes_to_txn(struct catalog *c, struct txn *out);
 /* Adds writes to the empty transaction `out` so that all members report the same X-Consul-Index
  * again. This member's index can be higher than the others' after it has accepted registry writes
  * without a quorum. Call this periodically. */
-void catalog_build_txn_to_sync_consul_indexes(struct catalog *c, struct txn *out);
+void catalog_build_txn_to_align_x_consul_index(struct catalog *c, struct txn *out);

@@ -30,7 +30,7 @@ enum catalog_key_kind catalog_classify_key(struct span key, struct catalog_key_p
  * quorum and committed later. That time is the value's first JSON field, "late_ms" or
  * "check_late_ms". Returns 0 if it has neither. Sets *rest to the remaining fields and the closing
  * brace. */
-int64_t catalog_parse_commit_delay_ms(struct span value, struct span *rest);
+int64_t catalog_parse_provisional_commit_delay_ms(struct span value, struct span *rest);
 /* Compares two values, ignoring "late_ms" and "check_late_ms" in the stored one. */
 bool catalog_values_equal_ignoring_commit_delay(struct span stored, struct span value);
 
@@ -131,7 +131,7 @@ struct catalog_overlay {
      * longer points at them. */
     VEC(struct kv_version *) retired;
     /* For each key, the last uncommitted value that was replaced, merged or dropped. It is kept so
-     * that catalog_visit_recent_uncommitted_values can still report the change. */
+     * that catalog_visit_provisional_value_history can still report the change. */
     struct tree history;
     size_t history_bytes;
     uint64_t index; /* the highest blocking-query index given to an uncommitted change */
@@ -217,12 +217,12 @@ const struct kv_version *catalog_get_key_from_overlay_or_store(const struct cata
                                                                struct span key);
 /* Makes the catalog use an uncommitted value for the key instead of the committed one. Returns the
  * overlay entry that holds the value, and adds it to *list if it is new. The index does not change
- * until catalog_reindex_overlay_keys is called. */
+ * until catalog_reindex_uncommitted_values is called. */
 struct catalog_overlay_entry *catalog_overlay_put_uncommitted_value(
     struct catalog *c, const struct catalog_write_context *context,
     struct catalog_overlay_entry **list, struct span key, struct span value);
-void catalog_reindex_overlay_keys(struct catalog *c, const struct kv *kv,
-                                  const struct catalog_overlay_entry *list);
+void catalog_reindex_uncommitted_values(struct catalog *c, const struct kv *kv,
+                                        const struct catalog_overlay_entry *list);
 /* Removes the uncommitted values in *list from the overlay. Pass a NULL kv if the index is empty or
  * about to be closed. */
 void catalog_overlay_remove_uncommitted_values(struct catalog *c, const struct kv *kv,
@@ -306,7 +306,7 @@ int catalog_compare_by_id_and_agent(const struct catalog_instance *a,
 /* True if the visible instance `i` has the same tags as a neighbor in its service's list. This is a
  * cheap way to see that adding or removing `i` leaves the service's set of tags unchanged, and so
  * also the hash of the service list. */
-bool catalog_adjacent_instance_has_same_tags(const struct catalog_instance *i);
+bool catalog_list_neighbor_has_same_tags(const struct catalog_instance *i);
 typedef int catalog_order(const struct catalog_instance *a, const struct catalog_instance *b);
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,
                       catalog_order *order);

@@ -245,7 +245,7 @@ void catalog_add_service_list_hash_to_txn(const struct catalog_ns *ns, uint64_t 
     txn_put(out, arena_take(out->arena, &key), &value);
 }
 
-void catalog_add_service_list_hash_updates(struct catalog *c, struct txn *out)
+void catalog_add_changed_service_list_hashes_to_txn(struct catalog *c, struct txn *out)
 {
     struct tree_path path;
     for (; c->stale.n; c->stale.n--) {

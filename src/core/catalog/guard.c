@@ -106,9 +106,9 @@ static struct burst *burst_of(struct catalog_mass_failure_guard *g, const struct
     return b;
 }
 
-bool catalog_admit_unconfirmed_failure(struct catalog_mass_failure_guard *g,
-                                       const struct catalog_instance *i, int64_t now_ms,
-                                       int64_t wall_ms)
+bool catalog_admit_failure_seen_by_single_prober(struct catalog_mass_failure_guard *g,
+                                                 const struct catalog_instance *i, int64_t now_ms,
+                                                 int64_t wall_ms)
 {
     if (!i->service)
         return true;
@@ -125,7 +125,7 @@ bool catalog_admit_unconfirmed_failure(struct catalog_mass_failure_guard *g,
     return true;
 }
 
-bool catalog_may_delay_flapping_recovery(const struct catalog_instance *i)
+bool catalog_may_keep_flapping_instance_unhealthy(const struct catalog_instance *i)
 {
     size_t n = 1;
     if (!i->service)

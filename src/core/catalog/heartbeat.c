@@ -144,7 +144,7 @@ static void set_probe_timer(struct catalog *c, struct catalog_check_timer *t,
         catalog_schedule_probe(c, t);
 }
 
-void catalog_schedule_reassigned_probes(struct catalog *c, const struct catalog_instance *i)
+void catalog_schedule_probes_after_takeover(struct catalog *c, const struct catalog_instance *i)
 {
     for (struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (t->active && (catalog_get_check_status(i, t->at) == CATALOG_CRITICAL || i->open ||
@@ -326,7 +326,7 @@ void catalog_on_heartbeat(struct catalog *c, const struct catalog_instance *i, s
         schedule(c, t, at_ms + t->ttl_ms);
 }
 
-void catalog_set_assumed_heartbeat_time(struct catalog *c, int64_t at_ms)
+void catalog_set_default_last_heartbeat_time(struct catalog *c, int64_t at_ms)
 {
     c->floor_ms = at_ms;
     c->expiring_ms = c->now_ms;

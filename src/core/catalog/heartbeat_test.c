@@ -79,7 +79,7 @@ TEST(catalog_ttl_runs_out)
     catalog_begin_rebuild(w.c);
     while (catalog_rebuild_step(w.c, w.kv, 10))
         ;
-    catalog_set_assumed_heartbeat_time(w.c, 9140);
+    catalog_set_default_last_heartbeat_time(w.c, 9140);
     EXPECT(!expired_at(&w, 9189) && expired_at(&w, 9190)->ttl->ttl_ms == 50);
     EXPECT(teardown(&w));
 }

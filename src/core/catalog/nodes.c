@@ -44,10 +44,10 @@ static void put_check(const struct catalog_write_context *x, struct catalog_reco
     *(old ? old : &r->checks[r->n_checks++]) = c;
 }
 
-enum err catalog_build_register_external_txn(const struct catalog_write_context *context,
-                                             struct span id, const struct catalog_record *r,
-                                             const struct catalog_check *checks, size_t n,
-                                             struct txn *out)
+enum err catalog_build_external_registration_txn(const struct catalog_write_context *context,
+                                                 struct span id, const struct catalog_record *r,
+                                                 const struct catalog_check *checks, size_t n,
+                                                 struct txn *out)
 {
     const struct catalog_agent *a =
         catalog_find_agent_in_escaped_ns(context->catalog, context->ns, context->agent);

@@ -94,7 +94,7 @@ void catalog_overlay_close(struct catalog *c)
 {
     CHECK(!c->overlay.shadows.root && !c->overlay.retired.n);
     CHECK(!c->overlay.marks.n);
-    catalog_expire_recent_uncommitted_values(c, 0);
+    catalog_expire_provisional_value_history(c, 0);
     map_close(&c->overlay.marks);
     close_floors(c);
     VEC_CLOSE(&c->overlay.retired, c->alloc);
@@ -327,7 +327,7 @@ static int64_t lowest_revision(const struct catalog_ns *in, struct span service)
     return service.len ? catalog_service_revision_by_escaped_name(in, service) : in->floor;
 }
 
-void catalog_build_txn_to_sync_consul_indexes(struct catalog *c, struct txn *out)
+void catalog_build_txn_to_align_x_consul_index(struct catalog *c, struct txn *out)
 {
     const struct catalog_ns *lagging = NULL;
     if (!c->overlay.floors.n)
@@ -404,7 +404,7 @@ static void move_to_history(struct catalog *c, struct kv_version *v)
     tree_insert(&c->overlay.history, &key, &h->node);
 }
 
-void catalog_expire_recent_uncommitted_values(struct catalog *c, unsigned periods)
+void catalog_expire_provisional_value_history(struct catalog *c, unsigned periods)
 {
     VEC(struct history_entry *) expired = { 0 };
     struct tree_path path;
@@ -417,7 +417,7 @@ void catalog_expire_recent_uncommitted_values(struct catalog *c, unsigned period
     VEC_CLOSE(&expired, c->alloc);
 }
 
-size_t catalog_recent_uncommitted_bytes(const struct catalog *c)
+size_t catalog_provisional_value_history_bytes(const struct catalog *c)
 {
     return c->overlay.history_bytes;
 }
@@ -431,7 +431,7 @@ static void visit_value(const struct kv_version *v, catalog_uncommitted_visit *v
         visit(context, &p, kind == CATALOG_KEY_RECORD ? v : NULL);
 }
 
-void catalog_visit_recent_uncommitted_values(const struct catalog *c,
+void catalog_visit_provisional_value_history(const struct catalog *c,
                                              catalog_uncommitted_visit *visit, void *context)
 {
     struct tree_path path;
@@ -479,8 +479,8 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct kv_vers
         catalog_reindex_instance(c, kv, &p);
 }
 
-void catalog_reindex_overlay_keys(struct catalog *c, const struct kv *kv,
-                                  const struct catalog_overlay_entry *list)
+void catalog_reindex_uncommitted_values(struct catalog *c, const struct kv *kv,
+                                        const struct catalog_overlay_entry *list)
 {
     for (; list; list = list->next)
         refresh(c, kv, list->version);
@@ -504,5 +504,5 @@ void catalog_overlay_remove_uncommitted_values(struct catalog *c, const struct k
         VEC_PUSH(&c->overlay.retired, c->alloc, s->version);
         mem_free(c->alloc, s, sizeof(*s));
     }
-    catalog_reindex_overlay_keys(c, kv, NULL);
+    catalog_reindex_uncommitted_values(c, kv, NULL);
 }

@@ -301,7 +301,7 @@ TEST(catalog_refuses_what_is_too_much)
 static struct span update_list_hash(struct fixture *w)
 {
     struct txn t = { .arena = &w->arena };
-    catalog_add_service_list_hash_updates(w->c, &t);
+    catalog_add_changed_service_list_hashes_to_txn(w->c, &t);
     struct span value = t.n_ops ? t.ops[0].put.value : SPAN_NONE;
     w->plan = t;
     (void)commit(w, ERR_OK);
@@ -439,7 +439,7 @@ TEST(catalog_deregisters_an_instance_whose_check_asks_for_it)
     EXPECT(!commit(&w, ERR_OK) && update_check(&w, "a", CATALOG_CRITICAL));
     w.x.now_ms += 90000;
     /* a new leader waits before it expires instances */
-    catalog_set_assumed_heartbeat_time(w.c, 0);
+    catalog_set_default_last_heartbeat_time(w.c, 0);
     EXPECT(catalog_build_expire_instance_txn(&w.x, get(&w, "1"), INT64_MAX, &late) == ERR_OK &&
            !late.n_ops);
     catalog_set_monotonic_clock(w.c, INT64_C(2) * CATALOG_HIDE_MS_MIN);
@@ -609,25 +609,27 @@ TEST(catalog_nodes_by_name)
                    "10.0.0.5"));
     EXPECT(span_is(catalog_node_name_to_key_segment(w.c, w.x.ns, SPAN("far"), &w.arena), "far"));
     w.x.agent = SPAN("far");
-    EXPECT(catalog_build_register_external_txn(&w.x, SPAN("w1"), NULL, &up, 1, &w.plan) ==
+    EXPECT(catalog_build_external_registration_txn(&w.x, SPAN("w1"), NULL, &up, 1, &w.plan) ==
            ERR_INSTANCE_NOT_FOUND);
-    EXPECT(commit(&w, catalog_build_register_external_txn(&w.x, SPAN("w1"), &r, NULL, 0, &w.plan)));
-    EXPECT(
-        commit(&w, catalog_build_register_external_txn(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
+    EXPECT(commit(&w,
+                  catalog_build_external_registration_txn(&w.x, SPAN("w1"), &r, NULL, 0, &w.plan)));
+    EXPECT(commit(
+        &w, catalog_build_external_registration_txn(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
     const struct catalog_agent *a = catalog_find_node(w.c, w.x.ns, SPAN("far"));
     EXPECT(a && a->named && memcmp(&a->address, &at, sizeof(at)) == 0);
     const struct catalog_instance *i = catalog_find_instance_by_address(w.c, w.x.ns, &at);
     EXPECT(i && i->service && catalog_instance_status(i) == CATALOG_PASSING);
     /* A host's check applies to all its instances, and survives a re-registration of the host. */
-    EXPECT(commit(&w, catalog_build_register_external_txn(&w.x, SPAN_NONE, NULL, &up, 1, &w.plan)));
+    EXPECT(commit(&w,
+                  catalog_build_external_registration_txn(&w.x, SPAN_NONE, NULL, &up, 1, &w.plan)));
     EXPECT(catalog_instance_status(i) == CATALOG_CRITICAL);
     host.address = SPAN("far.example");
-    EXPECT(
-        commit(&w, catalog_build_register_external_txn(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
+    EXPECT(commit(
+        &w, catalog_build_external_registration_txn(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
     EXPECT(a->address.host == CATALOG_HOST_NAME && catalog_instance_status(i) == CATALOG_CRITICAL);
-    EXPECT(
-        !commit(&w, catalog_build_register_external_txn(&w.x, SPAN_NONE, &host, &up, 1, &w.plan)) &&
-        w.err == ERR_OK);
+    EXPECT(!commit(&w, catalog_build_external_registration_txn(&w.x, SPAN_NONE, &host, &up, 1,
+                                                               &w.plan)) &&
+           w.err == ERR_OK);
     EXPECT(commit(&w, catalog_build_remove_check_txn(&w.x, SPAN("up"), &w.plan)));
     catalog_read_agent_record(a, &w.arena, &r);
     EXPECT(r.n_checks == 0 && r.n_meta == 1 && span_is(r.address, "far.example"));

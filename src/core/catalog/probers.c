@@ -81,7 +81,7 @@ const struct catalog_probers *catalog_get_prober_list(const struct catalog *c)
     return &c->probers;
 }
 
-void catalog_set_member_id(struct catalog *c, uint64_t member)
+void catalog_set_local_member_id(struct catalog *c, uint64_t member)
 {
     c->self = member;
 }

@@ -63,8 +63,8 @@ static struct provisional_instance_writes *open_group(struct provisional *p,
     return g;
 }
 
-void provisional_writes_refresh_catalog_instance(struct provisional *p,
-                                                 struct provisional_instance_writes *writes)
+void provisional_writes_apply_to_catalog_instance(struct provisional *p,
+                                                  struct provisional_instance_writes *writes)
 {
     struct span name = span_of(writes->name, writes->size);
     if (writes->entries.n) {
@@ -301,7 +301,7 @@ enum err provisional_writes_add_encoded_write(struct provisional *p, struct prov
     g->entries.items[at] = e;
     for (size_t younger = 0; younger < g->entries.n; younger++)
         supersede(p, g, g->entries.n - 1 - younger);
-    provisional_writes_refresh_catalog_instance(p, g);
+    provisional_writes_apply_to_catalog_instance(p, g);
     return ERR_OK;
 }
 
@@ -323,7 +323,8 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
                                       const struct provisional_origin *o)
 {
     struct provisional_write b = { .write = *w,
-                                   .place = catalog_key_parts_for_write(p->catalog, w, &p->scratch),
+                                   .place = catalog_get_store_key_parts_for_write(p->catalog, w,
+                                                                                  &p->scratch),
                                    .author = o->author,
                                    .credential = o->extended ? o->credential : SPAN_NONE,
                                    .names_service = o->extended && w->service.len };
@@ -343,12 +344,12 @@ enum err provisional_writes_add_write(struct provisional *p, const struct catalo
 
 bool provisional_writes_exist_for_instance(struct provisional *p, const struct catalog_write *w)
 {
-    struct catalog_key_parts at = catalog_key_parts_for_write(p->catalog, w, &p->scratch);
+    struct catalog_key_parts at = catalog_get_store_key_parts_for_write(p->catalog, w, &p->scratch);
     return provisional_writes_find_for_instance(p, &at) != NULL;
 }
 
-void provisional_writes_mark_client_waiting(struct provisional *p,
-                                            const struct catalog_key_parts *key_parts)
+void provisional_writes_mark_client_awaiting_commit(struct provisional *p,
+                                                    const struct catalog_key_parts *key_parts)
 {
     struct provisional_instance_writes *g = provisional_writes_find_for_instance(p, key_parts);
     if (g)
@@ -376,7 +377,7 @@ void provisional_writes_record_instance_heartbeat(struct provisional *p,
      * heartbeat has arrived, drop the results of those probes. */
     for (size_t k = g->entries.n; k-- > 0;)
         if (g->entries.items[k]->verdict &&
-            provisional_write_decode_pending_entry(p, g->entries.items[k]).write.on)
+            provisional_write_decode_from_entry(p, g->entries.items[k]).write.on)
             provisional_writes_remove_write(p, g, k);
 }
 
@@ -436,7 +437,7 @@ void provisional_writes_record_probe_result(struct provisional *p, const struct 
 
 /* ---- all groups ---- */
 
-void provisional_writes_show_in_catalog(struct provisional *p, bool has_leader)
+void provisional_writes_make_visible_in_catalog(struct provisional *p, bool has_leader)
 {
     VEC(struct provisional_instance_writes *) stale = { 0 };
     struct tree_path path;
@@ -452,7 +453,7 @@ void provisional_writes_show_in_catalog(struct provisional *p, bool has_leader)
             VEC_PUSH(&stale, p->alloc, g);
     }
     for (size_t i = 0; i < stale.n; i++) {
-        provisional_writes_refresh_catalog_instance(p, stale.items[i]);
+        provisional_writes_apply_to_catalog_instance(p, stale.items[i]);
         arena_reset(&p->scratch);
     }
     VEC_CLOSE(&stale, p->alloc);
@@ -496,7 +497,7 @@ void provisional_writes_close(struct provisional *p)
             (struct provisional_instance_writes *)p->groups.root;
         while (g->entries.n)
             provisional_writes_remove_write(p, g, g->entries.n - 1);
-        provisional_writes_refresh_catalog_instance(p, g);
+        provisional_writes_apply_to_catalog_instance(p, g);
     }
     map_close(&p->arrivals);
     VEC_CLOSE(&p->merged, p->alloc);

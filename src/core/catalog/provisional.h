@@ -72,8 +72,8 @@ bool provisional_writes_exist_for_instance(struct provisional *p, const struct c
 /* Records that a client's new write is waiting for the instance's earlier provisional writes to be
  * committed. The new write shows that the instance is alive, so those writes can be committed
  * without waiting for its heartbeat. */
-void provisional_writes_mark_client_waiting(struct provisional *p,
-                                            const struct catalog_key_parts *key_parts);
+void provisional_writes_mark_client_awaiting_commit(struct provisional *p,
+                                                    const struct catalog_key_parts *key_parts);
 /* Records that the instance sent a heartbeat or passed a check. Does not update the catalog's
  * index. */
 void provisional_writes_record_instance_heartbeat(struct provisional *p,
@@ -101,7 +101,7 @@ void provisional_writes_prepare_for_catalog_rebuild(
 /* Updates the catalog to show the writes that were accepted without a quorum and are not committed
  * yet. If `has_leader` is set, drops the health check results that this member has recorded only
  * locally. */
-void provisional_writes_show_in_catalog(struct provisional *p, bool has_leader);
+void provisional_writes_make_visible_in_catalog(struct provisional *p, bool has_leader);
 
 /* ---- encoding of entries, for the journal and for other members ---- */
 
@@ -137,20 +137,20 @@ void provisional_writes_record_check_edit_time(struct provisional *p, const stru
  * requesting the Raft read index for that merge. The merge checks each write's permissions again,
  * and this order ensures that the check sees every revocation that was acknowledged before the
  * write was accepted. */
-void provisional_writes_set_cutoff_for_next_merge(struct provisional *p);
+void provisional_writes_select_pending_for_commit(struct provisional *p);
 /* Starts committing the next batch of registry writes that were accepted without a quorum.
  * Resolving their conflicts with committed writes requires knowing which came later. So this
  * appends a request to `peer_request`, which asks the other members how long ago they accepted each
  * possibly conflicting write. */
-void provisional_writes_begin_merge_into_store(struct provisional *p, struct buf *peer_request);
+void provisional_writes_begin_commit(struct provisional *p, struct buf *peer_request);
 void provisional_writes_encode_write_ages_for_peer(const struct provisional *p, struct span request,
                                                    struct buf *out);
 /* Processes another member's response to the request from
- * provisional_writes_begin_merge_into_store, which says how long ago each conflicting write was
+ * provisional_writes_begin_commit, which says how long ago each conflicting write was
  * accepted. `response_age_ms` is the time that has passed since that member computed the
  * response. */
-void provisional_writes_record_write_ages_from_peer(struct provisional *p, struct span response,
-                                                    int64_t response_age_ms);
+void provisional_writes_on_peer_write_age_response(struct provisional *p, struct span response,
+                                                   int64_t response_age_ms);
 
 /* ---- merging ---- */
 
@@ -177,10 +177,10 @@ struct provisional_authorizer {
 };
 /* Builds the transaction that merges the next instance's pending writes in the current batch.
  * Returns false if the batch is finished. */
-bool provisional_writes_build_next_merge_txn(struct provisional *p,
-                                             const struct provisional_authorizer *authorizer,
-                                             struct arena *arena, struct provisional_merge *out);
+bool provisional_writes_build_next_commit_txn(struct provisional *p,
+                                              const struct provisional_authorizer *authorizer,
+                                              struct arena *arena, struct provisional_merge *out);
 /* Forgets an instance's writes that were accepted without a quorum, up to `up_to_sequence`. Call it
  * once the transaction that commits them was applied, or turned out to be empty. */
-void provisional_writes_remove_merged(struct provisional *p, struct span instance_key,
-                                      uint64_t up_to_sequence);
+void provisional_writes_remove_committed(struct provisional *p, struct span instance_key,
+                                         uint64_t up_to_sequence);

@@ -37,9 +37,9 @@ static void note_arrival(struct provisional *p, uint64_t id, struct provisional_
         map_set(&p->arrivals, id, (void *)((uintptr_t)(a.at_ms + BIAS) << 1 | a.exact));
 }
 
-struct provisional_write_time provisional_writes_get_write_accept_time(const struct provisional *p,
-                                                                       struct span key,
-                                                                       int64_t revision)
+struct provisional_write_time
+provisional_writes_get_time_write_was_accepted(const struct provisional *p, struct span key,
+                                               int64_t revision)
 {
     return get_arrival(p, version_id(key, revision));
 }
@@ -51,7 +51,7 @@ struct provisional_write_time provisional_writes_get_write_accept_time(const str
  * may belong to another service. */
 static void record_update_time(struct provisional *p, const struct provisional_entry *e)
 {
-    struct provisional_write b = provisional_write_decode_pending_entry(p, e);
+    struct provisional_write b = provisional_write_decode_from_entry(p, e);
     const struct catalog_instance *i =
         p->now.kv ? catalog_find_instance_by_key(p->catalog, &b.place) : NULL;
     size_t index;
@@ -60,7 +60,7 @@ static void record_update_time(struct provisional *p, const struct provisional_e
         provisional_writes_record_ttl_update_time(p, &b.write, &b.place, e->accepted_ms, NULL);
 }
 
-void provisional_write_mark_merged(struct provisional *p, const struct provisional_entry *e)
+void provisional_write_mark_committed(struct provisional *p, const struct provisional_entry *e)
 {
     enum { KEPT = PROVISIONAL_ENTRIES_MAX };
     if (p->merged.n == 2 * KEPT) {
@@ -80,7 +80,7 @@ void provisional_write_mark_merged(struct provisional *p, const struct provision
         record_update_time(p, e);
 }
 
-bool provisional_write_is_merged(const struct provisional *p, const struct provisional_entry *e)
+bool provisional_write_is_committed(const struct provisional *p, const struct provisional_entry *e)
 {
     return get_arrival(p, e->id).at_ms != PROVISIONAL_NEVER;
 }
@@ -156,9 +156,10 @@ static size_t list_overrides(const struct provisional_write *b, bool registered,
     return n;
 }
 
-bool provisional_health_check_edit_is_obsolete(const struct provisional *p,
-                                               const struct provisional_entry *e,
-                                               const struct provisional_write *b, bool registered)
+bool provisional_health_check_write_is_superseded(const struct provisional *p,
+                                                  const struct provisional_entry *e,
+                                                  const struct provisional_write *b,
+                                                  bool registered)
 {
     uint64_t ids[2];
     for (size_t i = list_overrides(b, registered, ids); i-- > 0;)
@@ -230,7 +231,7 @@ static void request_age(struct provisional *p, enum catalog_op op,
     buf_u64(out, version_id(key, provisional_writes_get_committed_key_revision(p, key)));
 }
 
-void provisional_writes_begin_merge_into_store(struct provisional *p, struct buf *peer_request)
+void provisional_writes_begin_commit(struct provisional *p, struct buf *peer_request)
 {
     struct tree_path path;
     buf_reset(&p->round);
@@ -238,13 +239,13 @@ void provisional_writes_begin_merge_into_store(struct provisional *p, struct buf
     tree_path_open(&p->groups, &path);
     for (struct provisional_instance_writes *g;
          (g = (struct provisional_instance_writes *)tree_path_next(&path));) {
-        if (!provisional_writes_are_ready_to_merge(p, g))
+        if (!provisional_writes_are_ready_to_commit(p, g))
             continue;
         buf_sized(&p->round, span_of(g->name, g->size));
         g->changed = false;
         for (size_t i = 0; i < g->entries.n; i++) {
             struct provisional_write b =
-                provisional_write_decode_pending_entry(p, g->entries.items[i]);
+                provisional_write_decode_from_entry(p, g->entries.items[i]);
             buf_u64(peer_request, g->entries.items[i]->id);
             request_age(p, CATALOG_REGISTER, &b.place, peer_request);
             request_age(p, CATALOG_MAINTAIN, &b.place, peer_request);
@@ -271,13 +272,13 @@ void provisional_writes_encode_write_ages_for_peer(const struct provisional *p,
         write_age(p, id, out);
 }
 
-void provisional_writes_record_write_ages_from_peer(struct provisional *p, struct span answer,
-                                                    int64_t response_age_ms)
+void provisional_writes_on_peer_write_age_response(struct provisional *p, struct span answer,
+                                                   int64_t response_age_ms)
 {
     struct decoder t = { .rest = answer };
     while (t.rest.len) {
         uint64_t id = decoder_read_u64(&t), age = decoder_read_varint(&t);
-        bool exact = decoder_read_byte(&t, 1);
+        bool exact = decoder_read_bounded_u8(&t, 1);
         if (t.bad || age > CATALOG_AGE_MS_MAX)
             return;
         int64_t at_ms = p->now.clock_ms - response_age_ms - (int64_t)age;
@@ -287,9 +288,9 @@ void provisional_writes_record_write_ages_from_peer(struct provisional *p, struc
 
 /* ---- committed changes ---- */
 
-bool provisional_writes_only_health_checks_changed(struct provisional *p,
-                                                   const struct kv_version *before,
-                                                   const struct kv_version *v)
+bool provisional_instance_differs_only_in_checks(struct provisional *p,
+                                                 const struct kv_version *before,
+                                                 const struct kv_version *v)
 {
     if (!before || span_starts(kv_value(v), SPAN(CATALOG_LATE)))
         return false;
@@ -320,7 +321,7 @@ static void match_own_proposal(struct provisional *p, struct provisional_instanc
     size_t done = SIZE_MAX;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
-        struct provisional_write b = provisional_write_decode_pending_entry(p, e);
+        struct provisional_write b = provisional_write_decode_from_entry(p, e);
         if (!provisional_writes_op_is_last_writer_wins(e->op) ||
             !span_equal(provisional_writes_build_store_key_for_op(e->op, &b.place, &p->scratch),
                         kv_key(v)))
@@ -364,11 +365,11 @@ static void on_new_version(struct provisional *p, struct provisional_instance_wr
 {
     struct span key = kv_key(c->now), rest;
     uint64_t old = version_id(key, c->replaced ? c->replaced->mod_revision : 0);
-    int64_t late_ms = catalog_parse_commit_delay_ms(kv_value(c->now), &rest);
+    int64_t late_ms = catalog_parse_provisional_commit_delay_ms(kv_value(c->now), &rest);
     struct provisional_write_time a = { fresh ? p->now.clock_ms - late_ms : PROVISIONAL_NEVER,
                                         false };
     bool edits_checks =
-        is_record && provisional_writes_only_health_checks_changed(p, c->replaced, c->now);
+        is_record && provisional_instance_differs_only_in_checks(p, c->replaced, c->now);
     if (edits_checks)
         a = get_arrival(p, old);
     map_remove(&p->arrivals, old);
@@ -405,7 +406,7 @@ void provisional_writes_on_kv_changes_committed(struct provisional *p,
                                                 0));
         if (g) {
             g->changed = true;
-            provisional_writes_refresh_catalog_instance(p, g);
+            provisional_writes_apply_to_catalog_instance(p, g);
         }
         arena_reset(&p->scratch);
     }

@@ -73,12 +73,12 @@ bool provisional_write_decode(struct span in, struct arena *arena, struct provis
 {
     struct decoder t = { .rest = in, .arena = arena };
     struct catalog_write *w = &out->write;
-    *w = (struct catalog_write){ .op = decoder_read_byte(&t, CATALOG_CHECK_UPDATE) };
-    uint8_t flags = decoder_read_byte(&t, FLAGS);
+    *w = (struct catalog_write){ .op = decoder_read_bounded_u8(&t, CATALOG_CHECK_UPDATE) };
+    uint8_t flags = decoder_read_bounded_u8(&t, FLAGS);
     w->replace = flags & REPLACE;
     w->anew = flags & ANEW;
     w->on = flags & ON;
-    w->status = decoder_read_byte(&t, CATALOG_CRITICAL);
+    w->status = decoder_read_bounded_u8(&t, CATALOG_CRITICAL);
     struct span *texts[] = { &out->place.ns, &out->place.service, &out->place.agent, &out->place.id,
                              &out->author,   &w->check_id,        &w->text };
     for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++)
@@ -93,8 +93,8 @@ bool provisional_write_decode(struct span in, struct arena *arena, struct provis
            is_valid_key(&out->place, arena);
 }
 
-struct provisional_write provisional_write_decode_pending_entry(struct provisional *p,
-                                                                const struct provisional_entry *e)
+struct provisional_write provisional_write_decode_from_entry(struct provisional *p,
+                                                             const struct provisional_entry *e)
 {
     struct provisional_write b;
     CHECK(provisional_write_decode(span_of(e->body, e->size), &p->scratch, &b));
@@ -127,7 +127,7 @@ enum err provisional_writes_load_entries(struct provisional *p, struct span in, 
     while (t.rest.len && e == ERR_OK) {
         struct provisional_entry head = { .id = decoder_read_u64(&t) };
         uint64_t age = decoder_read_varint(&t);
-        head.estimated = decoder_read_byte(&t, 1) || estimated;
+        head.estimated = decoder_read_bounded_u8(&t, 1) || estimated;
         head.seen = (int64_t)decoder_read_u64(&t);
         head.stamp = (int64_t)decoder_read_u64(&t);
         struct span body = decoder_read_length_prefixed(&t, TEXT_MAX);

@@ -34,13 +34,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     CHECK(e == ERR_OK || e == ERR_CORRUPT || e == ERR_JOURNAL_FULL);
     provisional_writes_encode_pending(p, 0, SIZE_MAX, &saved);
     CHECK(provisional_writes_load_entries(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
-    provisional_writes_record_write_ages_from_peer(p, span_of(data, size), 0);
+    provisional_writes_on_peer_write_age_response(p, span_of(data, size), 0);
     provisional_writes_encode_write_ages_for_peer(p, span_of(data, size), &saved);
     buf_reset(&saved);
-    provisional_writes_set_cutoff_for_next_merge(p);
-    provisional_writes_begin_merge_into_store(p, &saved);
-    while (provisional_writes_build_next_merge_txn(p, &authorizer, &arena, &m))
-        provisional_writes_remove_merged(p, m.group, m.newest);
+    provisional_writes_select_pending_for_commit(p);
+    provisional_writes_begin_commit(p, &saved);
+    while (provisional_writes_build_next_commit_txn(p, &authorizer, &arena, &m))
+        provisional_writes_remove_committed(p, m.group, m.newest);
     provisional_writes_close(p);
     catalog_close(c);
     kv_close(kv);

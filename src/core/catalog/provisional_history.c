@@ -10,12 +10,12 @@ int64_t provisional_write_accepted_at_unix_ms(const struct provisional *p,
     return p->now.wall_ms - (p->now.clock_ms - e->accepted_ms);
 }
 
-bool provisional_writes_is_stored_version_newer(const struct provisional *p,
-                                                const struct kv_version *v,
-                                                const struct provisional_entry *e)
+bool provisional_write_predates_committed_version(const struct provisional *p,
+                                                  const struct kv_version *v,
+                                                  const struct provisional_entry *e)
 {
     struct span rest;
-    return kv_updated_ms(v) - catalog_parse_commit_delay_ms(kv_value(v), &rest) >
+    return kv_updated_ms(v) - catalog_parse_provisional_commit_delay_ms(kv_value(v), &rest) >
            provisional_write_accepted_at_unix_ms(p, e);
 }
 
@@ -31,7 +31,7 @@ provisional_writes_find_last_registration_version(struct provisional *p, const s
 {
     for (int n = 0; n < HISTORY_MAX; n++) {
         const struct kv_version *before = previous_version(p, v);
-        if (!provisional_writes_only_health_checks_changed(p, before, v))
+        if (!provisional_instance_differs_only_in_checks(p, before, v))
             break;
         v = before;
     }
@@ -52,7 +52,7 @@ bool provisional_writes_history_has_health_check_edit(const struct provisional_h
     return lists_check(h->edits, check_id);
 }
 
-bool provisional_writes_history_has_check_removal(const struct provisional_history *h,
+bool provisional_history_has_health_check_removal(const struct provisional_history *h,
                                                   struct span check_id)
 {
     return lists_check(h->removals, check_id);
@@ -119,8 +119,8 @@ static const struct kv_version *committed(struct provisional *p, enum catalog_op
 }
 
 struct catalog_key_parts
-provisional_writes_get_committed_key_parts(struct provisional *p,
-                                           struct catalog_key_parts key_parts)
+provisional_writes_resolve_committed_service(struct provisional *p,
+                                             struct catalog_key_parts key_parts)
 {
     const struct catalog_agent *a =
         catalog_find_agent_in_escaped_ns(p->catalog, key_parts.ns, key_parts.agent);
@@ -152,7 +152,7 @@ struct provisional_history
 provisional_writes_read_instance_history(struct provisional *p, const struct provisional_entry *e,
                                          const struct catalog_key_parts *key_parts)
 {
-    struct catalog_key_parts now = provisional_writes_get_committed_key_parts(p, *key_parts);
+    struct catalog_key_parts now = provisional_writes_resolve_committed_service(p, *key_parts);
     const struct kv_version *v = committed(p, CATALOG_REGISTER, &now), *before;
     const struct kv_version *own = committed(p, CATALOG_REGISTER, key_parts);
     const struct kv_version *health = committed(p, CATALOG_CHECK_UPDATE, &now);
@@ -177,10 +177,9 @@ provisional_writes_read_instance_history(struct provisional *p, const struct pro
          * the first version that changed more than health checks. Conflict resolution has already
          * chosen `e` over that version, so the version counts as older than `e` whatever its
          * timestamp says. */
-        if (e->op == CATALOG_REGISTER &&
-            !provisional_writes_only_health_checks_changed(p, before, v))
+        if (e->op == CATALOG_REGISTER && !provisional_instance_differs_only_in_checks(p, before, v))
             break;
-        if (!provisional_writes_is_stored_version_newer(p, v, e))
+        if (!provisional_write_predates_committed_version(p, v, e))
             continue;
         struct catalog_record old = read_or_empty(p, before), next = read_or_empty(p, v);
         if (catalog_is_tombstone(kv_value(v)) && is_deregistration(e, key_parts, &old))

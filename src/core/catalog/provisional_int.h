@@ -120,8 +120,8 @@ void provisional_writes_remove_write(struct provisional *p,
                                      struct provisional_instance_writes *writes, size_t index);
 /* Updates the catalog to show one instance's writes that were accepted without a quorum. Frees
  * `writes` if it is empty. */
-void provisional_writes_refresh_catalog_instance(struct provisional *p,
-                                                 struct provisional_instance_writes *writes);
+void provisional_writes_apply_to_catalog_instance(struct provisional *p,
+                                                  struct provisional_instance_writes *writes);
 /* Returns the store key that an operation writes, and on which it may conflict with a committed
  * write. */
 struct span provisional_writes_build_store_key_for_op(enum catalog_op op,
@@ -140,8 +140,8 @@ bool provisional_write_removes_check(const struct provisional_entry *e, uint32_t
 /* provisional_codec.c */
 void provisional_write_encode(const struct provisional_write *b, struct buf *out);
 bool provisional_write_decode(struct span in, struct arena *arena, struct provisional_write *out);
-struct provisional_write provisional_write_decode_pending_entry(struct provisional *p,
-                                                                const struct provisional_entry *e);
+struct provisional_write provisional_write_decode_from_entry(struct provisional *p,
+                                                             const struct provisional_entry *e);
 
 /* provisional_age.c */
 struct provisional_write_time {
@@ -150,14 +150,14 @@ struct provisional_write_time {
     int64_t at_ms;
     bool exact; /* true if the time comes from the member that accepted the write */
 };
-struct provisional_write_time provisional_writes_get_write_accept_time(const struct provisional *p,
-                                                                       struct span key,
-                                                                       int64_t revision);
+struct provisional_write_time
+provisional_writes_get_time_write_was_accepted(const struct provisional *p, struct span key,
+                                               int64_t revision);
 /* Remembers that the pending write `e` is committed. Other members may still have a copy of `e`.
  * Before merging it, they ask us how long ago conflicting writes were accepted, and our reply then
  * reports that `e` is committed. */
-void provisional_write_mark_merged(struct provisional *p, const struct provisional_entry *e);
-bool provisional_write_is_merged(const struct provisional *p, const struct provisional_entry *e);
+void provisional_write_mark_committed(struct provisional *p, const struct provisional_entry *e);
+bool provisional_write_is_committed(const struct provisional *p, const struct provisional_entry *e);
 /* True if a client has updated the check since the pending update `e` was accepted, and the newest
  * such update reported a different status than `e`. */
 bool provisional_health_status_is_superseded(const struct provisional *p,
@@ -165,14 +165,15 @@ bool provisional_health_status_is_superseded(const struct provisional *p,
                                              const struct provisional_write *b);
 /* True if the pending write `e` is obsolete, because a later write has defined or replaced the same
  * check or maintenance setting. */
-bool provisional_health_check_edit_is_obsolete(const struct provisional *p,
-                                               const struct provisional_entry *e,
-                                               const struct provisional_write *b, bool registered);
+bool provisional_health_check_write_is_superseded(const struct provisional *p,
+                                                  const struct provisional_entry *e,
+                                                  const struct provisional_write *b,
+                                                  bool registered);
 /* True if version `v` of an instance's record differs from the previous version, `before`, only in
  * its health checks. `before` may be NULL. */
-bool provisional_writes_only_health_checks_changed(struct provisional *p,
-                                                   const struct kv_version *before,
-                                                   const struct kv_version *v);
+bool provisional_instance_differs_only_in_checks(struct provisional *p,
+                                                 const struct kv_version *before,
+                                                 const struct kv_version *v);
 
 /* provisional_history.c */
 struct provisional_edit {
@@ -198,11 +199,11 @@ provisional_writes_read_instance_history(struct provisional *p, const struct pro
  * committed store. The names differ if the same instance ID was registered again under another
  * service. */
 struct catalog_key_parts
-provisional_writes_get_committed_key_parts(struct provisional *p,
-                                           struct catalog_key_parts key_parts);
+provisional_writes_resolve_committed_service(struct provisional *p,
+                                             struct catalog_key_parts key_parts);
 bool provisional_writes_history_has_health_check_edit(const struct provisional_history *h,
                                                       struct span check_id);
-bool provisional_writes_history_has_check_removal(const struct provisional_history *h,
+bool provisional_history_has_health_check_removal(const struct provisional_history *h,
                                                   struct span check_id);
 /* Searches the history of an instance's record backward from version `v`, skipping the versions
  * that only edited health checks. Returns the newest version that changed anything else, which can
@@ -215,9 +216,9 @@ int64_t provisional_write_accepted_at_unix_ms(const struct provisional *p,
 /* True if the committed version `v` has a later timestamp than the pending write `e`. The
  * timestamps come from the wall clocks of two members, so clock skew can make the result wrong. Use
  * this only as a fallback, when it is unknown how long ago the write of `v` was accepted. */
-bool provisional_writes_is_stored_version_newer(const struct provisional *p,
-                                                const struct kv_version *v,
-                                                const struct provisional_entry *e);
+bool provisional_write_predates_committed_version(const struct provisional *p,
+                                                  const struct kv_version *v,
+                                                  const struct provisional_entry *e);
 
 /* Applies one instance's uncommitted writes on top of the committed catalog, in memory. If
  * `only_winning_writes` is set, skips those that lose a conflict with a committed write. */
@@ -227,5 +228,5 @@ void provisional_writes_replay_onto_catalog(struct provisional *p,
 /* True if the instance's writes that were accepted without a quorum can be committed or dropped
  * now. False while they wait for a heartbeat or a passing check to show that the instance is still
  * alive. */
-bool provisional_writes_are_ready_to_merge(const struct provisional *p,
-                                           const struct provisional_instance_writes *writes);
+bool provisional_writes_are_ready_to_commit(const struct provisional *p,
+                                            const struct provisional_instance_writes *writes);

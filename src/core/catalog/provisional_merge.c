@@ -18,8 +18,8 @@ static bool was_written_later(const struct provisional *p, struct span key,
     const struct kv_version *v = kv_get(p->now.kv, key, 0);
     if (!v)
         return false;
-    int64_t at_ms = provisional_writes_get_write_accept_time(p, key, v->mod_revision).at_ms;
-    return at_ms == PROVISIONAL_NEVER ? provisional_writes_is_stored_version_newer(p, v, e)
+    int64_t at_ms = provisional_writes_get_time_write_was_accepted(p, key, v->mod_revision).at_ms;
+    return at_ms == PROVISIONAL_NEVER ? provisional_write_predates_committed_version(p, v, e)
                                       : at_ms > e->accepted_ms;
 }
 
@@ -33,7 +33,7 @@ static bool has_only_later_check_edits(struct provisional *p, struct span key,
         return false;
     const struct kv_version *v =
         provisional_writes_find_last_registration_version(p, kv_get(p->now.kv, key, 0));
-    return v->mod_revision <= e->seen || !provisional_writes_is_stored_version_newer(p, v, e);
+    return v->mod_revision <= e->seen || !provisional_write_predates_committed_version(p, v, e);
 }
 
 /* Returns the time of the instance's last heartbeat, passed check or client write. */
@@ -75,7 +75,8 @@ static enum provisional_fate compete(struct provisional *p,
                                      const struct provisional_entry *e, struct span key, bool *sure)
 {
     int64_t revision = provisional_writes_get_committed_key_revision(p, key);
-    struct provisional_write_time a = provisional_writes_get_write_accept_time(p, key, revision);
+    struct provisional_write_time a =
+        provisional_writes_get_time_write_was_accepted(p, key, revision);
     bool unchanged = revision == e->seen;
     bool recent = !e->estimated && p->now.clock_ms - e->accepted_ms < CATALOG_TOMBSTONE_MS;
     *sure = a.at_ms > e->accepted_ms && (a.exact || !unchanged);
@@ -122,7 +123,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
 {
     if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
         return false;
-    if (provisional_health_check_edit_is_obsolete(p, e, b, registered))
+    if (provisional_health_check_write_is_superseded(p, e, b, registered))
         return true;
     struct provisional_history h = provisional_writes_read_instance_history(p, e, &b->place);
     struct span record =
@@ -136,7 +137,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
      * This is detected from the past versions of the instance's registration. The key that stores
      * the check results cannot be used, because redefining a check resets its status without
      * writing that key. */
-    bool removed = h.deregistered || provisional_writes_history_has_check_removal(&h, id);
+    bool removed = h.deregistered || provisional_history_has_health_check_removal(&h, id);
     if ((removed && !registered) ||
         (provisional_writes_history_has_health_check_edit(&h, id) && follows_lost_definition(g, e)))
         return true;
@@ -155,7 +156,7 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_instan
         if (g->entries.items[i]->op != CATALOG_CHECK_ADD)
             continue;
         const struct catalog_check *added =
-            provisional_write_decode_pending_entry(p, g->entries.items[i]).write.check;
+            provisional_write_decode_from_entry(p, g->entries.items[i]).write.check;
         c = span_equal(added->id, b->write.check_id) ? added : c;
     }
     int64_t age_ms = p->now.clock_ms - e->accepted_ms;
@@ -225,7 +226,7 @@ static bool decide(struct provisional *p, struct provisional_instance_writes *g,
     bool registered = false, waits = false, sure;
     for (size_t i = 0; i < g->entries.n; i++) {
         struct provisional_entry *e = g->entries.items[i];
-        struct provisional_write b = provisional_write_decode_pending_entry(p, e);
+        struct provisional_write b = provisional_write_decode_from_entry(p, e);
         struct span key = provisional_writes_build_store_key_for_op(e->op, &b.place, &p->scratch);
         e->fate = PROVISIONAL_WINS;
         if (merging &&
@@ -248,8 +249,8 @@ static bool decide(struct provisional *p, struct provisional_instance_writes *g,
     return waits;
 }
 
-bool provisional_writes_are_ready_to_merge(const struct provisional *p,
-                                           const struct provisional_instance_writes *writes)
+bool provisional_writes_are_ready_to_commit(const struct provisional *p,
+                                            const struct provisional_instance_writes *writes)
 {
     if (writes->waiting_ms == PROVISIONAL_NEVER)
         return true;
@@ -442,7 +443,7 @@ static void apply(struct provisional *p, struct provisional_instance_writes *g,
         (err == ERR_OK || e->op == CATALOG_DEREGISTER))
         rewrite_winner(p, g, &x, e,
                        provisional_writes_build_store_key_for_op(e->op, &b->place, x.arena));
-    catalog_reindex_overlay_keys(p->catalog, x.kv, g->shadows);
+    catalog_reindex_uncommitted_values(p->catalog, x.kv, g->shadows);
 }
 
 /* True if the instance ID was deregistered under another service name after the pending write `e`
@@ -539,13 +540,13 @@ static void end_earlier_maintenance(struct provisional *p, struct provisional_in
 static void hide(struct provisional *p, struct provisional_instance_writes *g,
                  const struct provisional_entry *e)
 {
-    struct provisional_write b = provisional_write_decode_pending_entry(p, e);
+    struct provisional_write b = provisional_write_decode_from_entry(p, e);
     struct catalog_write_context x = scope_of(p, e, &b.place);
     const struct catalog_instance *i = catalog_find_instance_by_key(p->catalog, &b.place);
     struct txn t;
     if (i && i->record && catalog_build_hide_critical_instance_txn(&x, i, &t) == ERR_OK)
         apply_to_overlay(p, g, &x, &b.write, &t);
-    catalog_reindex_overlay_keys(p->catalog, x.kv, g->shadows);
+    catalog_reindex_uncommitted_values(p->catalog, x.kv, g->shadows);
 }
 
 /* True if the catalog shows a committed instance with this ID, under any service. */
@@ -567,11 +568,11 @@ void provisional_writes_replay_onto_catalog(struct provisional *p,
     bool waits = decide(p, writes, only_winning_writes) && writes->waiting_ms != PROVISIONAL_NEVER;
     for (size_t k = 0; k < writes->entries.n; k++) {
         struct provisional_entry *e = writes->entries.items[k];
-        struct provisional_write b = provisional_write_decode_pending_entry(p, e);
+        struct provisional_write b = provisional_write_decode_from_entry(p, e);
         /* Look up the instance's committed service name before replaying the first pending write,
          * because a replayed registration can change the name. */
         if (k == 0)
-            committed = provisional_writes_get_committed_key_parts(p, b.place);
+            committed = provisional_writes_resolve_committed_service(p, b.place);
         authorize(
             p, e, &b,
             provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b.place, &p->scratch));
@@ -632,7 +633,7 @@ static bool write_shadow(const struct provisional *p, const struct catalog_overl
         txn_delete(t, key, SPAN_NONE);
         return true;
     }
-    catalog_parse_commit_delay_ms(kv_value(s->version), &rest);
+    catalog_parse_provisional_commit_delay_ms(kv_value(s->version), &rest);
     buf_open(&value, t->arena->alloc);
     if (s->late_ms && rest.len > 1)
         buf_format(&value, CATALOG_LATE "%lld,", (long long)s->late_ms);
@@ -684,7 +685,7 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
     for (size_t i = 0; i < g->entries.n; i++) {
         const struct provisional_entry *e = g->entries.items[i];
         if (fits && e->fate == PROVISIONAL_WINS)
-            out->author = arena_copy(arena, provisional_write_decode_pending_entry(p, e).author);
+            out->author = arena_copy(arena, provisional_write_decode_from_entry(p, e).author);
         else
             out->losers += !e->verdict;
         if (e->fate != PROVISIONAL_WINS && may_win_elsewhere(p, e))
@@ -692,7 +693,7 @@ static void plan(struct provisional *p, struct provisional_instance_writes *g,
     }
 }
 
-void provisional_writes_set_cutoff_for_next_merge(struct provisional *p)
+void provisional_writes_select_pending_for_commit(struct provisional *p)
 {
     p->round_newest = p->stats.newest;
 }
@@ -722,7 +723,7 @@ static void drop_refused_entry(struct provisional *p, struct provisional_instanc
     p->refused.entry = NULL;
     provisional_writes_remove_write(p, g, at);
     p->stats.merges++;
-    provisional_writes_refresh_catalog_instance(p, g);
+    provisional_writes_apply_to_catalog_instance(p, g);
 }
 
 enum merge_step { MERGE_PLANNED, MERGE_POSTPONED, MERGE_DROPPED_ENTRY };
@@ -738,16 +739,16 @@ static enum merge_step drop_merged_copies(struct provisional *p,
 {
     if (!g->entries.items[0]->merged) {
         for (size_t i = 0; i < g->entries.n; i++)
-            g->entries.items[i]->merged = provisional_write_is_merged(p, g->entries.items[i]);
+            g->entries.items[i]->merged = provisional_write_is_committed(p, g->entries.items[i]);
         return MERGE_POSTPONED;
     }
     while (g->entries.n && g->entries.items[0]->merged) {
-        provisional_write_mark_merged(p, g->entries.items[0]);
+        provisional_write_mark_committed(p, g->entries.items[0]);
         provisional_writes_remove_write(p, g, 0);
     }
     p->stats.merges++;
     g->waiting_ms = PROVISIONAL_NEVER;
-    provisional_writes_refresh_catalog_instance(p, g);
+    provisional_writes_apply_to_catalog_instance(p, g);
     return MERGE_DROPPED_ENTRY;
 }
 
@@ -759,7 +760,7 @@ static enum merge_step plan_batch_entries(struct provisional *p,
     size_t all = g->entries.n, covered = count_in_batch(p, g);
     if (!covered)
         return MERGE_POSTPONED;
-    if (provisional_write_is_merged(p, g->entries.items[0]))
+    if (provisional_write_is_committed(p, g->entries.items[0]))
         return drop_merged_copies(p, g);
     /* If a committed write changed the instance during this merge batch, another member may have
      * merged the same provisional writes. Postpone the instance to the next batch, which starts by
@@ -787,13 +788,13 @@ static enum merge_step plan_batch_entries(struct provisional *p,
     if (begins_wait)
         g->waiting_ms = p->now.clock_ms;
     if (begins_wait || covered < all)
-        provisional_writes_refresh_catalog_instance(p, g);
+        provisional_writes_apply_to_catalog_instance(p, g);
     return waits ? MERGE_POSTPONED : MERGE_PLANNED;
 }
 
-bool provisional_writes_build_next_merge_txn(struct provisional *p,
-                                             const struct provisional_authorizer *authorizer,
-                                             struct arena *arena, struct provisional_merge *out)
+bool provisional_writes_build_next_commit_txn(struct provisional *p,
+                                              const struct provisional_authorizer *authorizer,
+                                              struct arena *arena, struct provisional_merge *out)
 {
     struct span rest = span_from(buf_all(&p->round), p->round_at), name;
     while (span_sized(&rest, SIZE_MAX, &name)) {
@@ -811,8 +812,8 @@ bool provisional_writes_build_next_merge_txn(struct provisional *p,
     return false;
 }
 
-void provisional_writes_remove_merged(struct provisional *p, struct span instance_key,
-                                      uint64_t up_to_sequence)
+void provisional_writes_remove_committed(struct provisional *p, struct span instance_key,
+                                         uint64_t up_to_sequence)
 {
     struct provisional_instance_writes *g =
         (struct provisional_instance_writes *)tree_find(&p->groups, &instance_key);
@@ -822,11 +823,11 @@ void provisional_writes_remove_merged(struct provisional *p, struct span instanc
         const struct provisional_entry *e = g->entries.items[i];
         if (e->number > up_to_sequence)
             continue;
-        if (g->conclusive || provisional_write_is_merged(p, e))
-            provisional_write_mark_merged(p, e);
+        if (g->conclusive || provisional_write_is_committed(p, e))
+            provisional_write_mark_committed(p, e);
         provisional_writes_remove_write(p, g, i);
     }
     g->waiting_ms = PROVISIONAL_NEVER;
     p->stats.merges++;
-    provisional_writes_refresh_catalog_instance(p, g);
+    provisional_writes_apply_to_catalog_instance(p, g);
 }

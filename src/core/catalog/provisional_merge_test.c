@@ -148,10 +148,10 @@ static void begin_round(struct member *m, struct member *peer)
     struct buf request, ages;
     buf_open(&request, &m->heap);
     buf_open(&ages, &m->heap);
-    provisional_writes_set_cutoff_for_next_merge(journal(m));
-    provisional_writes_begin_merge_into_store(m->p, &request);
+    provisional_writes_select_pending_for_commit(journal(m));
+    provisional_writes_begin_commit(m->p, &request);
     provisional_writes_encode_write_ages_for_peer(journal(peer), buf_all(&request), &ages);
-    provisional_writes_record_write_ages_from_peer(m->p, buf_all(&ages), 0);
+    provisional_writes_on_peer_write_age_response(m->p, buf_all(&ages), 0);
     buf_close(&request);
     buf_close(&ages);
 }
@@ -159,10 +159,10 @@ static void begin_round(struct member *m, struct member *peer)
 static void finish_round(struct member *m, struct member *peer)
 {
     struct provisional_merge out;
-    while (provisional_writes_build_next_merge_txn(journal(m), NULL, &m->arena, &out)) {
+    while (provisional_writes_build_next_commit_txn(journal(m), NULL, &m->arena, &out)) {
         commit(m, &out.txn);
         commit(peer, &out.txn);
-        provisional_writes_remove_merged(journal(m), out.group, out.newest);
+        provisional_writes_remove_committed(journal(m), out.group, out.newest);
     }
 }
 
@@ -347,10 +347,10 @@ TEST(provisional_history_is_limited_and_expires)
                                                       span_of(value, sizeof(value)));
             catalog_overlay_remove_uncommitted_values(m.c, NULL, &list);
         }
-        catalog_visit_recent_uncommitted_values(m.c, count_value, &bytes);
+        catalog_visit_provisional_value_history(m.c, count_value, &bytes);
         /* Only 31 values fit, because their keys count toward the size limit too. */
         EXPECT(bytes == 31 * sizeof(value));
-        catalog_expire_recent_uncommitted_values(m.c, 1);
+        catalog_expire_provisional_value_history(m.c, 1);
         EXPECT(m.c->overlay.history_bytes == 0);
     }
     close_member(&m);

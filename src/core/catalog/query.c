@@ -15,7 +15,7 @@ struct span catalog_instance_id(const struct catalog_instance *i)
     return span_from(kv_key(i->record), front);
 }
 
-int64_t catalog_instance_create_revision(const struct catalog_instance *i)
+int64_t catalog_instance_get_create_revision(const struct catalog_instance *i)
 {
     return i->record ? kv_create_revision(i->record) : 1;
 }

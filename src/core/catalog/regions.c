@@ -134,9 +134,9 @@ static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uin
     arena_close(&scratch);
 }
 
-size_t catalog_build_ops_to_export_to_regions(const struct catalog *c, const struct kv *kv,
-                                              const struct catalog_chunk_id *service,
-                                              struct arena *arena, struct kv_op **out)
+size_t catalog_build_service_export_kv_ops(const struct catalog *c, const struct kv *kv,
+                                           const struct catalog_chunk_id *service,
+                                           struct arena *arena, struct kv_op **out)
 {
     const struct catalog_ns *ns =
         (const struct catalog_ns *)tree_find(&c->namespaces, &service->ns);
@@ -196,7 +196,7 @@ static bool next_entry(struct decoder *f, const struct catalog_chunk_id *p, stru
 {
     struct span agent = decoder_read_length_prefixed(f, CATALOG_ID_MAX),
                 id = decoder_read_length_prefixed(f, CATALOG_ID_MAX);
-    out->status = decoder_read_byte(f, CATALOG_STATUSES - 1);
+    out->status = decoder_read_bounded_u8(f, CATALOG_STATUSES - 1);
     out->record = decoder_read_length_prefixed(f, 2 * CATALOG_RECORD_MAX);
     out->agent = agent;
     out->is_node = !id.len;
@@ -392,8 +392,9 @@ static struct catalog_region_choice fit_of(const struct catalog_region_query *w,
     return c;
 }
 
-struct catalog_region_choice catalog_choose_region(const struct catalog_region_query *query,
-                                                   const struct span *names, size_t n)
+struct catalog_region_choice
+catalog_choose_region_for_service_lookup(const struct catalog_region_query *query,
+                                         const struct span *names, size_t n)
 {
     struct catalog_region_choice best = { .fit = CATALOG_FIT_UNKNOWN };
     for (size_t i = 0; i < n && best.fit != CATALOG_FIT; i++) {

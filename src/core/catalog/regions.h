@@ -43,9 +43,9 @@ bool catalog_parse_exported_service_key(struct span key, struct catalog_chunk_id
 /* Builds the puts and deletes that publish a service to other regions, and returns their count.
  * They must be written in the order of *out. `service` names the service; service->number is
  * ignored. */
-size_t catalog_build_ops_to_export_to_regions(const struct catalog *c, const struct kv *kv,
-                                              const struct catalog_chunk_id *service,
-                                              struct arena *arena, struct kv_op **out);
+size_t catalog_build_service_export_kv_ops(const struct catalog *c, const struct kv *kv,
+                                           const struct catalog_chunk_id *service,
+                                           struct arena *arena, struct kv_op **out);
 
 /* ---- mirrors ---- */
 
@@ -127,5 +127,6 @@ struct catalog_region_choice {
 };
 /* Returns the best region among `names` for a service lookup. Regions with a healthy instance come
  * first; enum catalog_fit gives the full ranking. On a tie, the earlier name wins. */
-struct catalog_region_choice catalog_choose_region(const struct catalog_region_query *query,
-                                                   const struct span *names, size_t n);
+struct catalog_region_choice
+catalog_choose_region_for_service_lookup(const struct catalog_region_query *query,
+                                         const struct span *names, size_t n);

@@ -153,7 +153,7 @@ static bool is_successor(const struct catalog_instance *other, const struct cata
 {
     return other != i && other->agent->ns == i->agent->ns && other->port == i->port &&
            same_address(&other->address, &i->address) &&
-           catalog_instance_create_revision(other) > revision;
+           catalog_instance_get_create_revision(other) > revision;
 }
 
 bool catalog_newer_instance_has_same_address(const struct catalog *c,

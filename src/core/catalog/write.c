@@ -16,8 +16,9 @@ const struct catalog_instance *catalog_find_instance_for_write(const struct cata
     return w->id.len ? catalog_find_instance(agent, w->id) : agent->itself;
 }
 
-bool catalog_write_has_service_name_mismatch(const struct catalog *c, const struct catalog_write *w,
-                                             struct arena *arena)
+bool catalog_write_instance_belongs_to_other_service(const struct catalog *c,
+                                                     const struct catalog_write *w,
+                                                     struct arena *arena)
 {
     size_t at;
     if (!w->service.len || w->op == CATALOG_REGISTER || w->op == CATALOG_PUT)
@@ -26,9 +27,9 @@ bool catalog_write_has_service_name_mismatch(const struct catalog *c, const stru
     return i && i->service && !span_equal(i->service->key, catalog_escape_name(w->service, arena));
 }
 
-struct catalog_key_parts catalog_key_parts_for_write(const struct catalog *c,
-                                                     const struct catalog_write *w,
-                                                     struct arena *arena)
+struct catalog_key_parts catalog_get_store_key_parts_for_write(const struct catalog *c,
+                                                               const struct catalog_write *w,
+                                                               struct arena *arena)
 {
     size_t at;
     const struct catalog_instance *i = catalog_find_instance_for_write(c, w, &at, arena);
@@ -109,7 +110,7 @@ static enum err plan_deregister(const struct catalog_write_context *x,
 enum err catalog_build_write_txn(const struct catalog_write_context *context,
                                  const struct catalog_write *w, struct txn *out)
 {
-    if (catalog_write_has_service_name_mismatch(context->catalog, w, context->arena)) {
+    if (catalog_write_instance_belongs_to_other_service(context->catalog, w, context->arena)) {
         out->n_ops = out->n_compares = 0;
         return ERR_INSTANCE_NOT_FOUND;
     }
@@ -118,8 +119,8 @@ enum err catalog_build_write_txn(const struct catalog_write_context *context,
         return w->anew ? plan_overwrite(context, w, out)
                        : catalog_build_register_txn(context, w->id, w->record, w->replace, out);
     case CATALOG_PUT:
-        return catalog_build_register_external_txn(context, w->id, w->record, w->check, w->n_checks,
-                                                   out);
+        return catalog_build_external_registration_txn(context, w->id, w->record, w->check,
+                                                       w->n_checks, out);
     case CATALOG_DEREGISTER:
         return plan_deregister(context, w, out);
     case CATALOG_MAINTAIN:

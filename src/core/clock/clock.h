@@ -48,4 +48,5 @@ struct clock_verdict {
 };
 
 bool clock_times_within_tolerance(int64_t a_ms, int64_t b_ms);
-void clock_check_against_peer_majority(struct clock_verdict *v, const struct clock_readings *poll);
+void clock_compare_local_time_with_peer_majority(struct clock_verdict *v,
+                                                 const struct clock_readings *poll);

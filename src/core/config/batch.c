@@ -94,7 +94,8 @@ static bool read_head(const struct kv_version *v, struct arena *arena, struct ba
     return out->state != BATCH_STATES;
 }
 
-bool batch_find(const struct kv *kv, int64_t id, struct arena *arena, struct batch *out)
+bool batch_load_metadata_by_id(const struct kv *kv, int64_t id, struct arena *arena,
+                               struct batch *out)
 {
     const struct kv_version *v = kv_get(kv, key_of(BATCH_HEAD, id, -1, arena), 0);
     return v && read_head(v, arena, out);
@@ -128,21 +129,21 @@ int64_t batch_next_id(const struct config_callbacks *callbacks, const struct kv 
     return id;
 }
 
-struct span batch_get_change_set_key_prefix(const struct change_set *c, const struct kv *kv,
-                                            struct arena *arena)
+struct span batch_key_prefix_of_import_or_rollback(const struct change_set *c, const struct kv *kv,
+                                                   struct arena *arena)
 {
     struct batch undone;
     if (c->import)
         return import_get_target_key_prefix(c, arena);
-    if (c->undoes && batch_find(kv, c->undoes, arena, &undone))
+    if (c->undoes && batch_load_metadata_by_id(kv, c->undoes, arena, &undone))
         return arena_copy(arena, undone.scope);
     return c->n_scopes == 1 ? c->scopes[0] : SPAN_NONE;
 }
 
-int64_t batch_find_id_with_overlapping_keys(const struct change_set *c, const struct kv *kv,
-                                            int64_t since_revision, struct arena *arena)
+int64_t batch_find_concurrent_overlapping_batch_id(const struct change_set *c, const struct kv *kv,
+                                                   int64_t since_revision, struct arena *arena)
 {
-    struct span scope = batch_get_change_set_key_prefix(c, kv, arena);
+    struct span scope = batch_key_prefix_of_import_or_rollback(c, kv, arena);
     struct batch *all = ARENA_ARRAY(arena, struct batch, 2 * BATCHES_KEPT);
     size_t n = c->dry_run ? 0 : batch_list(kv, 0, 2 * BATCHES_KEPT, arena, all);
     for (const struct batch *b = all; b < all + n; b++) {
@@ -177,14 +178,14 @@ static bool revision_changes_prefixes(const struct kv *kv, int64_t revision,
  *
  * Ordinary writes are ignored, because a client that writes steadily would keep a large import from
  * ever finishing. */
-bool batch_change_set_overlaps_concurrent_writes(const struct change_set *c, const struct kv *kv,
-                                                 int64_t since_revision, struct arena *arena)
+bool batch_overlaps_concurrent_bulk_write(const struct change_set *c, const struct kv *kv,
+                                          int64_t since_revision, struct arena *arena)
 {
     const struct kv_version *fence = kv_get(kv, keys_prefix(KEYS_FENCE), 0);
     struct kv_cursor cursor = { .revision = since_revision + 1 };
-    struct span scope = batch_get_change_set_key_prefix(c, kv, arena);
+    struct span scope = batch_key_prefix_of_import_or_rollback(c, kv, arena);
     struct kv_change put;
-    if (batch_find_id_with_overlapping_keys(c, kv, since_revision, arena))
+    if (batch_find_concurrent_overlapping_batch_id(c, kv, since_revision, arena))
         return true;
     if (c->dry_run || !fence || fence->mod_revision <= since_revision)
         return false;
@@ -257,13 +258,12 @@ void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, 2);
     batch_build_txn_to_store_metadata(b, arena, out);
     compares[0] = out->compares[0];
-    compares[1] = config_build_compare_for_no_puts_in_range(kv, heads.key, heads.range_end);
+    compares[1] = config_build_no_puts_in_range_precondition(kv, heads.key, heads.range_end);
     out->compares = compares;
     out->n_compares = 2;
 }
 
-void batch_build_txn_to_delete_its_records(const struct batch *b, struct arena *arena,
-                                           struct kv_txn *out)
+void batch_build_txn_to_delete_batch(const struct batch *b, struct arena *arena, struct kv_txn *out)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 3);
     for (enum batch_key_kind p = BATCH_HEAD; p <= BATCH_DONE_KEYS; p++) {
@@ -457,8 +457,8 @@ struct pending_writes {
     struct step_tree pending, completed;
 };
 
-struct pending_writes *batch_index_pending_writes(const struct batch *b, const struct kv *kv,
-                                                  struct arena *arena)
+struct pending_writes *batch_build_index_of_pending_writes(const struct batch *b,
+                                                           const struct kv *kv, struct arena *arena)
 {
     struct pending_writes *index = ARENA_NEW(arena, struct pending_writes);
     *index = (struct pending_writes){ .batch = b,
@@ -530,7 +530,7 @@ bool batch_find_pending_write(struct pending_writes *index, struct span key, boo
     return true;
 }
 
-bool batch_wrote_current_value(struct pending_writes *index, struct span key)
+bool batch_is_last_writer_of_key(struct pending_writes *index, struct span key)
 {
     const struct kv_version *now = kv_get(index->kv, key, 0);
     struct change x;
@@ -557,19 +557,19 @@ int64_t batch_base_revision(const struct batch *b)
                                                                      : b->validated_revision;
 }
 
-int64_t batch_revision_of_write(struct pending_writes *index, struct span key)
+int64_t batch_get_revision_that_wrote_key(struct pending_writes *index, struct span key)
 {
     struct change x;
     const struct step_node *step = find_step(index, &index->completed, key, &x);
     return step ? step->revision : 0;
 }
 
-bool batch_key_was_changed_by_others(struct pending_writes *index, struct span key)
+bool batch_key_changed_since_batch_was_planned(struct pending_writes *index, struct span key)
 {
     struct change x;
     if (find_step(index, &index->pending, key, &x))
         return false;
-    int64_t written = batch_revision_of_write(index, key);
+    int64_t written = batch_get_revision_that_wrote_key(index, key);
     return !batch_key_value_is_same_as_at_revision(
         index->kv, key, written ? written : batch_base_revision(index->batch));
 }

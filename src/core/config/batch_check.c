@@ -32,7 +32,8 @@ enum err batch_validate_step(const struct config_callbacks *author, const struct
                                             .accepted = !span_is(b->kind, "import"),
                                             .restores_all = span_is(b->kind, "rollback") };
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, step->n_success);
-    struct kv_txn txn = { .success = ops, .pending = batch_index_pending_writes(b, kv, arena) };
+    struct kv_txn txn = { .success = ops,
+                          .pending = batch_build_index_of_pending_writes(b, kv, arena) };
     /* Do not validate the operations that only store a change log message. They were also skipped
      * when the batch was first validated. */
     for (const struct kv_op *op = step->success; op < step->success + step->n_success; op++)
@@ -64,9 +65,9 @@ static void check_input(void *context, struct span key)
     struct input_check *c = context;
     struct span environment, name;
     config_split_key(key, &environment, &name);
-    c->changed =
-        c->changed || batch_key_was_changed_by_others(c->batch, key) ||
-        batch_key_was_changed_by_others(c->batch, environment_record_key(c->arena, environment));
+    c->changed = c->changed || batch_key_changed_since_batch_was_planned(c->batch, key) ||
+                 batch_key_changed_since_batch_was_planned(
+                     c->batch, environment_record_key(c->arena, environment));
 }
 
 bool batch_value_was_changed_by_others(const struct impact *m, const struct impact_value *v,

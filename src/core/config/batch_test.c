@@ -66,7 +66,7 @@ static bool store(struct batch *b, bool deletes)
                                                     &arena, &txn);
         good = write(&txn, "ann");
     }
-    return good && batch_find(kv, b->id, &arena, b) &&
+    return good && batch_load_metadata_by_id(kv, b->id, &arena, b) &&
            batch_changes_remaining(kv, b->id, &arena) == MANY;
 }
 
@@ -89,8 +89,8 @@ TEST(batch_is_written_step_by_step)
     EXPECT(batch_changes_remaining(kv, b.id, &arena) == 0 && kv_get(kv, key_at(MANY - 1), 0));
     EXPECT(kv_count(kv, key_at(0), key_at(MANY)) == MANY &&
            batch_next_id(&(struct config_callbacks){ 0 }, kv, &arena) == 2);
-    batch_build_txn_to_delete_its_records(&b, &arena, &txn);
-    EXPECT(write(&txn, "ann") && !batch_find(kv, 1, &arena, &b));
+    batch_build_txn_to_delete_batch(&b, &arena, &txn);
+    EXPECT(write(&txn, "ann") && !batch_load_metadata_by_id(kv, 1, &arena, &b));
     EXPECT(teardown());
 }
 

@@ -42,8 +42,9 @@ static void note_input(void *context, struct span key)
     config_split_key(key, &environment, &name);
     struct span keys[] = { key, environment_record_key(v->arena, environment) };
     for (size_t i = 0; i < 2; i++) {
-        r->by_batch = r->by_batch || batch_revision_of_write(v->writes, keys[i]);
-        r->by_others = r->by_others || batch_key_was_changed_by_others(v->writes, keys[i]);
+        r->by_batch = r->by_batch || batch_get_revision_that_wrote_key(v->writes, keys[i]);
+        r->by_others =
+            r->by_others || batch_key_changed_since_batch_was_planned(v->writes, keys[i]);
     }
     const struct kv_version *stored;
     if (kv_get_from_retained_history(v->kv, key, r->revision, &stored) == ERR_OK && stored)
@@ -124,7 +125,7 @@ static void verify_config(struct verifier *v, struct span key, struct span envir
      * may stay invalid if it was invalid before. It may also refer to a key that a forced deletion
      * has removed. */
     struct span own = config_build_store_key(v->arena, environment, name);
-    bool written = span_equal(own, key) && batch_revision_of_write(v->writes, key);
+    bool written = span_equal(own, key) && batch_get_revision_that_wrote_key(v->writes, key);
     if (!written && ((e == ERR_REFERENCE_UNKNOWN && !v->batch->without_force) ||
                      was_invalid(v, environment, name)))
         return;
@@ -182,9 +183,9 @@ static void find_other_write(struct verifier *v, struct batch_verification *at)
     if (!span_starts(key, keys_prefix(KEYS_CONFIG)) && !span_starts(key, keys_prefix(KEYS_ENV)))
         return;
     v->impact.work += ITEM_COST;
-    if (batch_key_was_changed_by_others(v->writes, key) && may_affect_references(v, key))
+    if (batch_key_changed_since_batch_was_planned(v->writes, key) && may_affect_references(v, key))
         at->phase = VERIFY_CONFIGS;
-    else if (batch_revision_of_write(v->writes, key) == change->mod_revision)
+    else if (batch_get_revision_that_wrote_key(v->writes, key) == change->mod_revision)
         /* The batch itself wrote this revision, so skip the revision's other changes. */
         at->history = (struct kv_cursor){ .revision = change->mod_revision + 1 };
 }
@@ -262,7 +263,7 @@ bool batch_verification_continue(struct batch_verification *at,
     struct verifier v = { .batch = b,
                           .kv = kv,
                           .arena = arena,
-                          .writes = batch_index_pending_writes(b, kv, arena),
+                          .writes = batch_build_index_of_pending_writes(b, kv, arena),
                           .impact = { .world = author, .kv = kv, .arena = arena } };
     if (at->phase == VERIFY_NOT_STARTED)
         begin(&v, at);

@@ -72,7 +72,7 @@ struct kv_op change_log_build_put_op(struct span key, struct span message, struc
 /* Looks up the change log message of a version. The message's key is built in a buffer of
  * KEYS_BUFFER_BYTES, which is enough for every config and flag. A longer key cannot have a change
  * log. */
-struct span change_log_get_message(const struct kv *kv, const struct kv_version *v)
+struct span change_log_get_message_for_key_version(const struct kv *kv, const struct kv_version *v)
 {
     uint8_t room[KEYS_BUFFER_BYTES];
     struct span key = kv_key(v), own = SPAN("confman/"), root = keys_prefix(KEYS_LOG);
@@ -146,19 +146,20 @@ bool change_would_end_active_rollout(const struct change_set *c, struct span key
                                      struct arena *arena)
 {
     if (!c->world || !c->world->rollouts || !c->consent || c->consent->as_draft ||
-        !rollout_that_changes_key(rollout_active_set_excluding_ended(c->world->rollouts), key))
+        !rollout_find_active_by_changed_key(rollout_active_set_excluding_ended(c->world->rollouts),
+                                            key))
         return false;
     return c->consent->now || c->consent->accepted ||
            (span_starts(key, keys_prefix(KEYS_FLAG)) && flagset_is_flag_switched_off(value, arena));
 }
 
-void change_set_count_unchanged_key(struct change_set *c, struct span key)
+void change_set_record_unchanged_key(struct change_set *c, struct span key)
 {
     c->unchanged++;
     if (!c->world || !c->world->rollouts)
         return;
-    const struct rollout *r =
-        rollout_that_changes_key(rollout_active_set_excluding_ended(c->world->rollouts), key);
+    const struct rollout *r = rollout_find_active_by_changed_key(
+        rollout_active_set_excluding_ended(c->world->rollouts), key);
     if (r)
         c->unchanged_key_rollout = r->id;
 }
@@ -180,7 +181,7 @@ static bool covers_key(const struct change_set *c, struct span key, struct arena
            !import_key_is_protected_from_deletion(c->import, span_from(key, prefix.len));
 }
 
-int64_t change_set_find_rollout_of_unchanged_key(const struct change_set *c, struct arena *arena)
+int64_t change_set_find_rollout_touching_noop_key(const struct change_set *c, struct arena *arena)
 {
     /* A dry run with now=true would end the rollouts of the keys that it changes. They are still
      * running only because nothing was written, so do not report them. */
@@ -272,7 +273,7 @@ static void drop_unchanged(struct change_set *c, const struct kv *kv, enum rewri
     for (size_t i = 0; i < c->n && !c->n_faults; i++) {
         struct change x = c->items[i];
         if (is_unchanged(&x) && !must_rewrite(&rewriter, c, kv, &x, arena)) {
-            change_set_count_unchanged_key(c, x.key);
+            change_set_record_unchanged_key(c, x.key);
             continue;
         }
         c->items[i] = c->items[kept];
@@ -294,7 +295,7 @@ void change_set_drop_noops_unless_rollout_ends(struct change_set *c, const struc
 
 /* ---- the transaction ---- */
 
-void outcome_set_error(struct change_outcome *out, enum err e, const char *detail)
+void change_outcome_set_error(struct change_outcome *out, enum err e, const char *detail)
 {
     *out = (struct change_outcome){
         .kind = OUTCOME_REFUSED, .err = e, .detail = detail, .version = -1
@@ -417,11 +418,11 @@ void change_set_build_txn(struct change_set *c, struct arena *arena, struct chan
     } else if (c->gathers && change_set_exceeds_one_txn(c)) {
         out->kind = OUTCOME_LARGE;
     } else if (c->n > max) {
-        outcome_set_error(out, ERR_CHANGES, too_many_changes_message(c, arena));
+        change_outcome_set_error(out, ERR_CHANGES, too_many_changes_message(c, arena));
     } else if (!fits_in_txn(c)) {
-        outcome_set_error(out, ERR_CHANGES,
-                          "one transaction has no room for so many changes with "
-                          "those of services among them, which count double");
+        change_outcome_set_error(out, ERR_CHANGES,
+                                 "one transaction has no room for so many changes with "
+                                 "those of services among them, which count double");
     } else {
         make_txn(c, arena);
     }
@@ -440,7 +441,7 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
         return;
     }
     if (e != ERR_OK) {
-        outcome_set_error(out, e, NULL);
+        change_outcome_set_error(out, e, NULL);
         return;
     }
     bool names_keys = c->plan == change_set_plan_from_request_items || c->n_keys;

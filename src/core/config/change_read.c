@@ -40,8 +40,8 @@ static void read_config(struct change_parser *r)
         add_field_error(r, at, detail);
 }
 
-const char *change_parse_flag(struct span name, const struct jdoc *value, struct arena *arena,
-                              struct change *change)
+const char *change_parse_feature_flag_definition(struct span name, const struct jdoc *value,
+                                                 struct arena *arena, struct change *change)
 {
     const char *at, *detail = "is missing";
     if (!value ||
@@ -79,7 +79,8 @@ const char *flagset_validation_error(struct span text, struct arena *arena)
 
 static void read_flag(struct change_parser *r)
 {
-    const char *detail = change_parse_flag(r->name, jdoc_get(r->item, "value"), r->arena, r->x);
+    const char *detail =
+        change_parse_feature_flag_definition(r->name, jdoc_get(r->item, "value"), r->arena, r->x);
     if (detail)
         add_field_error(r, "value", detail);
 }

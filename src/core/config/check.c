@@ -168,8 +168,8 @@ static const struct schema *get_schema(struct validator *c, const struct kv_vers
 static bool check_config(struct validator *c, struct config *config)
 {
     struct key_prefix_iterator walk = { .key = config->key };
-    enum err e = config_validate_mesh(&c->resolving, c->consent->forced, config->full,
-                                      config->value, c->faults, c->arena);
+    enum err e = config_validate_service_mesh_config(
+        &c->resolving, c->consent->forced, config->full, config->value, c->faults, c->arena);
     c->err = c->err == ERR_OK ? e : c->err;
     if (!check_references(c, config))
         return true; /* keep validating, so that errors in other configs are reported too */
@@ -255,8 +255,8 @@ static void require_rollout(struct validator *c, const struct guard_iterator *w)
 {
     const struct impact_value *v = w->value;
     if (c->consent->rollout || c->consent->as_draft ||
-        (c->consent->now &&
-         draft_may_approve_key(c->world, impact_get_store_key_of_affected_value(v, c->scratch))))
+        (c->consent->now && draft_caller_may_approve_changes_to_key(
+                                c->world, impact_get_store_key_of_affected_value(v, c->scratch))))
         return;
     /* The guard requires a rollout, but a rollout can only change a flag that exists. So allow two
      * harmless ways to create a flag directly: switched off, or as an exact copy of the inherited
@@ -310,7 +310,8 @@ static bool is_invalid(struct validator *c, const struct schema *schema, struct 
 static bool violates(struct validator *c, const struct schema *schema, enum impact_side side,
                      struct span source, struct span environment, struct typed_value value)
 {
-    return impact_resolve_config(&c->impact, side, source, environment, &value, c->scratch) &&
+    return impact_resolve_config_without_acl_check(&c->impact, side, source, environment, &value,
+                                                   c->scratch) &&
            is_invalid(c, schema, value);
 }
 
@@ -376,7 +377,7 @@ static bool batch_has_checked(struct validator *c, const struct kv_version *sche
                               const struct impact_value *v)
 {
     struct pending_writes *batch = c->impact.txn->pending;
-    return batch && !batch_key_was_changed_by_others(batch, kv_key(schema)) &&
+    return batch && !batch_key_changed_since_batch_was_planned(batch, kv_key(schema)) &&
            !batch_value_was_changed_by_others(&c->impact, v, c->scratch);
 }
 
@@ -537,7 +538,7 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         struct guard_iterator w = { .impact = &all, .value = v, .arena = c->scratch };
         bool guarded = find_review_guard(&w);
         const struct rollout *r =
-            guarded ? impact_find_rollout_of_new_dependency(&all, v, c->scratch) : NULL;
+            guarded ? impact_find_rollout_changing_new_dependency(&all, v, c->scratch) : NULL;
         const struct rollout *hidden = NULL;
         if (guarded && c->err == ERR_OK && !(c->consent->rollout && c->consent->accepted))
             hidden = impact_find_conflicting_rollout(&c->impact, &all, v, c->scratch);
@@ -552,11 +553,11 @@ static void check_new_rollouts(struct validator *c, size_t from, size_t to)
         arena_reset(c->scratch);
     }
     if (c->guards)
-        impact_visit_changes_only_rollout_clients_see(&all, on_staged_reader, c);
+        impact_visit_values_affected_only_under_rollout(&all, on_staged_reader, c);
     const struct rollout *user = impact_find_rollout_broken_by_write(&all, c->scratch);
     if (user && !c->consent->forced)
         add_staged_error(c, ERR_ROLLOUT_OVERLAPS, user, "a flag's shared rule would fail");
-    impact_visit_rollout_overlaps(&c->impact, &all, on_staged_config, c);
+    impact_visit_configs_also_affected_by_rollout(&c->impact, &all, on_staged_config, c);
 }
 
 static bool must_check_rollouts(const struct validator *c)
@@ -592,7 +593,7 @@ static void check_impact(struct validator *c, size_t from, size_t to)
     }
     check_new_ancestors(c);
     if (c->consent->approvals && m->structural && m->seen)
-        impact_collect_dependency_keys(m);
+        impact_collect_guarded_config_dependencies(m);
     if (c->guards && !m->over && links_guard_may_refuse_raw(c->world->links))
         check_new_leases(c, from, to);
     if (must_check_rollouts(c))
@@ -627,16 +628,16 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
     bool fenced = c->world->guards_11 && (c->guards || c->schemas);
     bool links = flag_acl_must_invalidate_concurrent_writes(c->prerequisites);
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
-    ranges[0] = config_build_compare_for_unchanged_prefix(c->kv, KEYS_SCHEMA);
-    ranges[1] = config_build_compare_for_unchanged_prefix(c->kv, KEYS_GUARD);
+    ranges[0] = config_build_prefix_unchanged_precondition(c->kv, KEYS_SCHEMA);
+    ranges[1] = config_build_prefix_unchanged_precondition(c->kv, KEYS_GUARD);
     /* Make the transaction fail if an environment's record is written concurrently. This is
      * unnecessary if `fenced` is set, because the transaction then compares the key
      * "confman/fence", and every change of an environment writes that key. */
     if (c->changes_environments && !fenced)
-        ranges[fixed++] = config_build_compare_for_unchanged_prefix(c->kv, KEYS_ENV);
+        ranges[fixed++] = config_build_prefix_unchanged_precondition(c->kv, KEYS_ENV);
     if (links || !fenced)
-        fixed += flag_prerequisite_acl_build_txn_conditions(c->prerequisites, &ranges[fixed],
-                                                            n + fixed, c->arena);
+        fixed += flag_build_txn_compares_for_prerequisite_acl(c->prerequisites, &ranges[fixed],
+                                                              n + fixed, c->arena);
     c->impact.structural |= links;
     c->impact.seen = &c->seen;
     fenced |= links;
@@ -687,12 +688,12 @@ static void check_active_rollout(struct validator *c, const struct kv_op *op, st
     struct config_error f = { .by = NULL };
     if (!c->world->rollouts || meant->rollout || meant->as_draft || meant->batch_step)
         return;
-    const struct rollout *r =
-        rollout_that_changes_key(rollout_active_set_excluding_ended(c->world->rollouts), key);
+    const struct rollout *r = rollout_find_active_by_changed_key(
+        rollout_active_set_excluding_ended(c->world->rollouts), key);
     if (!r || (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
                flagset_is_flag_switched_off(op->put.value, c->scratch)))
         return;
-    if (meant->now && rollout_caller_may_bypass(r, key, c->world, c->kv, c->scratch))
+    if (meant->now && rollout_caller_may_write_key_immediately(r, key, c->world, c->kv, c->scratch))
         return;
     rollout_parse_key_environment_and_name(key, &f.environment, &f.key);
     f.message = arena_format_span(
@@ -713,9 +714,10 @@ static void check_environment(struct validator *c, struct span key, bool deletes
      * revision. */
     if (c->consent->batch_step || (deletes && (c->consent->forced || c->consent->restores_all)))
         return;
-    enum err e = deletes
-                     ? environment_check_deletion(c->world, c->kv, txn, key, c->scratch, &why)
-                     : environment_check_record(c->world->links, c->kv, txn, key, c->scratch, &why);
+    enum err e = deletes ? environment_check_deletion_leaves_no_orphans(c->world, c->kv, txn, key,
+                                                                        c->scratch, &why)
+                         : environment_check_count_and_inheritance(c->world->links, c->kv, txn, key,
+                                                                   c->scratch, &why);
     if (e == ERR_OK)
         return;
     struct span name = span_from(key, keys_prefix(KEYS_ENV).len);
@@ -734,7 +736,7 @@ static void check_prerequisites(struct validator *c, const struct kv_put *put)
     if (!c->prerequisites)
         c->prerequisites =
             flag_prerequisite_acl_checker_open(c->world, c->kv, c->resolving.txn, &c->kept);
-    if (flag_prerequisite_acl_denies_put(c->prerequisites, put, c->arena, &f))
+    if (flag_put_uses_unauthorized_prerequisite(c->prerequisites, put, c->arena, &f))
         add_error(c, ERR_PERMISSION_DENIED, &f);
 }
 
@@ -748,7 +750,7 @@ static void check_variants(struct validator *c, const struct kv_put *put)
     if (!c->variants)
         c->variants =
             feature_flag_variant_validator_open(c->world, c->kv, c->resolving.txn, &c->kept);
-    if (feature_flag_put_leaves_variant_undefined(c->variants, put, c->scratch, c->arena, &f))
+    if (feature_flag_put_would_use_undefined_variant(c->variants, put, c->scratch, c->arena, &f))
         add_error(c, ERR_FLAG_INVALID, &f);
 }
 

@@ -53,11 +53,11 @@ bool config_value_from_json(const struct jdoc *value, const struct jdoc *type, s
                             struct span *out, uint8_t *out_type, const char **error_field,
                             const char **detail);
 /* Writes a parsed tree as JSON. */
-void config_write_parsed_json(struct jsonw *w, const struct jdoc *v);
+void config_write_jdoc_as_json(struct jsonw *w, const struct jdoc *v);
 /* Writes a stored value as JSON. Bytes that are not valid UTF-8 are written in base64. */
-void config_write_value_without_type(struct jsonw *w, struct span value, uint8_t type);
+void config_write_value_as_json(struct jsonw *w, struct span value, uint8_t type);
 /* Writes the two fields "value" and "type". */
-void config_write_value_and_type(struct jsonw *w, struct span value, uint8_t type);
+void config_write_value_and_type_json(struct jsonw *w, struct span value, uint8_t type);
 /* Parses a stored value into the tree that schemas validate, allocated in the arena. Errors:
  * ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE. */
 enum err config_value_parse(struct span value, uint8_t type, struct arena *arena, struct jdoc **out,
@@ -491,7 +491,7 @@ void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct are
 /* A request can cover a key without writing it, for example because the stored value is already the
  * requested one. Returns the ID of an active rollout that is changing such a key, or 0. Call this
  * after the write, because the write may have ended the rollout. */
-int64_t change_set_find_rollout_of_unchanged_key(const struct change_set *c, struct arena *arena);
+int64_t change_set_find_rollout_touching_noop_key(const struct change_set *c, struct arena *arena);
 /* True if the changes are too many or too large for one transaction. */
 bool change_set_exceeds_one_txn(const struct change_set *c);
 /* Runs all stages: plans the changes (or performs the draft action), drops those that have no
@@ -500,7 +500,7 @@ void change_set_plan_and_build_txn(struct change_set *c, const struct kv *kv, st
                                    struct change_outcome *out);
 
 /* Returns the change log of this version, or an empty span if none was given. */
-struct span change_log_get_message(const struct kv *kv, const struct kv_version *v);
+struct span change_log_get_message_for_key_version(const struct kv *kv, const struct kv_version *v);
 /* Returns the put that records a change log. It belongs in the transaction that changes the key,
  * which must start with "confman/". */
 struct kv_op change_log_build_put_op(struct span key, struct span message, struct arena *arena);
@@ -546,7 +546,7 @@ struct span import_get_target_key_prefix(const struct change_set *c, struct aren
 bool import_key_is_protected_from_deletion(const struct import *import, struct span name);
 /* Converts the file in c->import to a list of changes (c->items), sorted by key. Does not read the
  * store. */
-void import_convert_to_changes(struct change_set *c, struct arena *arena);
+void import_convert_file_to_changes(struct change_set *c, struct arena *arena);
 
 /* ---- batches ----
  *
@@ -616,7 +616,8 @@ struct batch {
  * returns the heads of all batches. */
 enum batch_key_kind { BATCH_HEAD, BATCH_OPEN, BATCH_DONE_KEYS };
 struct kv_range batch_key_range(enum batch_key_kind kind, int64_t id, struct arena *arena);
-bool batch_find(const struct kv *kv, int64_t id, struct arena *arena, struct batch *out);
+bool batch_load_metadata_by_id(const struct kv *kv, int64_t id, struct arena *arena,
+                               struct batch *out);
 /* Lists up to limit batches with an id below `before` (0 for all), newest first. Returns the
  * count. */
 size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct arena *arena,
@@ -624,16 +625,16 @@ size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct aren
 int64_t batch_next_id(const struct config_callbacks *callbacks, const struct kv *kv,
                       struct arena *arena);
 /* Returns the key prefix that an import, an undo or the rollback of a prefix works on. */
-struct span batch_get_change_set_key_prefix(const struct change_set *c, const struct kv *kv,
-                                            struct arena *arena);
+struct span batch_key_prefix_of_import_or_rollback(const struct change_set *c, const struct kv *kv,
+                                                   struct arena *arena);
 /* Returns the ID of a batch that works on some of the same keys as `c`, and is still running or
  * ended after `since_revision`. Returns 0 if there is none, or if `c` is a dry run. */
-int64_t batch_find_id_with_overlapping_keys(const struct change_set *c, const struct kv *kv,
-                                            int64_t since_revision, struct arena *arena);
+int64_t batch_find_concurrent_overlapping_batch_id(const struct change_set *c, const struct kv *kv,
+                                                   int64_t since_revision, struct arena *arena);
 /* True if another import, rollback or undo may have written some of the same keys as `c` after
  * `since_revision`, or is writing them now. Always false for a dry run. */
-bool batch_change_set_overlaps_concurrent_writes(const struct change_set *c, const struct kv *kv,
-                                                 int64_t since_revision, struct arena *arena);
+bool batch_overlaps_concurrent_bulk_write(const struct change_set *c, const struct kv *kv,
+                                          int64_t since_revision, struct arena *arena);
 /* Adds a compare that fails if the key "confman/fence" is written before the transaction is
  * applied. Imports, rollbacks and writes that change dependencies between configs put that key, so
  * that concurrent writes can detect them (fence.c). */
@@ -654,7 +655,7 @@ void batch_build_txn_to_store_metadata(const struct batch *b, struct arena *aren
 /* Builds the transaction that stores a new batch's metadata, like
  * batch_build_txn_to_store_metadata. It also fails if another batch starts or changes its state
  * first, because that would invalidate the caller's check for overlapping batches
- * (batch_find_id_with_overlapping_keys). */
+ * (batch_find_concurrent_overlapping_batch_id). */
 void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct arena *arena,
                               struct kv_txn *out);
 /* Builds the transaction that stores the leading items as the batch's next step, and returns how
@@ -682,8 +683,8 @@ enum err batch_validate_step(const struct config_callbacks *author, const struct
  * undone. Resuming the batch would then write only a part of its changes. */
 bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *arena);
 /* Builds the transaction that deletes a batch and all its keys. */
-void batch_build_txn_to_delete_its_records(const struct batch *b, struct arena *arena,
-                                           struct kv_txn *out);
+void batch_build_txn_to_delete_batch(const struct batch *b, struct arena *arena,
+                                     struct kv_txn *out);
 
 /* Predicts whether prefix quotas accept every transaction that stores or applies a batch. It works
  * on a copy of the quotas and reserves nothing, so later writes can still stop the batch. */
@@ -805,9 +806,9 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
  * Returns ERR_PERMISSION_DENIED if a raw (key-value API) write adds a prerequisite or shared rule
  * that the caller is not allowed to read.
  */
-enum err flag_prerequisites_authorize_raw_kv_write(const struct config_callbacks *callbacks,
-                                                   const struct kv *kv, const struct request *r,
-                                                   struct alloc *alloc) MUST_CHECK;
+enum err flag_authorize_prerequisites_in_raw_kv_write(const struct config_callbacks *callbacks,
+                                                      const struct kv *kv, const struct request *r,
+                                                      struct alloc *alloc) MUST_CHECK;
 
 /* ---- drafts ----
  *
@@ -919,7 +920,8 @@ bool draft_base_key_was_modified(const struct draft *d, size_t i, const struct k
                                  const struct change *x);
 /* Returns the error for a draft that does not exist. A caller who cannot read draft keys gets the
  * same error as for a forbidden draft, and so cannot find out which drafts exist. */
-enum err draft_not_found_error(const struct change_set *c, struct arena *arena) MUST_CHECK;
+enum err draft_get_not_found_or_denied_error(const struct change_set *c,
+                                             struct arena *arena) MUST_CHECK;
 /* Checks that the caller can read every key that the draft changes. Errors as for
  * machine_permits. */
 enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
@@ -927,8 +929,9 @@ enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
 /* Checks that the caller can propose, approve or publish a draft that changes only this key.
  * DRAFT_APPROVE also succeeds if a guard requires a rollout for the key and the caller can approve
  * that rollout's waves. */
-enum err draft_authorize_key(const struct config_callbacks *callbacks, const struct kv *kv,
-                             enum draft_verb verb, struct span key, struct arena *arena) MUST_CHECK;
+enum err draft_authorize_action_on_key(const struct config_callbacks *callbacks,
+                                       const struct kv *kv, enum draft_verb verb, struct span key,
+                                       struct arena *arena) MUST_CHECK;
 /* Says whether the caller can approve the waves of a rollout of this key. The result is
  * WAVES_UNGUARDED if no guard requires a rollout for the key. */
 enum wave_approval { WAVES_UNGUARDED, WAVES_ALLOWED, WAVES_REFUSED };

@@ -22,22 +22,24 @@ bool environment_has_no_children_after_txn(const struct links *references, const
                                            struct span key, struct arena *arena);
 /* Checks an environment record that the transaction writes against the limits on inheritance and on
  * the number of environments. Errors: ERR_ENVIRONMENTS, ERR_CYCLE. */
-enum err environment_check_record(const struct links *references, const struct kv *kv,
-                                  const struct kv_txn *txn, struct span key, struct arena *arena,
-                                  const char **detail) MUST_CHECK;
+enum err environment_check_count_and_inheritance(const struct links *references,
+                                                 const struct kv *kv, const struct kv_txn *txn,
+                                                 struct span key, struct arena *arena,
+                                                 const char **detail) MUST_CHECK;
 /* Returns ERR_REFERRED if the transaction deletes this environment while another one still has it
  * as its parent. *detail names the children that the caller may read. */
-enum err environment_check_deletion(const struct config_callbacks *callbacks, const struct kv *kv,
-                                    const struct kv_txn *txn, struct span key, struct arena *arena,
-                                    const char **detail) MUST_CHECK;
+enum err environment_check_deletion_leaves_no_orphans(const struct config_callbacks *callbacks,
+                                                      const struct kv *kv, const struct kv_txn *txn,
+                                                      struct span key, struct arena *arena,
+                                                      const char **detail) MUST_CHECK;
 
 /* ---- rule.c ---- */
 
 /* Returns a compare that fails if any key under a prefix is written after the current revision,
  * including a new key. `keys` selects schemas, guards or environment records. RULES_MAX and
  * ENVIRONMENTS_MAX limit the compare's cost. */
-struct kv_compare config_build_compare_for_unchanged_prefix(const struct kv *kv,
-                                                            enum keys_prefix_id keys);
+struct kv_compare config_build_prefix_unchanged_precondition(const struct kv *kv,
+                                                             enum keys_prefix_id keys);
 
 /* Number of compares that are added to a write to detect a concurrent change of schemas or guards.
  * Compares for referenced keys are not included. */
@@ -235,9 +237,9 @@ feature_flag_variant_validator_open(const struct config_callbacks *callbacks, co
 void feature_flag_variant_validator_close(struct variant_checker *c);
 /* True if, after this put of a flag or of shared rules, a targeting rule would return a variant
  * that its flag does not define. The error's message is allocated in `arena`. */
-bool feature_flag_put_leaves_variant_undefined(struct variant_checker *c, const struct kv_put *put,
-                                               struct arena *scratch, struct arena *arena,
-                                               struct config_error *out);
+bool feature_flag_put_would_use_undefined_variant(struct variant_checker *c,
+                                                  const struct kv_put *put, struct arena *scratch,
+                                                  struct arena *arena, struct config_error *out);
 
 /* ---- referrers.c ---- */
 
@@ -283,7 +285,7 @@ void change_set_sort_by_key(struct change_set *c, struct arena *arena);
 bool change_would_end_active_rollout(const struct change_set *c, struct span key, struct span value,
                                      struct arena *arena);
 /* Counts a key that is not written because it is already stored as requested. */
-void change_set_count_unchanged_key(struct change_set *c, struct span key);
+void change_set_record_unchanged_key(struct change_set *c, struct span key);
 /* Returns the keys of the flags that a scheduled draft will delete, or will write as enabled (even
  * if they are enabled already). These flags matter because publishing the draft could undo an
  * operator's emergency switch-off. Defined in draft.c. */
@@ -300,7 +302,7 @@ void change_set_build_txn(struct change_set *c, struct arena *arena, struct chan
  * Returns the number of operations. */
 size_t change_append_kv_ops(const struct change_set *c, const struct change *change,
                             struct arena *arena, struct kv_op *ops);
-void outcome_set_error(struct change_outcome *out, enum err e, const char *detail);
+void change_outcome_set_error(struct change_outcome *out, enum err e, const char *detail);
 
 /* ---- draft.c, draft_permissions.c: authorization returns the errors of machine_permits ---- */
 
@@ -316,7 +318,8 @@ void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, const s
                               bool done, struct span why, struct arena *arena);
 /* True if the caller has the explicit "approve" permission on the key; write permission is not
  * enough. */
-bool draft_may_approve_key(const struct config_callbacks *callbacks, struct span key);
+bool draft_caller_may_approve_changes_to_key(const struct config_callbacks *callbacks,
+                                             struct span key);
 
 /* Checks that as_user (empty for the caller) can read every key that the change set changes. */
 enum err draft_authorize_read_of_all_keys(const struct change_set *c, struct span as_user,
@@ -357,8 +360,8 @@ bool batch_for_each_written_key(const struct kv_version *completed_step,
 
 /* Validates the flag definition `value`, and stores it in change->value. Returns an error message,
  * or NULL. */
-const char *change_parse_flag(struct span name, const struct jdoc *value, struct arena *arena,
-                              struct change *change);
+const char *change_parse_feature_flag_definition(struct span name, const struct jdoc *value,
+                                                 struct arena *arena, struct change *change);
 /* Validates the rules shared by an environment's flags. Returns an error message, or NULL. */
 const char *flagset_validation_error(struct span text, struct arena *arena);
 const char *flag_name_validation_error(struct span name);
@@ -381,23 +384,24 @@ bool config_versions_have_same_value(const struct kv_version *a, const struct kv
 /* ---- batch.c: finding the step that writes a key ---- */
 
 /* Opens an index of the changes in a batch's pending steps. It is valid until the store changes. */
-struct pending_writes *batch_index_pending_writes(const struct batch *b, const struct kv *kv,
-                                                  struct arena *arena);
+struct pending_writes *batch_build_index_of_pending_writes(const struct batch *b,
+                                                           const struct kv *kv,
+                                                           struct arena *arena);
 /* True if a pending step puts or deletes the key. For a put, sets *puts to true and fills *out. */
 bool batch_find_pending_write(struct pending_writes *index, struct span key, bool *puts,
                               struct typed_value *out);
 /* Returns the revision against which the batch was validated. */
 int64_t batch_base_revision(const struct batch *b);
 /* Returns the revision of the completed step that wrote the key, or 0. */
-int64_t batch_revision_of_write(struct pending_writes *index, struct span key);
+int64_t batch_get_revision_that_wrote_key(struct pending_writes *index, struct span key);
 /* True if a completed step of the batch wrote the key, and the key has not changed since. */
-bool batch_wrote_current_value(struct pending_writes *index, struct span key);
+bool batch_is_last_writer_of_key(struct pending_writes *index, struct span key);
 /* True if the key has the same value now as at `revision`, or is absent at both times. False if the
  * history no longer shows that. */
 bool batch_key_value_is_same_as_at_revision(const struct kv *kv, struct span key, int64_t revision);
 /* True if someone else may have changed the key since the batch was planned, and no pending step
  * will overwrite that change. */
-bool batch_key_was_changed_by_others(struct pending_writes *index, struct span key);
+bool batch_key_changed_since_batch_was_planned(struct pending_writes *index, struct span key);
 
 /* ---- check.c: incremental validation, a limited number of changes per step ---- */
 
@@ -420,8 +424,9 @@ void config_validator_close(struct config_validator *r);
 
 /* mesh.c: validates a service mesh config; other configs always pass. Errors: ERR_SCHEMA_VIOLATED,
  * ERR_ROUTE_NOWHERE. */
-enum err config_validate_mesh(const struct resolve_context *scope, bool forced, struct span key,
-                              struct span value, struct config_errors *errors, struct arena *arena);
+enum err config_validate_service_mesh_config(const struct resolve_context *scope, bool forced,
+                                             struct span key, struct span value,
+                                             struct config_errors *errors, struct arena *arena);
 
 /* Returns the next string value in the JSON text, with its quotes, and moves *at past it. Field
  * names are skipped. Returns an empty span if there is none. */
@@ -429,5 +434,5 @@ struct span config_next_json_string(struct span json, size_t *at);
 
 /* Sets a rollback's target revision from its target time: the last write to any of its keys at or
  * before that time. If there is no such write, the revision is 1, which may have been compacted. */
-void change_set_resolve_rollback_time(struct change_set *c, const struct kv *kv,
-                                      struct arena *arena);
+void change_set_resolve_rollback_time_to_revision(struct change_set *c, const struct kv *kv,
+                                                  struct arena *arena);

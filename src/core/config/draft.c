@@ -263,7 +263,7 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
     jsonw_put_text_if_set(&w, "dependencies", dependencies);
     if (dependencies.len) {
         jsonw_name(&w, "reached");
-        draft_write_affected_environments(&w, c, kv, arena);
+        draft_write_affected_environments_json(&w, c, kv, arena);
     }
     jsonw_object_end(&w);
     add_compare(c, key, NULL);
@@ -285,7 +285,7 @@ static void put_record(struct change_set *c, int64_t id, const struct draft *old
     if (old)
         draft_write_earlier_authors_json(&w, old, draft_author(kv, old->record));
     jsonw_name(&w, "changes");
-    config_write_parsed_json(&w, c->list);
+    config_write_jdoc_as_json(&w, c->list);
     jsonw_put_array(&w, "marks");
     for (size_t i = 0; i < c->n; i++) {
         char mark[2 * NUMBER_TEXT_MAX];
@@ -309,7 +309,7 @@ bool draft_find_requested(const struct change_set *c, const struct kv *kv, struc
 {
     const struct draft_request *ask = c->draft;
     if (!draft_find(kv, ask->id, arena, d)) {
-        outcome_set_error(out, draft_not_found_error(c, arena), NULL);
+        change_outcome_set_error(out, draft_get_not_found_or_denied_error(c, arena), NULL);
         return false;
     }
     int64_t edit = kv_version(d->record), revision = d->record->mod_revision;
@@ -317,10 +317,10 @@ bool draft_find_requested(const struct change_set *c, const struct kv *kv, struc
         return true;
     /* The draft was edited since the caller read it. */
     enum err e = draft_authorize_view(c, d, arena);
-    outcome_set_error(out, e, NULL);
+    change_outcome_set_error(out, e, NULL);
     if (e == ERR_OK) {
-        outcome_set_error(out, ERR_PRECONDITION,
-                          "it was edited: the member version is the edit that it has now");
+        change_outcome_set_error(out, ERR_PRECONDITION,
+                                 "it was edited: the member version is the edit that it has now");
         out->version = edit;
     }
     return false;
@@ -386,7 +386,7 @@ static bool validate_proposal(const struct change_set *c, const struct kv *kv, s
     consent.as_draft = true;
     change_set_build_txn(tried, arena, out);
     if (out->kind == OUTCOME_PLANNED && !tried->n)
-        outcome_set_error(out, ERR_BAD_REQUEST, "it would change nothing");
+        change_outcome_set_error(out, ERR_BAD_REQUEST, "it would change nothing");
     if (out->kind != OUTCOME_WRITES)
         return false;
     struct request r = { .type = REQUEST_TXN, .txn = tried->txn };
@@ -614,7 +614,7 @@ void draft_mark_rollout_ended(struct change_set *c, const struct kv *kv, const s
 {
     struct draft d;
     if (!r->plan.draft || !draft_find(kv, r->plan.draft, arena, &d) ||
-        !draft_state_depends_on_rollout_result(kv, &d, r, done, arena))
+        !draft_needs_state_update_after_rollout_end(kv, &d, r, done, arena))
         return;
     add_compare(c, draft_key(arena, d.id, "/state"), d.state_key);
     put_state(c, &d, done ? DRAFT_PUBLISHED : DRAFT_FAILED, 0, why, arena);
@@ -838,9 +838,10 @@ static void refuse_rolling(const struct change_set *c, const struct draft *d, st
 {
     enum err e = draft_authorize_view(c, d, arena);
     if (e == ERR_OK)
-        outcome_set_error(out, ERR_DRAFT_STATE, "it is being rolled out: abort the rollout first");
+        change_outcome_set_error(out, ERR_DRAFT_STATE,
+                                 "it is being rolled out: abort the rollout first");
     else
-        outcome_set_error(out, e, NULL);
+        change_outcome_set_error(out, e, NULL);
 }
 
 /* Edits a draft in its stored environment. The keys were unknown when the request was parsed, so
@@ -856,7 +857,7 @@ static void edit_in_place(struct change_set *c, const struct draft *d, const str
     if (e == ERR_OK)
         propose(c, d, kv, arena, out);
     else
-        outcome_set_error(out, e, NULL);
+        change_outcome_set_error(out, e, NULL);
     c->environment = SPAN_NONE; /* A retry must read it again. */
 }
 

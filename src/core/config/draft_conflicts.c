@@ -79,8 +79,9 @@ void draft_load_rollout(const struct kv *kv, struct draft *d, struct arena *aren
     }
 }
 
-bool draft_state_depends_on_rollout_result(const struct kv *kv, const struct draft *d,
-                                           const struct rollout *r, bool done, struct arena *arena)
+bool draft_needs_state_update_after_rollout_end(const struct kv *kv, const struct draft *d,
+                                                const struct rollout *r, bool done,
+                                                struct arena *arena)
 {
     if (d->rollout == r->id)
         return true;

@@ -23,5 +23,6 @@ void draft_load_rollout(const struct kv *kv, struct draft *d, struct arena *aren
 /* True if the result of the ended rollout `r` must be recorded in the state of its draft `d`. It
  * can be false because a direct write ends a rollout before the end is recorded, and users can
  * change the draft in between. */
-bool draft_state_depends_on_rollout_result(const struct kv *kv, const struct draft *d,
-                                           const struct rollout *r, bool done, struct arena *arena);
+bool draft_needs_state_update_after_rollout_end(const struct kv *kv, const struct draft *d,
+                                                const struct rollout *r, bool done,
+                                                struct arena *arena);

@@ -149,7 +149,8 @@ static void look_up(struct closure *c, struct dependency *d)
         environment_ancestry_after_txn(m->kv, txn, d->environment, 0, c->scratch, chain);
     impact_analysis_consume_cpu_budget(m, levels * IMPACT_LOOKUP_COST);
     for (size_t i = 0; i < levels && !d->source.len; i++) {
-        struct span key = impact_build_store_key(d->kind, chain[i], d->name, c->scratch);
+        struct span key =
+            impact_build_config_or_flag_store_key(d->kind, chain[i], d->name, c->scratch);
         bool found = config_lookup_after_txn(m->kv, txn, m->seen, key, 0, &d->written, &d->value);
         if (found && d->kind == LINK_RULE)
             found = i < reader->levels[c->side] &&
@@ -235,7 +236,8 @@ static uint64_t digest_of_new(const struct closure *before, const struct closure
     for (const struct dependency *d = after->first; d; d = d->next) {
         if (!is_new(before, d) || (d->uncovered && !d->source.len))
             continue;
-        struct span place = impact_build_store_key(d->kind, d->environment, SPAN_NONE, arena);
+        struct span place =
+            impact_build_config_or_flag_store_key(d->kind, d->environment, SPAN_NONE, arena);
         *change_set_add_item(&added, arena) =
             (struct change){ .key = ARENA_JOIN(arena, place, SPAN("/"), d->name),
                              .value = d->value.value,
@@ -389,8 +391,8 @@ static void write_groups(struct jsonw *w, const struct reached *guarded, struct 
     jsonw_array_end(w);
 }
 
-void draft_write_affected_environments(struct jsonw *w, const struct change_set *c,
-                                       const struct kv *kv, struct arena *arena)
+void draft_write_affected_environments_json(struct jsonw *w, const struct change_set *c,
+                                            const struct kv *kv, struct arena *arena)
 {
     struct reached all = find_reached(c, kv, false, arena);
     struct reached guarded = find_reached(c, kv, true, arena);
@@ -505,7 +507,7 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
     return any;
 }
 
-void impact_collect_dependency_keys(struct impact *m)
+void impact_collect_guarded_config_dependencies(struct impact *m)
 {
     struct closure after = { .impact = m, .side = IMPACT_AFTER };
     CHECK(m->seen);
@@ -656,8 +658,8 @@ static void search_rollout(struct staged_search *s, const struct rollout *r, str
     s->write->over = m.over;
 }
 
-void impact_visit_changes_only_rollout_clients_see(struct impact *write_impact,
-                                                   staged_reader_callback *visit, void *context)
+void impact_visit_values_affected_only_under_rollout(struct impact *write_impact,
+                                                     staged_reader_callback *visit, void *context)
 {
     struct staged_search s = { .write = write_impact, .visit = visit, .context = context };
     struct arena arena;

@@ -42,7 +42,8 @@ static bool has_permission(const struct change_set *c, struct span as, struct sp
            may_put(c, as, from.key);
 }
 
-bool draft_may_approve_key(const struct config_callbacks *callbacks, struct span key)
+bool draft_caller_may_approve_changes_to_key(const struct config_callbacks *callbacks,
+                                             struct span key)
 {
     return has_permission(&(struct change_set){ .world = callbacks }, SPAN_NONE, key, KEYS_APPROVE);
 }
@@ -152,7 +153,7 @@ enum err draft_authorize_view(const struct change_set *c, const struct draft *d,
     return draft_authorize_read_of_all_keys(&items, SPAN_NONE, arena);
 }
 
-enum err draft_not_found_error(const struct change_set *c, struct arena *arena)
+enum err draft_get_not_found_or_denied_error(const struct change_set *c, struct arena *arena)
 {
     struct request r = { .type = REQUEST_RANGE };
     r.range.key = draft_key(arena, c->draft->id, "");

@@ -230,9 +230,10 @@ bool environment_has_no_children_after_txn(const struct links *references, const
     return !links_may_have_children(references, span_from(key, records.len), arena);
 }
 
-enum err environment_check_record(const struct links *references, const struct kv *kv,
-                                  const struct kv_txn *txn, struct span key, struct arena *arena,
-                                  const char **detail)
+enum err environment_check_count_and_inheritance(const struct links *references,
+                                                 const struct kv *kv, const struct kv_txn *txn,
+                                                 struct span key, struct arena *arena,
+                                                 const char **detail)
 {
     size_t n = 0;
     bool fits = kv_get(kv, key, 0) ||
@@ -268,9 +269,10 @@ static bool may_read_record(const struct config_callbacks *world, struct span na
     return !world->permits || world->permits(world->context, &r) == ERR_OK;
 }
 
-enum err environment_check_deletion(const struct config_callbacks *callbacks, const struct kv *kv,
-                                    const struct kv_txn *txn, struct span key, struct arena *arena,
-                                    const char **detail)
+enum err environment_check_deletion_leaves_no_orphans(const struct config_callbacks *callbacks,
+                                                      const struct kv *kv, const struct kv_txn *txn,
+                                                      struct span key, struct arena *arena,
+                                                      const char **detail)
 {
     size_t n, children = 0, listed = 0;
     struct buf b;
@@ -302,7 +304,7 @@ static struct kv_txn record_txn(const struct kv *kv, struct kv_op *ops, size_t n
                                 struct arena *arena)
 {
     struct kv_compare *unchanged = ARENA_NEW(arena, struct kv_compare);
-    *unchanged = config_build_compare_for_unchanged_prefix(kv, KEYS_ENV);
+    *unchanged = config_build_prefix_unchanged_precondition(kv, KEYS_ENV);
     return (
         struct kv_txn){ .compares = unchanged, .success = ops, .n_compares = 1, .n_success = n };
 }
@@ -324,7 +326,7 @@ enum err environment_build_put_txn(const struct links *references, const struct 
     ops[0].put.value = arena_take(arena, &b);
     ops[1] = (struct kv_op){ .type = KV_OP_RANGE, .range = { .key = key } };
     *out = record_txn(kv, ops, 2, arena);
-    return environment_check_record(references, kv, out, key, arena, detail);
+    return environment_check_count_and_inheritance(references, kv, out, key, arena, detail);
 }
 
 enum err environment_build_delete_txn(const struct links *references, const struct kv *kv,
@@ -336,8 +338,8 @@ enum err environment_build_delete_txn(const struct links *references, const stru
                           .del = { .key = environment_record_key(arena, name) } };
     *out = record_txn(kv, op, 1, arena);
     struct config_callbacks anybody = { .links = references };
-    if (forced ||
-        environment_check_deletion(&anybody, kv, out, op->del.key, arena, detail) == ERR_OK)
+    if (forced || environment_check_deletion_leaves_no_orphans(&anybody, kv, out, op->del.key,
+                                                               arena, detail) == ERR_OK)
         return ERR_OK;
     *detail = arena_format(arena, "%s; to delete it anyway, use ?force=true or --force", *detail);
     return ERR_REFERRED;

@@ -3,8 +3,9 @@
 #include "base/check.h"
 #include "core/config/impact.h"
 
-enum err draft_authorize_key(const struct config_callbacks *callbacks, const struct kv *kv,
-                             enum draft_verb verb, struct span key, struct arena *arena)
+enum err draft_authorize_action_on_key(const struct config_callbacks *callbacks,
+                                       const struct kv *kv, enum draft_verb verb, struct span key,
+                                       struct arena *arena)
 {
     struct change_set c = { .world = callbacks };
     *change_set_add_item(&c, arena) = (struct change){ .key = key };

@@ -15,7 +15,7 @@
  * Imports, rollbacks and undos also compare and put the key, even without guards or schemas. A
  * small one does so in its only transaction, and a large one (a batch) in the transaction that
  * starts it. So none of them commits unless the member that planned it has applied all earlier ones
- * (batch_change_set_overlaps_concurrent_writes). */
+ * (batch_overlaps_concurrent_bulk_write). */
 #include "base/check.h"
 #include "core/config/impact.h"
 #include "core/flagset/flagset.h"
@@ -31,8 +31,8 @@ static struct kv_compare key_unchanged(struct span key, int64_t mod_revision)
  * revision. The compare cannot detect a deletion. So any deletion that could invalidate a
  * concurrent write also puts the key "confman/fence", and the concurrent write has a separate
  * compare on that key. */
-struct kv_compare config_build_compare_for_no_puts_in_range(const struct kv *kv, struct span key,
-                                                            struct span end)
+struct kv_compare config_build_no_puts_in_range_precondition(const struct kv *kv, struct span key,
+                                                             struct span end)
 {
     return (struct kv_compare){ .key = key,
                                 .range_end = end,
@@ -50,8 +50,8 @@ static struct kv_compare span_of_reads_unchanged(const struct impact *m, struct 
         first = span_compare(k->key, first) < 0 ? k->key : first;
         last = span_compare(k->key, last) > 0 ? k->key : last;
     }
-    return config_build_compare_for_no_puts_in_range(m->kv, first,
-                                                     ARENA_JOIN(arena, last, SPAN("\0")));
+    return config_build_no_puts_in_range_precondition(m->kv, first,
+                                                      ARENA_JOIN(arena, last, SPAN("\0")));
 }
 
 /* Builds at most `room` compares that fail if a key which validation has read is written
@@ -67,8 +67,8 @@ static size_t compare_reads(const struct impact *m, struct kv_compare *out, size
         needed += e->read ? 2 : 0;
     if (seen->over || needed + seen->n > room) {
         *out = seen->over || m->scanned
-                   ? config_build_compare_for_no_puts_in_range(m->kv, keys_prefix(KEYS_CONFIG),
-                                                               keys_prefix_end(KEYS_FLAG))
+                   ? config_build_no_puts_in_range_precondition(m->kv, keys_prefix(KEYS_CONFIG),
+                                                                keys_prefix_end(KEYS_FLAG))
                    : span_of_reads_unchanged(m, arena);
         return 1;
     }
@@ -76,8 +76,8 @@ static size_t compare_reads(const struct impact *m, struct kv_compare *out, size
         struct span prefixes[] = { config_build_store_key(arena, e->name, SPAN_NONE),
                                    flagset_key(arena, e->name, SPAN_NONE) };
         for (size_t i = 0; i < 2 && e->read; i++)
-            out[n++] = config_build_compare_for_no_puts_in_range(m->kv, prefixes[i],
-                                                                 kv_prefix_end(prefixes[i], arena));
+            out[n++] = config_build_no_puts_in_range_precondition(
+                m->kv, prefixes[i], kv_prefix_end(prefixes[i], arena));
     }
     for (size_t i = 0; i < seen->n; i++)
         out[n++] = key_unchanged(seen->items[i].key, seen->items[i].mod_revision);
@@ -138,9 +138,9 @@ void impact_build_conflict_checks_for_raw_write(const struct impact *m, struct s
 {
     struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, KV_OPS_MAX);
     size_t n = 0;
-    all[n++] = config_build_compare_for_unchanged_prefix(m->kv, KEYS_GUARD);
+    all[n++] = config_build_prefix_unchanged_precondition(m->kv, KEYS_GUARD);
     if (deleted.len)
-        all[n++] = config_build_compare_for_no_puts_in_range(m->kv, deleted, deleted_end);
+        all[n++] = config_build_no_puts_in_range_precondition(m->kv, deleted, deleted_end);
     n += add_compares(m, all + n, KV_OPS_MAX - n, arena);
     *out = (struct request_fence){ .condition = { .compares = all, .n_compares = n },
                                    .puts = m->structural };

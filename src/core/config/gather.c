@@ -89,7 +89,7 @@ static bool compare_file_step(struct batch_planner *g, size_t budget)
         }
         x->value = x->same ? SPAN_NONE : x->value;
         if (x->same)
-            change_set_count_unchanged_key(c, x->key);
+            change_set_record_unchanged_key(c, x->key);
         g->bytes += x->key.len + x->value.len;
         arena_reset(&g->scratch);
     }
@@ -170,7 +170,7 @@ static bool rollback_step(struct batch_planner *g)
     struct span from = g->from.len ? g->from : scope, until = end;
     struct kv_page then, now;
     if (c->has_time && !c->revision)
-        change_set_resolve_rollback_time(c, g->kv, &g->scratch);
+        change_set_resolve_rollback_time_to_revision(c, g->kv, &g->scratch);
     g->err = kv_page_kept(g->kv, from, end, c->revision, PAGE_KEYS, &g->scratch, &then);
     if (g->err == ERR_OK)
         g->err = kv_page(g->kv, from, end, kv_revision(g->kv), PAGE_KEYS, &g->scratch, &now);
@@ -275,7 +275,7 @@ static bool may_undo(struct batch_planner *g)
     struct batch b;
     if (g->from.len)
         return true;
-    if (!batch_find(g->kv, g->c->undoes, &g->scratch, &b))
+    if (!batch_load_metadata_by_id(g->kv, g->c->undoes, &g->scratch, &b))
         g->err = ERR_BATCH_NOT_FOUND;
     else if (b.state < BATCH_DONE)
         change_set_add_error(g->c, ERR_CONFLICT, SPAN_NONE, "it is still being written");

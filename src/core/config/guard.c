@@ -453,7 +453,7 @@ struct guard_requirements guard_find_demands(const struct change_set *c, const s
             *change_set_add_item(&all.keys, arena) =
                 (struct change){ .key = impact_get_store_key_of_affected_value(v, arena) };
             if (c->n <= CHANGES_MAX)
-                impact_mark_changes_affecting_value(v, c, replaced);
+                impact_find_changes_that_affect_value(v, c, replaced);
         }
         arena_reset(&scratch);
     }
@@ -509,7 +509,8 @@ static bool changes_reviewed_value(struct impact *m, const struct impact_environ
         while (v->environment == e && guard_walk_next(&w))
             if (w.guard.approvals ||
                 (w.guard.rollout &&
-                 draft_may_approve_key(m->world, impact_get_store_key_of_affected_value(v, arena))))
+                 draft_caller_may_approve_changes_to_key(
+                     m->world, impact_get_store_key_of_affected_value(v, arena))))
                 return true;
     }
     return false;

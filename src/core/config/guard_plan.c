@@ -401,7 +401,7 @@ static const char *merge_value(struct merged_plan *all, const struct impact_valu
 
 /* ---- guards with "rollout": true ---- */
 
-bool guard_wave_is_small_enough_for_canary(const struct rollout_wave *w)
+bool guard_rollout_wave_qualifies_as_canary(const struct rollout_wave *w)
 {
     return !rollout_wave_targets_all_clients(w) &&
            (w->where || w->each.len || w->share <= ROLLOUT_SHARE_SCALE / 2);
@@ -446,7 +446,7 @@ static const char *apply_minimum(const struct merged_plan *all, struct rollout_p
     while (all->unplanned.value && first < p->n_waves && p->waves[first].where)
         first++;
     if (!p->n_waves ||
-        (first < p->n_waves && guard_wave_is_small_enough_for_canary(&p->waves[first])))
+        (first < p->n_waves && guard_rollout_wave_qualifies_as_canary(&p->waves[first])))
         return NULL;
     return arena_format(all->arena,
                         "%s requires a rollout in stages, which the waves of %s do not ensure: "

@@ -209,7 +209,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
         verdict = one > verdict ? one : verdict;
     }
     if (verdict != GUARD_RAW_REFUSED)
-        impact_visit_changes_only_rollout_clients_see(&m, on_staged_reader, &verdict);
+        impact_visit_values_affected_only_under_rollout(&m, on_staged_reader, &verdict);
     /* If the write is too complex to analyze, allow it only if the caller may override all guards.
      * This decision does not depend on stored values, so it needs no compares. */
     if (w.over || m.over)

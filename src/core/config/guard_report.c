@@ -135,7 +135,7 @@ static void write_side(struct jsonw *w, const struct impact_value *v, enum impac
         return;
     jsonw_put_object(w, side == IMPACT_BEFORE ? "from" : "to");
     jsonw_put_text(w, "environment", environment);
-    config_write_value_and_type(w, v->stored[side].value, v->stored[side].type);
+    config_write_value_and_type_json(w, v->stored[side].value, v->stored[side].type);
     jsonw_object_end(w);
 }
 

@@ -17,8 +17,8 @@ void impact_analysis_consume_cpu_budget(struct impact *m, size_t work)
     m->over = m->over || m->work > IMPACT_WORK_MAX;
 }
 
-struct span impact_build_store_key(enum reference_kind kind, struct span environment,
-                                   struct span name, struct arena *arena)
+struct span impact_build_config_or_flag_store_key(enum reference_kind kind, struct span environment,
+                                                  struct span name, struct arena *arena)
 {
     if (kind == LINK_RULE)
         return flagset_shared_key(arena, environment);
@@ -140,14 +140,16 @@ static void look_up(struct impact *m, struct impact_value *v, enum impact_side s
 {
     for (size_t i = 0; i < v->environment->levels[side] && !v->source[side].len; i++) {
         struct impact_environment *level = v->environment->chain[side][i];
-        struct span key = impact_build_store_key(v->kind, level->name, v->name, &m->scratch);
+        struct span key =
+            impact_build_config_or_flag_store_key(v->kind, level->name, v->name, &m->scratch);
         if (find_in_level(m, v, side, level, key, &v->stored[side]))
             v->source[side] = arena_copy(m->arena, key);
     }
 }
 
-bool impact_resolve_config(struct impact *m, enum impact_side side, struct span source,
-                           struct span environment, struct typed_value *value, struct arena *arena)
+bool impact_resolve_config_without_acl_check(struct impact *m, enum impact_side side,
+                                             struct span source, struct span environment,
+                                             struct typed_value *value, struct arena *arena)
 {
     struct config_callbacks anybody = { .provides = m->world->provides,
                                         .context = m->world->context };
@@ -196,8 +198,8 @@ static bool config_differs(struct impact *m, struct impact_value *v)
         m, (read[IMPACT_BEFORE].value.len + read[IMPACT_AFTER].value.len) / 16);
     bool edited = !is_same(read[IMPACT_BEFORE], read[IMPACT_AFTER]), resolved = true;
     for (enum impact_side side = IMPACT_BEFORE; side <= IMPACT_AFTER; side++)
-        if (!impact_resolve_config(m, side, v->source[side], v->environment->name, &read[side],
-                                   &m->scratch))
+        if (!impact_resolve_config_without_acl_check(m, side, v->source[side], v->environment->name,
+                                                     &read[side], &m->scratch))
             resolved = false;
     /* An edited value counts as changed even if its resolved form is the same, because some clients
      * read it unresolved. */
@@ -307,15 +309,15 @@ static void visit_dependent(const struct follower *f, enum reference_kind kind,
     raise_change(f->m, v, f->target->change, f->target->cause);
 }
 
-bool impact_flag_uses_shared_rule(const struct fval *v, struct span name)
+bool impact_flag_references_shared_targeting_rule(const struct fval *v, struct span name)
 {
     for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
-        if (impact_flag_uses_shared_rule(&v->items[i], name))
+        if (impact_flag_references_shared_targeting_rule(&v->items[i], name))
             return true;
     for (uint32_t i = 0; v->type == FVAL_OBJECT && i < v->n; i++) {
         const struct fval_member *x = &v->members[i];
         if ((span_is(x->name, "$ref") && span_equal(fval_span(&x->value), name)) ||
-            impact_flag_uses_shared_rule(&x->value, name))
+            impact_flag_references_shared_targeting_rule(&x->value, name))
             return true;
     }
     return false;
@@ -333,7 +335,8 @@ static bool on_referrer(void *context, struct span key)
         const struct fval *rules = impact_get_env_shared_targeting_rules(m, owner, IMPACT_BEFORE);
         for (uint32_t i = 0; rules && i < rules->n; i++) {
             impact_analysis_consume_cpu_budget(m, rules->members[i].raw.len);
-            if (impact_flag_uses_shared_rule(&rules->members[i].value, f->target->name))
+            if (impact_flag_references_shared_targeting_rule(&rules->members[i].value,
+                                                             f->target->name))
                 visit_dependent(f, kind, f->target->environment, rules->members[i].name, key);
         }
     } else if (!f->exactly) {
@@ -385,7 +388,8 @@ static void visit_rules(struct impact *m, struct impact_environment *e,
 static void visit_level(struct impact *m, enum reference_kind kind, struct impact_environment *e,
                         struct impact_environment *level, struct span cause)
 {
-    struct kv_range all = { .key = impact_build_store_key(kind, level->name, SPAN_NONE, m->arena),
+    struct kv_range all = { .key = impact_build_config_or_flag_store_key(kind, level->name,
+                                                                         SPAN_NONE, m->arena),
                             .limit = IMPACT_VALUES_MAX,
                             .keys_only = true };
     struct kv_range_result found;
@@ -641,8 +645,8 @@ static void push_untraced(struct impact_value **stack, struct impact_value *v)
     *stack = v;
 }
 
-void impact_mark_changes_affecting_value(struct impact_value *v, const struct change_set *c,
-                                         bool *change_affects_value)
+void impact_find_changes_that_affect_value(struct impact_value *v, const struct change_set *c,
+                                           bool *change_affects_value)
 {
     struct impact_value *stack = NULL;
     push_untraced(&stack, v);
@@ -659,7 +663,7 @@ void impact_mark_changes_affecting_value(struct impact_value *v, const struct ch
 struct span impact_get_store_key_of_affected_value(const struct impact_value *v,
                                                    struct arena *arena)
 {
-    return impact_build_store_key(v->kind, v->environment->name, v->name, arena);
+    return impact_build_config_or_flag_store_key(v->kind, v->environment->name, v->name, arena);
 }
 
 bool impact_caller_may_read_key(const struct impact *m, struct span key)

@@ -83,7 +83,7 @@ struct impact_value {
     /* True if the value changes only for Spring clients. `source` and `stored` then describe what
      * those clients get. */
     bool spring;
-    /* True once impact_mark_changes_affecting_value has visited this value, so that it is not
+    /* True once impact_find_changes_that_affect_value has visited this value, so that it is not
      * visited twice. */
     bool traced;
     bool queued;
@@ -160,14 +160,15 @@ struct impact *impact_compute_for_change_set(const struct change_set *c, const s
 /* Sets change_affects_value[i] if item i of the change set affects `v`, directly or through v's
  * dependencies. Values that an earlier call has visited are skipped. So all calls for the same
  * impact analysis must pass the same array. */
-void impact_mark_changes_affecting_value(struct impact_value *v, const struct change_set *c,
-                                         bool *change_affects_value);
+void impact_find_changes_that_affect_value(struct impact_value *v, const struct change_set *c,
+                                           bool *change_affects_value);
 /* Resolves a config regardless of the caller's permissions. Secrets stay unresolved. */
-bool impact_resolve_config(struct impact *m, enum impact_side side, struct span source,
-                           struct span environment, struct typed_value *value, struct arena *arena);
+bool impact_resolve_config_without_acl_check(struct impact *m, enum impact_side side,
+                                             struct span source, struct span environment,
+                                             struct typed_value *value, struct arena *arena);
 /* Returns the store key of a config or flag, or that of the environment's shared rules. */
-struct span impact_build_store_key(enum reference_kind kind, struct span environment,
-                                   struct span name, struct arena *arena);
+struct span impact_build_config_or_flag_store_key(enum reference_kind kind, struct span environment,
+                                                  struct span name, struct arena *arena);
 /* Returns the shared rules ("$evaluators") that the environment defines itself, without inherited
  * ones, or NULL. */
 const struct fval *impact_get_env_shared_targeting_rules(struct impact *m,
@@ -185,7 +186,7 @@ bool impact_caller_may_read_key(const struct impact *m, struct span key);
 bool impact_caller_may_read_value(const struct impact *m, const struct impact_value *v,
                                   struct arena *arena);
 /* True if the flag or rule refers to the shared rule directly. */
-bool impact_flag_uses_shared_rule(const struct fval *v, struct span name);
+bool impact_flag_references_shared_targeting_rule(const struct fval *v, struct span name);
 /* Returns the named environment with its ancestors loaded. Call it only during
  * impact_find_values_affected_by_txn. */
 struct impact_environment *impact_find_environment(struct impact *m, struct span name);
@@ -204,8 +205,9 @@ void impact_finish_spring_client_analysis(struct impact *m);
  * properties for a whole application. A Spring client gets it from every ancestor environment, not
  * only the nearest, with the references resolved in the client's environment. */
 bool impact_key_holds_spring_app_properties(struct span name);
-/* Resolves a config's references as for a Spring client. This differs from impact_resolve_config
- * for an environment without a record: here it falls back to the configs of "default". */
+/* Resolves a config's references as for a Spring client. This differs from
+ * impact_resolve_config_without_acl_check for an environment without a record: here it falls back
+ * to the configs of "default". */
 bool impact_resolve_config_for_spring_client(struct impact *m, enum impact_side side,
                                              struct span source,
                                              const struct impact_environment *reader,
@@ -239,8 +241,9 @@ typedef void staged_config_callback(void *context, const struct staged_config *x
  * written key as changed, even if its value stays the same; compute it with `ignore_values` and
  * `rollouts` set. `write_impact` is the normal result. This function charges its work to
  * `write_impact`, and records there the keys that it reads. */
-void impact_visit_rollout_overlaps(struct impact *write_impact, struct impact *worst_case_impact,
-                                   staged_config_callback *visit, void *context);
+void impact_visit_configs_also_affected_by_rollout(struct impact *write_impact,
+                                                   struct impact *worst_case_impact,
+                                                   staged_config_callback *visit, void *context);
 /* Returns a running rollout that the write would break, because one of the rollout's flags would
  * lose a shared rule or no longer compile. Returns NULL if there is none. */
 const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_case,
@@ -345,8 +348,8 @@ struct span draft_hash_new_dependencies(const struct change_set *c, const struct
 /* Writes a JSON array of the environments that the changes affect, to be stored with an approval.
  * The last item is an object that identifies the affected values. If a limit is exceeded, the array
  * is incomplete. That is safe: at worst the approval is later treated as outdated. */
-void draft_write_affected_environments(struct jsonw *w, const struct change_set *c,
-                                       const struct kv *kv, struct arena *arena);
+void draft_write_affected_environments_json(struct jsonw *w, const struct change_set *c,
+                                            const struct kv *kv, struct arena *arena);
 /* True if the stored JSON value is an array that contains the name. `list` may be NULL. */
 bool draft_json_array_contains(const struct jdoc *list, struct span name);
 /* Marks the loaded approvals that are outdated, and returns true if there are any. An approval is
@@ -357,7 +360,7 @@ bool draft_mark_outdated_approvals(const struct change_set *c, const struct kv *
 /* Finds the affected configs and flags whose guards require approvals. Adds every store key that
  * they will depend on after the transaction to m->seen, the set of keys that validation has
  * read. */
-void impact_collect_dependency_keys(struct impact *m);
+void impact_collect_guarded_config_dependencies(struct impact *m);
 /* A callback that receives one value `v` which the rollout `r` affects. `staged` is the impact
  * analysis of that rollout. `v` and `staged` are valid only during the call. */
 typedef void staged_reader_callback(void *context, const struct rollout *r, struct impact *staged,
@@ -369,8 +372,8 @@ typedef void staged_reader_callback(void *context, const struct rollout *r, stru
  * `write_impact` is the analysis of the write, and must have been computed with its fields
  * `ignore_values` and `rollouts` set. If its field `over` is set afterwards, a limit was exceeded
  * and values may have been missed. */
-void impact_visit_changes_only_rollout_clients_see(struct impact *write_impact,
-                                                   staged_reader_callback *visit, void *context);
+void impact_visit_values_affected_only_under_rollout(struct impact *write_impact,
+                                                     staged_reader_callback *visit, void *context);
 /* True if a value being rolled out (write->rollouts) may depend on a value that the write
  * affects. */
 bool impact_write_may_affect_active_rollouts(struct impact *write);
@@ -399,9 +402,9 @@ bool impact_txn_makes_value_depend_on_leased_key(struct impact *m, const struct 
 /* Checks whether the transaction makes `v` depend on a key that is being rolled out, for example by
  * adding a reference to it. Returns that rollout from m->rollouts, or NULL. `m` must have been
  * computed with `ignore_values` set. */
-const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
-                                                            const struct impact_value *v,
-                                                            struct arena *arena);
+const struct rollout *impact_find_rollout_changing_new_dependency(struct impact *m,
+                                                                  const struct impact_value *v,
+                                                                  struct arena *arena);
 /* Returns a running rollout that conflicts with the write on the value `v`, or NULL. A rollout and
  * a write conflict if one would mask the other's change. For example, a rollout changes an
  * inherited config, and the write overrides that config with its old value. In the reverse case,
@@ -421,7 +424,7 @@ const struct rollout *impact_find_conflicting_rollout(struct impact *write,
 /* A guard with "rollout": true requires a small first wave. Unless the plan has gates, it also
  * requires a wait (bake time) of at least this many seconds per wave. */
 enum { GUARD_BAKE_MIN_S = 10 /* the time that the health gate needs by default */ };
-bool guard_wave_is_small_enough_for_canary(const struct rollout_wave *w);
+bool guard_rollout_wave_qualifies_as_canary(const struct rollout_wave *w);
 /* Merges into *plan the rollout plans that guards prescribe for the affected configs and flags, and
  * adds the guarded environments to plan->environments. Sets *is_mandated if any guard prescribes a
  * plan. In that case the merged plan must also meet the minimum requirements of the guards that
@@ -439,8 +442,8 @@ struct span impact_to_json(struct impact *m, struct arena *arena);
 /* ---- fence.c ---- */
 
 /* Returns a compare that fails if a key in the range is put after the current revision. */
-struct kv_compare config_build_compare_for_no_puts_in_range(const struct kv *kv, struct span key,
-                                                            struct span end);
+struct kv_compare config_build_no_puts_in_range_precondition(const struct kv *kv, struct span key,
+                                                             struct span end);
 
 enum { FENCE_COMPARES_MIN = 2 };
 

@@ -58,7 +58,7 @@ static void read_spring_source(struct search *s, struct span key, struct arena *
     if (s->environment->levels[s->side] == 1 || impact_key_holds_spring_app_properties(name))
         (void)impact_resolve_config_for_spring_client(s->m, s->side, key, s->environment, &copy,
                                                       arena);
-    (void)impact_resolve_config(s->m, s->side, key, environment, &value, arena);
+    (void)impact_resolve_config_without_acl_check(s->m, s->side, key, environment, &value, arena);
     s->m->seen = NULL;
 }
 
@@ -74,8 +74,8 @@ static void read_config(struct search *s, const struct impact_value *v, struct a
         read_spring_source(s, v->source[s->side], arena);
     } else if (found) {
         s->m->seen = &s->read;
-        (void)impact_resolve_config(s->m, s->side, v->source[s->side], v->environment->name, &value,
-                                    arena);
+        (void)impact_resolve_config_without_acl_check(s->m, s->side, v->source[s->side],
+                                                      v->environment->name, &value, arena);
         s->m->seen = NULL;
     }
     struct span uncovered[ENVIRONMENT_LEVELS_MAX];
@@ -134,13 +134,14 @@ static bool has_key(struct read_set keys, struct span key)
     return false;
 }
 
-const struct rollout *impact_find_rollout_of_new_dependency(struct impact *m,
-                                                            const struct impact_value *v,
-                                                            struct arena *arena)
+const struct rollout *impact_find_rollout_changing_new_dependency(struct impact *m,
+                                                                  const struct impact_value *v,
+                                                                  struct arena *arena)
 {
     struct read_set after = keys_of(m, v, IMPACT_AFTER, arena), before = { .arena = NULL };
     for (size_t i = 0; i < after.n; i++) {
-        const struct rollout *r = rollout_that_changes_key(m->rollouts, after.items[i].key);
+        const struct rollout *r =
+            rollout_find_active_by_changed_key(m->rollouts, after.items[i].key);
         if (r && !before.arena)
             before = keys_of(m, v, IMPACT_BEFORE, arena);
         if (r && !has_key(before, after.items[i].key))
@@ -157,7 +158,7 @@ static const struct rollout *find_dropped_rollout(struct impact *m, const struct
     struct read_set before = keys_of(m, v, IMPACT_BEFORE, arena), after = { .arena = NULL };
     for (size_t i = 0; i < before.n; i++) {
         struct span key = before.items[i].key;
-        const struct rollout *r = rollout_that_changes_key(m->rollouts, key);
+        const struct rollout *r = rollout_find_active_by_changed_key(m->rollouts, key);
         struct typed_value value;
         bool written;
         if (!r)
@@ -224,7 +225,7 @@ static const struct rollout *find_pinning_rollout(struct impact *write, struct i
     struct span own = impact_get_store_key_of_affected_value(v, arena);
     for (size_t i = 0; i < after.n; i++) {
         struct span key = after.items[i].key;
-        const struct rollout *r = rollout_that_changes_key(all->rollouts, key);
+        const struct rollout *r = rollout_find_active_by_changed_key(all->rollouts, key);
         struct keys_buffer buffer;
         if (!r || span_equal(key, own))
             continue;

@@ -27,7 +27,7 @@ static const struct jdoc *bytes_in(const struct import *m, const struct jdoc *v)
 /* True if the object only wraps a value in a single "$bytes" or "$json" field. */
 static bool is_wrapped(const struct import *m, const struct jdoc *v)
 {
-    return !m->no_bytes && export_json_could_be_mistaken_for_binary(v);
+    return !m->no_bytes && export_json_looks_like_bytes_wrapper(v);
 }
 
 static const struct jdoc *tree_of(struct span text, struct arena *arena)
@@ -162,7 +162,7 @@ static void import_flag(struct importer *i, const struct jdoc *v, struct arena *
     x->pointer = pointer_of(i, v);
     x->key = flag_build_store_key(KEYS_FLAG, i->c->environment, v->name, i->arena);
     if (!detail)
-        detail = change_parse_flag(v->name, v, scratch, x);
+        detail = change_parse_feature_flag_definition(v->name, v, scratch, x);
     x->value = arena_copy(i->arena, x->value);
     if (detail)
         change_set_add_error(i->c, ERR_BAD_REQUEST, x->pointer,
@@ -178,7 +178,7 @@ static void import_shared_rules(struct importer *i, const struct jdoc *v, struct
     jsonw_open(&w, &b);
     jsonw_object(&w);
     jsonw_key(&w, v->name);
-    config_write_parsed_json(&w, v);
+    config_write_jdoc_as_json(&w, v);
     jsonw_object_end(&w);
     *x = (struct change){ .key = flag_build_store_key(KEYS_FLAGSET, i->c->environment, SPAN_NONE,
                                                       i->arena),
@@ -227,7 +227,7 @@ bool import_key_is_protected_from_deletion(const struct import *import, struct s
     return import->keep.len && span_starts(name, import->keep);
 }
 
-void import_convert_to_changes(struct change_set *c, struct arena *arena)
+void import_convert_file_to_changes(struct change_set *c, struct arena *arena)
 {
     struct importer i = { .c = c, .m = c->import, .arena = arena };
     CHECK(i.m->document);
@@ -271,7 +271,7 @@ static void remove_missing(void *context, struct span rest, const struct kv_vers
 enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     const struct import *m = c->import;
-    import_convert_to_changes(c, arena);
+    import_convert_file_to_changes(c, arena);
     for (size_t i = 0; i < c->n; i++)
         import_keep_stored_format_if_value_is_equal(m, kv, &c->items[i], arena);
     if (!m->replace || c->n_faults)
@@ -279,8 +279,8 @@ enum err change_set_plan_import(struct change_set *c, const struct kv *kv, struc
     struct change_walk all = { .prefixes = { import_get_target_key_prefix(c, arena) }, .n = 1 };
     /* The import deletes every key that is not in the file. Make it fail and be planned again if a
      * key is written under the prefix meanwhile, or that key would survive. */
-    c->guards[0] = config_build_compare_for_no_puts_in_range(kv, all.prefixes[0],
-                                                             kv_prefix_end(all.prefixes[0], arena));
+    c->guards[0] = config_build_no_puts_in_range_precondition(
+        kv, all.prefixes[0], kv_prefix_end(all.prefixes[0], arena));
     c->n_guards = 1;
     struct removal_scan r = { .c = c, .arena = arena, .n = c->n };
     return config_merge_join_key_ranges(kv, &all, &all, arena, remove_missing, &r);

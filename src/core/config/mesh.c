@@ -42,8 +42,9 @@ static bool speaks_tcp(const struct resolve_context *scope, struct mesh_name nam
            mesh_parse_traffic_config(&r, found.value, name, &t) && t.protocol == MESH_TCP;
 }
 
-enum err config_validate_mesh(const struct resolve_context *scope, bool forced, struct span key,
-                              struct span value, struct config_errors *errors, struct arena *arena)
+enum err config_validate_service_mesh_config(const struct resolve_context *scope, bool forced,
+                                             struct span key, struct span value,
+                                             struct config_errors *errors, struct arena *arena)
 {
     struct arena scratch;
     struct mesh_name name;

@@ -313,10 +313,10 @@ static bool flag_is_denied(struct prerequisite_checker *c, struct span text, str
 /* Returns the flag definition that a running rollout will write to `key`, or an empty span. */
 static struct span staged_definition(struct prerequisite_checker *c, struct span key)
 {
-    const struct rollout *r =
-        c->world->rollouts
-            ? rollout_that_changes_key(rollout_active_set_excluding_ended(c->world->rollouts), key)
-            : NULL;
+    const struct rollout *r = c->world->rollouts
+                                  ? rollout_find_active_by_changed_key(
+                                        rollout_active_set_excluding_ended(c->world->rollouts), key)
+                                  : NULL;
     struct kv_txn txn;
     struct typed_value found;
     bool written;
@@ -443,8 +443,9 @@ static bool put_is_denied(struct prerequisite_checker *c, const struct kv_put *p
                              : flag_write_is_denied(c, own, f->key, put->value);
 }
 
-bool flag_prerequisite_acl_denies_put(struct prerequisite_checker *c, const struct kv_put *put,
-                                      struct arena *arena, struct config_error *out)
+bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
+                                             const struct kv_put *put, struct arena *arena,
+                                             struct config_error *out)
 {
     if (!c->world->permits)
         return false;
@@ -466,9 +467,9 @@ bool flag_acl_must_invalidate_concurrent_writes(const struct prerequisite_checke
     return c && c->links_unreadable && c->world->guards_11;
 }
 
-size_t flag_prerequisite_acl_build_txn_conditions(const struct prerequisite_checker *c,
-                                                  struct kv_compare *out, size_t used,
-                                                  struct arena *arena)
+size_t flag_build_txn_compares_for_prerequisite_acl(const struct prerequisite_checker *c,
+                                                    struct kv_compare *out, size_t used,
+                                                    struct arena *arena)
 {
     struct span flags = keys_prefix(KEYS_FLAG);
     size_t n = 1;
@@ -476,10 +477,11 @@ size_t flag_prerequisite_acl_build_txn_conditions(const struct prerequisite_chec
         return 0;
     if (!c->links_unreadable) {
         out[0] =
-            config_build_compare_for_no_puts_in_range(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);
+            config_build_no_puts_in_range_precondition(c->kv, keys_prefix(KEYS_FENCE), SPAN_NONE);
         return 1;
     }
-    out[0] = config_build_compare_for_no_puts_in_range(c->kv, flags, keys_prefix_end(KEYS_FLAGSET));
+    out[0] =
+        config_build_no_puts_in_range_precondition(c->kv, flags, keys_prefix_end(KEYS_FLAGSET));
     for (const struct level *l = c->levels; l; l = l->next) {
         if (!l->linked)
             continue;
@@ -489,7 +491,7 @@ size_t flag_prerequisite_acl_build_txn_conditions(const struct prerequisite_chec
             return 1;
         struct span prefix = flagset_key(arena, l->name, SPAN_NONE);
         out[n++] =
-            config_build_compare_for_no_puts_in_range(c->kv, prefix, kv_prefix_end(prefix, arena));
+            config_build_no_puts_in_range_precondition(c->kv, prefix, kv_prefix_end(prefix, arena));
     }
     /* Until here, the compare out[0] fails if any flag or shared rule is written. The relevant
      * flags have just been given their own compares, so narrow out[0] to the shared rules, which
@@ -509,7 +511,7 @@ static bool raw_put_is_denied(struct prerequisite_checker *c, const struct kv_pu
 {
     struct config_error unused;
     return keys_is_reserved(put->key) &&
-           flag_prerequisite_acl_denies_put(c, put, c->arena, &unused);
+           flag_put_uses_unauthorized_prerequisite(c, put, c->arena, &unused);
 }
 
 static bool raw_txn_is_denied(struct prerequisite_checker *c, const struct kv_txn *t)
@@ -529,7 +531,7 @@ static bool raw_write_is_denied(struct prerequisite_checker *c, const struct req
            (r->type == REQUEST_TXN && raw_txn_is_denied(c, &r->txn));
 }
 
-void flag_write_require_env_inheritance_unchanged(const struct config_callbacks *callbacks,
+void flag_write_add_env_parents_unchanged_compare(const struct config_callbacks *callbacks,
                                                   const struct kv *kv, const struct request *r,
                                                   struct request_fence *fence, struct arena *arena)
 {
@@ -538,13 +540,13 @@ void flag_write_require_env_inheritance_unchanged(const struct config_callbacks 
     /* Add a compare that fails if an environment's parent changes before the write commits. If the
      * guard check has already added compares, they detect such a change too. */
     if (!fence->condition.n_compares && !raw_write_is_denied(&c, r) &&
-        flag_prerequisite_acl_build_txn_conditions(&c, compare, KV_OPS_MAX - 1, arena))
+        flag_build_txn_compares_for_prerequisite_acl(&c, compare, KV_OPS_MAX - 1, arena))
         fence->condition = (struct kv_txn){ .compares = compare, .n_compares = 1 };
 }
 
-enum err flag_prerequisites_authorize_raw_kv_write(const struct config_callbacks *callbacks,
-                                                   const struct kv *kv, const struct request *r,
-                                                   struct alloc *alloc)
+enum err flag_authorize_prerequisites_in_raw_kv_write(const struct config_callbacks *callbacks,
+                                                      const struct kv *kv, const struct request *r,
+                                                      struct alloc *alloc)
 {
     struct arena arena;
     struct prerequisite_checker c = { .world = callbacks, .kv = kv, .arena = &arena };

@@ -9,8 +9,9 @@ flag_prerequisite_acl_checker_open(const struct config_callbacks *callbacks, con
                                    const struct kv_txn *txn, struct arena *arena);
 /* True if a put of a flag, of shared rules or of an environment's record must be refused. The
  * error is allocated in `arena`. */
-bool flag_prerequisite_acl_denies_put(struct prerequisite_checker *c, const struct kv_put *put,
-                                      struct arena *arena, struct config_error *out);
+bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
+                                             const struct kv_put *put, struct arena *arena,
+                                             struct config_error *out);
 /* True if the write's transaction must also put the key "confman/fence", which makes concurrent
  * writes fail their compare and be validated again (fence.c). That is necessary if the write
  * changes an environment's parent, and thereby connects flags to an ancestor or descendant
@@ -23,13 +24,13 @@ enum { PARENT_COMPARES_MAX = 32 };
  *
  * `used` is the number of compares that the transaction already has. If one compare per environment
  * would exceed the limit, a single compare covers all flags. `c` may be NULL. */
-size_t flag_prerequisite_acl_build_txn_conditions(const struct prerequisite_checker *c,
-                                                  struct kv_compare *out, size_t used,
-                                                  struct arena *arena);
+size_t flag_build_txn_compares_for_prerequisite_acl(const struct prerequisite_checker *c,
+                                                    struct kv_compare *out, size_t used,
+                                                    struct arena *arena);
 /* Adds a compare to `fence` that makes the direct key-value write `r` fail if an environment's
  * parent changes before the write commits. This is needed because the caller's permissions on the
  * written flags' dependencies were checked only for the current parents. Does nothing if `fence`
  * already has compares. */
-void flag_write_require_env_inheritance_unchanged(const struct config_callbacks *callbacks,
+void flag_write_add_env_parents_unchanged_compare(const struct config_callbacks *callbacks,
                                                   const struct kv *kv, const struct request *r,
                                                   struct request_fence *fence, struct arena *arena);

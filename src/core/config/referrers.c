@@ -107,7 +107,7 @@ static bool written_too(const struct dangling_refs_search *m, struct span key)
     (void)config_lookup_after_txn(m->kv, m->txn, NULL, key, 0, &fresh, &any);
     /* A write may store a flag whose prerequisite it deletes. So may a batch, in separate steps. */
     return fresh || (m->txn->pending && !span_starts(key, keys_prefix(KEYS_CONFIG)) &&
-                     batch_wrote_current_value(m->txn->pending, key));
+                     batch_is_last_writer_of_key(m->txn->pending, key));
 }
 
 /* True if an inheriting environment overrides the referring config or flag, which makes its

@@ -158,7 +158,7 @@ static bool may_read(struct resolve_context *r, struct span key)
     if (!r->world->permits || r->world->permits(r->world->context, &q) == ERR_OK)
         return true;
     /* Like a transaction, a batch needs no read permission to refer to its own writes. */
-    return r->txn && r->txn->pending && batch_wrote_current_value(r->txn->pending, key);
+    return r->txn && r->txn->pending && batch_is_last_writer_of_key(r->txn->pending, key);
 }
 
 static const char *why_missing(struct span environment)
@@ -239,7 +239,7 @@ static bool extract_field(struct resolve_context *r, struct span data, struct sp
         buf_span(&b, v->text);
     } else {
         jsonw_open(&w, &b);
-        config_write_parsed_json(&w, v);
+        config_write_jdoc_as_json(&w, v);
     }
     *out = (struct typed_value){ arena_copy(r->arena, buf_all(&b)),
                                  v->type == JDOC_STRING ? KV_STRING : KV_JSON };
@@ -409,7 +409,7 @@ static bool expand_string(struct resolve_context *r, const struct frame *at, str
         if (!resolve_reference(r, at, reference, &found) ||
             !charge_output(r, found.value.len, reference))
             return false;
-        config_write_value_without_type(w, found.value, found.type);
+        config_write_value_as_json(w, found.value, found.type);
         return true;
     }
     buf_open(&b, r->arena->alloc);
@@ -443,7 +443,7 @@ static void locate_failure(struct resolve_context *r, struct span json, size_t i
 }
 
 /* Parses only the strings with references, and copies the rest. A tree of the whole value would
- * cost far more. Stored JSON is written by config_write_parsed_json, which never escapes "${". */
+ * cost far more. Stored JSON is written by config_write_jdoc_as_json, which never escapes "${". */
 static bool expand_document(struct resolve_context *r, const struct frame *at, struct span json,
                             struct buf *out)
 {

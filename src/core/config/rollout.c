@@ -66,8 +66,8 @@ static enum err authorize_write(const struct change_set *c, bool draft, struct a
     return c->world->permits ? c->world->permits(c->world->context, &r) : ERR_OK;
 }
 
-enum err rollout_authorize_view(const struct rollout *r, const struct config_callbacks *world,
-                                struct arena *arena)
+enum err rollout_check_read_permission(const struct rollout *r,
+                                       const struct config_callbacks *world, struct arena *arena)
 {
     return draft_authorize_read_of_all_keys(items_of(r, world, arena), SPAN_NONE, arena);
 }
@@ -105,7 +105,7 @@ static bool may_skip_stages(const struct config_callbacks *world,
                             const struct guard_requirements *demands)
 {
     for (size_t i = 0; i < demands->keys.n; i++)
-        if (!draft_may_approve_key(world, demands->keys.items[i].key))
+        if (!draft_caller_may_approve_changes_to_key(world, demands->keys.items[i].key))
             return false;
     return true;
 }
@@ -119,9 +119,9 @@ static struct guard_requirements find_rollout_demands(const struct rollout *r, s
                                         : (struct guard_requirements){ .keys = *c };
 }
 
-bool rollout_caller_may_bypass(const struct rollout *r, struct span key,
-                               const struct config_callbacks *callbacks, const struct kv *kv,
-                               struct arena *arena)
+bool rollout_caller_may_write_key_immediately(const struct rollout *r, struct span key,
+                                              const struct config_callbacks *callbacks,
+                                              const struct kv *kv, struct arena *arena)
 {
     struct change_set *c = items_of(r, callbacks, arena);
     c->items += rollout_plan_find_change(&r->plan, key) - r->plan.changes;
@@ -205,7 +205,7 @@ enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb ve
 
 static bool refuse(struct change_outcome *out, enum err e, const char *why)
 {
-    outcome_set_error(out, e, why);
+    change_outcome_set_error(out, e, why);
     return false;
 }
 
@@ -215,7 +215,7 @@ static bool refuse(struct change_outcome *out, enum err e, const char *why)
  * running. */
 static bool awaits_previous_rollout(const struct rollout_start *s)
 {
-    const struct rollout_set *active = rollout_active_set(s->set->world->rollouts);
+    const struct rollout_set *active = rollout_get_active_rollouts(s->set->world->rollouts);
     for (size_t i = 0; i < active->n && s->draft && !s->set->world->guards_11; i++)
         if (active->items[i]->plan.draft == s->draft && active->items[i]->overtaken.len)
             return true;
@@ -260,7 +260,7 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ch
     struct rollout_plan *p = &s->rollout.plan;
     p->changes = ARENA_ARRAY(arena, struct rollout_change, c->n);
     for (const struct change *x = c->items; x < c->items + c->n; x++) {
-        const struct rollout *other = rollout_that_changes_key(
+        const struct rollout *other = rollout_find_active_by_changed_key(
             rollout_active_set_excluding_ended(c->world->rollouts), x->key);
         bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
         if (!flag && !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
@@ -316,8 +316,8 @@ static size_t count_leading_waves(const struct rollout_plan *p)
 static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
 {
     size_t flags_from = count_leading_waves(p);
-    if ((p->n_waves && !guard_wave_is_small_enough_for_canary(p->waves)) ||
-        (flags_from < p->n_waves && !guard_wave_is_small_enough_for_canary(&p->waves[flags_from])))
+    if ((p->n_waves && !guard_rollout_wave_qualifies_as_canary(p->waves)) ||
+        (flags_from < p->n_waves && !guard_rollout_wave_qualifies_as_canary(&p->waves[flags_from])))
         return "a guard requires a rollout in stages: begin with a wave of at most 50%, or have a "
                "user with the verb approve start it";
     /* If the plan names "reporters", only those users' clients are counted when a wave is sized. A
@@ -327,7 +327,7 @@ static const char *check_staged(const struct rollout_plan *p, bool wave_limits)
      * A fully upgraded cluster prevents that by limiting the number of clients per wave
      * (`wave_limits`). An older cluster cannot, so it requires that the first wave select clients
      * by label. */
-    if (!wave_limits && p->reporters && rollout_plan_changes_flags_or_configs(p, false) &&
+    if (!wave_limits && p->reporters && rollout_plan_changes_any_key_of_kind(p, false) &&
         !(p->n_waves && ((p->waves->where && p->waves->where->n) || p->waves->each.len)))
         return "a guard requires a rollout in stages: until all members are upgraded, a rollout "
                "with reporters must begin with a wave that selects by label";
@@ -378,10 +378,10 @@ static void check_free_slot(const struct config_callbacks *world, struct change_
         own += span_equal(active->items[i]->author, user);
     /* Count every rollout whose end is not recorded yet, because each still occupies a slot in the
      * rollout index. */
-    if (rollout_active_set(world->rollouts)->n == ROLLOUTS_MAX)
-        outcome_set_error(out, ERR_ROLLOUTS, NULL);
+    if (rollout_get_active_rollouts(world->rollouts)->n == ROLLOUTS_MAX)
+        change_outcome_set_error(out, ERR_ROLLOUTS, NULL);
     else if (user_has_reached_fair_share(own, active->n, ROLLOUTS_MAX))
-        outcome_set_error(
+        change_outcome_set_error(
             out, ERR_ROLLOUTS,
             "the remaining slots are kept for other users: finish or abort one of your rollouts");
 }
@@ -392,7 +392,7 @@ static void set_start_compares(struct change_set *c, const struct kv *kv, struct
 {
     struct kv_compare *compares = ARENA_ARRAY(arena, struct kv_compare, c->n_guards + 2);
     memcpy(compares, c->guards, c->n_guards * sizeof(*compares));
-    compares[c->n_guards + 1] = config_build_compare_for_unchanged_prefix(kv, KEYS_ENV);
+    compares[c->n_guards + 1] = config_build_prefix_unchanged_precondition(kv, KEYS_ENV);
     compares[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
                                                  .range_end = keys_prefix_end(KEYS_ROLLOUT_STATE),
                                                  .target = KV_IF_CREATE,
@@ -774,8 +774,9 @@ static void add_state_ops(struct change_set *c, const struct rollout *r,
     }
 }
 
-void rollout_build_txn_to_record_done(const struct rollout *r, const struct rollout_state *next,
-                                      const struct kv *kv, struct arena *arena, struct kv_txn *out)
+void rollout_build_txn_to_mark_rollout_done(const struct rollout *r,
+                                            const struct rollout_state *next, const struct kv *kv,
+                                            struct arena *arena, struct kv_txn *out)
 {
     struct change_set *c = items_of(r, NULL, arena);
     CHECK(next->phase == ROLLOUT_DONE);
@@ -801,8 +802,8 @@ const char *rollout_build_state_transition_txn(const struct rollout *r,
         /* Fail the transaction if a guard or schema changes before it commits. The rollout's final
          * write (`done`) is skipped here, because its validation adds the same kind of compares. */
         if (!done) {
-            c->guards[c->n_guards++] = config_build_compare_for_unchanged_prefix(kv, KEYS_GUARD);
-            c->guards[c->n_guards++] = config_build_compare_for_unchanged_prefix(kv, KEYS_SCHEMA);
+            c->guards[c->n_guards++] = config_build_prefix_unchanged_precondition(kv, KEYS_GUARD);
+            c->guards[c->n_guards++] = config_build_prefix_unchanged_precondition(kv, KEYS_SCHEMA);
         }
     }
     add_state_ops(c, r, next, kv, arena);

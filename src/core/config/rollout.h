@@ -41,8 +41,9 @@ const char *rollout_build_state_transition_txn(const struct rollout *r,
                                                struct kv_txn *out);
 /* Builds the transaction that marks a rollout as done and its draft as published, without writing
  * the new values. It is used when a former home region has written them already. */
-void rollout_build_txn_to_record_done(const struct rollout *r, const struct rollout_state *next,
-                                      const struct kv *kv, struct arena *arena, struct kv_txn *out);
+void rollout_build_txn_to_mark_rollout_done(const struct rollout *r,
+                                            const struct rollout_state *next, const struct kv *kv,
+                                            struct arena *arena, struct kv_txn *out);
 /* Replaces the operations of `txn` with a deletion of the rollout's staged values. That aborts the
  * rollout, because it has nothing left to serve. It is used when the store is full and accepts only
  * deletions. */
@@ -56,14 +57,15 @@ bool rollout_build_prune_txn(const struct kv *kv, size_t keep, struct arena *are
 /* True if the caller may bypass the running rollout `r` by writing `key` with now=true. If a guard
  * requires a rollout for that key's change, the caller needs the "approve" permission. That holds
  * even if the write leaves the stored value unchanged. */
-bool rollout_caller_may_bypass(const struct rollout *r, struct span key,
-                               const struct config_callbacks *callbacks, const struct kv *kv,
-                               struct arena *arena);
+bool rollout_caller_may_write_key_immediately(const struct rollout *r, struct span key,
+                                              const struct config_callbacks *callbacks,
+                                              const struct kv *kv, struct arena *arena);
 
 /* These two functions check that the caller may view a rollout, or run a command on it. They return
  * the errors of machine_permits. *detail names the missing permission, or is NULL. */
-enum err rollout_authorize_view(const struct rollout *r, const struct config_callbacks *callbacks,
-                                struct arena *arena) MUST_CHECK;
+enum err rollout_check_read_permission(const struct rollout *r,
+                                       const struct config_callbacks *callbacks,
+                                       struct arena *arena) MUST_CHECK;
 enum err rollout_authorize_command(const struct rollout *r, enum rollout_verb verb,
                                    const struct config_callbacks *callbacks, const struct kv *kv,
                                    struct arena *arena, const char **detail) MUST_CHECK;

@@ -110,8 +110,9 @@ static void visit_values(struct search *s, const struct impact *m)
             visit_subsets(s, v, 0, 0);
 }
 
-void impact_visit_rollout_overlaps(struct impact *write_impact, struct impact *worst_case_impact,
-                                   staged_config_callback *visit, void *context)
+void impact_visit_configs_also_affected_by_rollout(struct impact *write_impact,
+                                                   struct impact *worst_case_impact,
+                                                   staged_config_callback *visit, void *context)
 {
     struct search s = { .write = write_impact,
                         .rollouts = worst_case_impact->rollouts,
@@ -157,7 +158,7 @@ static bool rollout_uses_rule(struct impact *m, const struct rollout *r,
             continue;
         impact_analysis_consume_cpu_budget(m, IMPACT_COMPILE_COST * op->put.value.len);
         if (fval_read(op->put.value, scratch, &flag, why) == ERR_OK &&
-            impact_flag_uses_shared_rule(&flag, rule->name))
+            impact_flag_references_shared_targeting_rule(&flag, rule->name))
             return true;
     }
     return false;
@@ -272,7 +273,7 @@ static bool may_break_mix(const struct impact *all, const struct impact_value *v
     if (v->kind == LINK_RULE)
         return !span_equal(v->stored[IMPACT_BEFORE].value, v->stored[IMPACT_AFTER].value);
     return v->kind == LINK_FLAG && !span_equal(v->source[IMPACT_BEFORE], v->source[IMPACT_AFTER]) &&
-           rollout_that_changes_key(all->rollouts, v->source[IMPACT_AFTER]);
+           rollout_find_active_by_changed_key(all->rollouts, v->source[IMPACT_AFTER]);
 }
 
 const struct rollout *impact_find_rollout_broken_by_write(struct impact *worst_case,

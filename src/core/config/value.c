@@ -60,7 +60,7 @@ bool config_value_from_json(const struct jdoc *value, const struct jdoc *type, s
     else if (*out_type == KV_BYTES)
         good = base64_decode(value->text, false, &b);
     else
-        config_write_parsed_json(&w, value);
+        config_write_jdoc_as_json(&w, value);
     *out = arena_take(arena, &b);
     return good;
 }
@@ -85,7 +85,7 @@ enum err config_value_parse(struct span value, uint8_t type, struct arena *arena
 
 /* ---- writing ---- */
 
-void config_write_parsed_json(struct jsonw *w, const struct jdoc *v)
+void config_write_jdoc_as_json(struct jsonw *w, const struct jdoc *v)
 {
     switch ((enum jdoc_type)v->type) {
     case JDOC_NULL:
@@ -103,14 +103,14 @@ void config_write_parsed_json(struct jsonw *w, const struct jdoc *v)
     case JDOC_ARRAY:
         jsonw_array(w);
         for (uint32_t i = 0; i < v->n; i++)
-            config_write_parsed_json(w, &v->items[i]);
+            config_write_jdoc_as_json(w, &v->items[i]);
         jsonw_array_end(w);
         return;
     case JDOC_OBJECT:
         jsonw_object(w);
         for (uint32_t i = 0; i < v->n; i++) {
             jsonw_key(w, v->items[i].name);
-            config_write_parsed_json(w, &v->items[i]);
+            config_write_jdoc_as_json(w, &v->items[i]);
         }
         jsonw_object_end(w);
         return;
@@ -123,7 +123,7 @@ bool config_value_is_text(struct span value, uint8_t type)
     return type == KV_STRING || (type == KV_BYTES && utf8_valid(value));
 }
 
-void config_write_value_without_type(struct jsonw *w, struct span value, uint8_t type)
+void config_write_value_as_json(struct jsonw *w, struct span value, uint8_t type)
 {
     if (config_value_is_text(value, type)) {
         jsonw_text(w, value);
@@ -138,11 +138,11 @@ void config_write_value_without_type(struct jsonw *w, struct span value, uint8_t
     }
 }
 
-void config_write_value_and_type(struct jsonw *w, struct span value, uint8_t type)
+void config_write_value_and_type_json(struct jsonw *w, struct span value, uint8_t type)
 {
     CHECK(type < KV_TYPE_COUNT);
     jsonw_name(w, "value");
-    config_write_value_without_type(w, value, type);
+    config_write_value_as_json(w, value, type);
     jsonw_put_text(w, "type",
                    config_value_is_text(value, type) ? SPAN("string")
                                                      : span_text(type_names[type]));

@@ -11,8 +11,8 @@ struct consul_kv_meta {
     int64_t free_ms;     /* wall clock time before which the key cannot be locked */
 };
 
-struct span consul_kv_concat_key(const char *prefix, struct span a, struct span b,
-                                 struct arena *arena);
+struct span consul_kv_build_prefixed_store_key(const char *prefix, struct span a, struct span b,
+                                               struct arena *arena);
 void consul_kv_meta_get(const struct kv *kv, struct span key, struct arena *arena,
                         struct consul_kv_meta *out);
 void consul_kv_meta_encode(const struct consul_kv_meta *meta, struct buf *out);

@@ -543,7 +543,8 @@ static void guard_slot(struct plan *p, const struct slot *s, struct span key)
         guard_key(p, key, s->was);
         return;
     }
-    struct span place = consul_kv_concat_key(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
+    struct span place =
+        consul_kv_build_prefixed_store_key(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
     const struct kv_version *about = kv_get(p->kv, place, 0);
     struct kv_compare *c = p->out->compares + p->out->n_compares;
     p->out->n_compares += 3;
@@ -579,22 +580,26 @@ static bool write_lock(struct plan *p, const struct slot *s)
     if (span_equal(s->locked_by, s->about.session))
         return true;
     if (s->locked_by.len) {
-        struct span old = consul_kv_concat_key(COORDINATE_LOCKS, s->locked_by, slash, p->arena);
-        old = consul_kv_concat_key("", old, key, p->arena);
+        struct span old =
+            consul_kv_build_prefixed_store_key(COORDINATE_LOCKS, s->locked_by, slash, p->arena);
+        old = consul_kv_build_prefixed_store_key("", old, key, p->arena);
         if (kv_get(p->kv, old, 0) && !add_delete(p, old, SPAN_NONE))
             return false;
     }
     if (!s->about.session.len || !consul_session_get(p->kv, s->about.session, p->arena, &session))
         return true;
     guard_session(p, session.id);
-    struct span now = consul_kv_concat_key(COORDINATE_LOCKS, session.id, slash, p->arena);
-    return put(p, consul_kv_concat_key("", now, key, p->arena), SPAN_NONE, session.lease);
+    struct span now =
+        consul_kv_build_prefixed_store_key(COORDINATE_LOCKS, session.id, slash, p->arena);
+    return put(p, consul_kv_build_prefixed_store_key("", now, key, p->arena), SPAN_NONE,
+               session.lease);
 }
 
 static bool write_meta(struct plan *p, const struct slot *s)
 {
     struct buf b;
-    struct span place = consul_kv_concat_key(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
+    struct span place =
+        consul_kv_build_prefixed_store_key(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
     bool left = !s->swept && s->about.free_ms > p->now_ms;
     if ((!s->there && !left) || consul_kv_meta_is_empty(&s->about))
         return s->swept || !kv_get(p->kv, place, 0) || add_delete(p, place, SPAN_NONE);
@@ -612,7 +617,7 @@ static bool write_all(struct plan *p)
     for (size_t i = 0; i < p->n_trees; i++) {
         struct span keys = consul_kv_build_store_key(p->trees[i], p->arena);
         struct span about =
-            consul_kv_concat_key(COORDINATE_ABOUT, p->trees[i], SPAN_NONE, p->arena);
+            consul_kv_build_prefixed_store_key(COORDINATE_ABOUT, p->trees[i], SPAN_NONE, p->arena);
         if (!add_delete(p, keys, kv_prefix_end(keys, p->arena)) ||
             !add_delete(p, about, kv_prefix_end(about, p->arena)))
             return false;

@@ -3,8 +3,8 @@
 #include "base/text.h"
 #include "core/coordinate/coordinate_int.h"
 
-struct span consul_kv_concat_key(const char *prefix, struct span a, struct span b,
-                                 struct arena *arena)
+struct span consul_kv_build_prefixed_store_key(const char *prefix, struct span a, struct span b,
+                                               struct arena *arena)
 {
     size_t front = strlen(prefix);
     uint8_t *out = arena_alloc(arena, front + a.len + b.len + 1);
@@ -18,12 +18,12 @@ struct span consul_kv_concat_key(const char *prefix, struct span a, struct span 
 
 struct span consul_kv_build_store_key(struct span key, struct arena *arena)
 {
-    return consul_kv_concat_key(COORDINATE_KEYS, key, SPAN_NONE, arena);
+    return consul_kv_build_prefixed_store_key(COORDINATE_KEYS, key, SPAN_NONE, arena);
 }
 
 struct span consul_session_store_key(struct span id, struct arena *arena)
 {
-    return consul_kv_concat_key(COORDINATE_SESSIONS, id, SPAN_NONE, arena);
+    return consul_kv_build_prefixed_store_key(COORDINATE_SESSIONS, id, SPAN_NONE, arena);
 }
 
 bool consul_is_uuid(struct span id)
@@ -71,7 +71,7 @@ static const struct jdoc *read_object(const struct kv_version *v, struct arena *
 void consul_kv_meta_get(const struct kv *kv, struct span key, struct arena *arena,
                         struct consul_kv_meta *out)
 {
-    struct span place = consul_kv_concat_key(COORDINATE_ABOUT, key, SPAN_NONE, arena);
+    struct span place = consul_kv_build_prefixed_store_key(COORDINATE_ABOUT, key, SPAN_NONE, arena);
     const struct jdoc *doc = read_object(kv_get(kv, place, 0), arena);
     *out = (struct consul_kv_meta){ .flags = 0 };
     if (!doc)
@@ -168,7 +168,7 @@ bool consul_kv_key_has_orphaned_metadata(const struct kv *kv, struct span key, s
     /* The key is gone, so its flags and lock index are orphaned. A lock delay is still needed and
      * is normally kept. Without a lease it counts as orphaned too, because nothing would ever
      * delete it. */
-    struct span place = consul_kv_concat_key(COORDINATE_ABOUT, key, SPAN_NONE, arena);
+    struct span place = consul_kv_build_prefixed_store_key(COORDINATE_ABOUT, key, SPAN_NONE, arena);
     return about.flags || about.lock_index || !kv_lease(kv_get(kv, place, 0));
 }
 

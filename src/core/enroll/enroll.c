@@ -47,7 +47,7 @@ static bool read_time(struct span *in, int64_t *out)
 
 /* ---- the token ---- */
 
-struct span enroll_format_token(const struct enroll_token *t, struct arena *arena)
+struct span enroll_format_join_token(const struct enroll_token *t, struct arena *arena)
 {
     struct buf bytes, text;
     CHECK(t->secret.len == ENROLL_SECRET_BYTES && t->pin.len == ENROLL_PIN_BYTES);
@@ -65,7 +65,7 @@ struct span enroll_format_token(const struct enroll_token *t, struct arena *aren
     return arena_take(arena, &text);
 }
 
-bool enroll_parse_token(struct span text, struct arena *arena, struct enroll_token *out)
+bool enroll_parse_join_token(struct span text, struct arena *arena, struct enroll_token *out)
 {
     struct buf b;
     if (!span_starts(text, TOKEN_PREFIX) || text.len > TOKEN_TEXT_MAX)
@@ -79,7 +79,7 @@ bool enroll_parse_token(struct span text, struct arena *arena, struct enroll_tok
            span_take(&in, ENROLL_SECRET_BYTES, &out->secret) &&
            span_take(&in, ENROLL_PIN_BYTES, &out->pin) &&
            span_sized(&in, TOKEN_TEXT_MAX, &out->endpoints) &&
-           span_equal(enroll_format_token(out, arena), text);
+           span_equal(enroll_format_join_token(out, arena), text);
 }
 
 /* ---- records: a decoder ignores fields that a later release appends ---- */
@@ -112,7 +112,7 @@ bool enroll_decode_ca(struct span in, struct enroll_ca *out)
            span_sized(&in, FIELD_MAX, &out->cross_certificate);
 }
 
-void enroll_encode_stored_token(const struct enroll_stored_token *t, struct buf *out)
+void enroll_encode_stored_join_token(const struct enroll_stored_token *t, struct buf *out)
 {
     buf_u8(out, FORMAT);
     buf_u8(out, t->kind);
@@ -126,7 +126,7 @@ void enroll_encode_stored_token(const struct enroll_stored_token *t, struct buf 
     buf_sized(out, t->ca_fingerprint);
 }
 
-bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out)
+bool enroll_decode_stored_join_token(struct span in, struct enroll_stored_token *out)
 {
     out->ca_fingerprint = SPAN_NONE;
     return read_format(&in) && span_u8(&in, &out->kind) && span_sized(&in, FIELD_MAX, &out->hash) &&

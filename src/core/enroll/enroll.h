@@ -49,9 +49,9 @@ struct enroll_token {
     struct span pin;       /* SHA-256 of the CA's certificate in DER */
     struct span endpoints; /* client URLs of members, separated by commas */
 };
-struct span enroll_format_token(const struct enroll_token *t, struct arena *arena);
+struct span enroll_format_join_token(const struct enroll_token *t, struct arena *arena);
 /* Returns false if the text is not a token, or its checksum is wrong. */
-bool enroll_parse_token(struct span text, struct arena *arena, struct enroll_token *out);
+bool enroll_parse_join_token(struct span text, struct arena *arena, struct enroll_token *out);
 
 /* ---- stored records; a decoder returns false for a damaged one ---- */
 
@@ -78,8 +78,8 @@ struct enroll_stored_token {
      * longer valid. */
     struct span ca_fingerprint;
 };
-void enroll_encode_stored_token(const struct enroll_stored_token *t, struct buf *out);
-bool enroll_decode_stored_token(struct span in, struct enroll_stored_token *out);
+void enroll_encode_stored_join_token(const struct enroll_stored_token *t, struct buf *out);
+bool enroll_decode_stored_join_token(struct span in, struct enroll_stored_token *out);
 
 /* A machine that was admitted with a join token and has not started its server yet. */
 struct enroll_pending_join {

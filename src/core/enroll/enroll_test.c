@@ -11,15 +11,15 @@ TEST(enroll_token_detects_every_changed_or_missing_character)
                SPAN("0123456789abcdef0123456789abcdef"), SPAN("https://a:1,https://b:2") };
     alloc_heap(&heap);
     arena_open(&arena, &heap);
-    struct span text = enroll_format_token(&in, &arena);
-    EXPECT(enroll_parse_token(text, &arena, &out) && out.kind == in.kind);
+    struct span text = enroll_format_join_token(&in, &arena);
+    EXPECT(enroll_parse_join_token(text, &arena, &out) && out.kind == in.kind);
     EXPECT(span_equal(out.secret, in.secret) && span_equal(out.pin, in.pin) &&
            span_equal(out.endpoints, in.endpoints));
     for (size_t i = 0; i < text.len; i++) {
         char *changed = arena_text(&arena, text);
         changed[i] = changed[i] == 'A' ? 'B' : 'A';
-        EXPECT(!enroll_parse_token(span_text(changed), &arena, &out));
-        EXPECT(!enroll_parse_token(span_of(text.data, i), &arena, &out));
+        EXPECT(!enroll_parse_join_token(span_text(changed), &arena, &out));
+        EXPECT(!enroll_parse_join_token(span_of(text.data, i), &arena, &out));
     }
     arena_close(&arena);
 }

@@ -464,7 +464,7 @@ static enum err apply_level(struct apply *a)
     return ERR_OK;
 }
 
-/* All there is to it is its line: journaling_record_applied_command. */
+/* All there is to it is its line: journal_add_entries_for_applied_command. */
 static enum err apply_tell(struct apply *a)
 {
     (void)a;
@@ -609,13 +609,13 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
     if (reply->err == ERR_OK && may_be_long &&
         machine_bulk_delete_begin(m, index, term, command, &c.request))
         return ERR_OK;
-    struct journaling_prior_state before = journaling_capture_state_before_apply(m);
+    struct journaling_prior_state before = journaling_capture_alarms_and_cluster_version(m);
     if (reply->err == ERR_OK) {
         reply->err = handlers[c.number](&a);
         if (reply->err == ERR_OK && a.group)
             machine_replicate_changes_to_regions(m, &c, a.changes, a.n_changes, arena);
         if (reply->err == ERR_OK && c.number > COMMAND_TXN)
-            journaling_record_applied_command(m, &c, before, reply->auth_changes, arena);
+            journal_add_entries_for_applied_command(m, &c, before, reply->auth_changes, arena);
     }
     apply_finish_command(m, index, term, command, reply);
     CHECK(reply->revision == revision + (a.n_changes > 0) && (!reply->err || !a.n_changes));

@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "base/format.h"
 
-struct journaling_prior_state journaling_capture_state_before_apply(const struct machine *m)
+struct journaling_prior_state journaling_capture_alarms_and_cluster_version(const struct machine *m)
 {
     return (struct journaling_prior_state){ .alarms = m->alarms.n, .level = m->level };
 }
@@ -114,9 +114,9 @@ static void describe_event(struct machine *m, const struct request *r, struct jo
     out->more = r->tell.more;
 }
 
-void journaling_record_applied_command(struct machine *m, const struct command *c,
-                                       struct journaling_prior_state before,
-                                       struct auth_changes changes, struct arena *arena)
+void journal_add_entries_for_applied_command(struct machine *m, const struct command *c,
+                                             struct journaling_prior_state before,
+                                             struct auth_changes changes, struct arena *arena)
 {
     const struct request *r = &c->request;
     struct journal_entry line = { .at_ms = c->now_ms,

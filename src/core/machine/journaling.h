@@ -8,10 +8,11 @@ struct journaling_prior_state {
     size_t alarms;
     uint8_t level;
 };
-struct journaling_prior_state journaling_capture_state_before_apply(const struct machine *m);
+struct journaling_prior_state
+journaling_capture_alarms_and_cluster_version(const struct machine *m);
 /* Writes the journal entries for a command that was applied successfully. If the request gave the
  * desired state of a user or role (request.goal), `changes` lists the individual changes that this
  * took. */
-void journaling_record_applied_command(struct machine *m, const struct command *c,
-                                       struct journaling_prior_state before,
-                                       struct auth_changes changes, struct arena *arena);
+void journal_add_entries_for_applied_command(struct machine *m, const struct command *c,
+                                             struct journaling_prior_state before,
+                                             struct auth_changes changes, struct arena *arena);

@@ -260,11 +260,11 @@ bool machine_bulk_delete_cleanup_step(struct machine *m, size_t budget)
     }
     if (l->began)
         kv_let_go(m->kv);
-    machine_bulk_delete_close(m);
+    machine_free_bulk_delete_state(m);
     return false;
 }
 
-void machine_bulk_delete_close(struct machine *m)
+void machine_free_bulk_delete_state(struct machine *m)
 {
     struct machine_long *l = m->at_work;
     if (!l)

@@ -15,7 +15,7 @@ void machine_open(struct machine *m, struct alloc *alloc)
 
 void machine_close(struct machine *m)
 {
-    machine_bulk_delete_close(m);
+    machine_free_bulk_delete_state(m);
     region_state_close(m->region);
     kv_close(m->kv);
     lease_close(m->lease);

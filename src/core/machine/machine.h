@@ -92,7 +92,7 @@ enum {
     MACHINE_LEVEL_CONFLICTS = 21, /* see region_enable_trimming_of_stored_conflicts */
     MACHINE_LEVEL_CLOCKS = 22,    /* see region_enable_clock_correction */
     MACHINE_LEVEL_LOGINS = 22,    /* a login may carry an auth_password_fingerprint */
-    MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_keeping_credentials_revoked */
+    MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_revocation_surviving_log_discard */
     MACHINE_LEVEL_RESTORES = 23,  /* see region_enable_recovery_from_multiple_restores */
     MACHINE_LEVEL_RESTAMPS = 24,  /* see region_make_clock_correction_cancelable */
     MACHINE_LEVEL_ARCHIVES = 24,  /* see region_enable_saving_deleted_transit_keys */
@@ -103,15 +103,15 @@ enum {
     /* A retried Lock or Campaign call rewrites its key. */
     MACHINE_LEVEL_LOCK_RETRY = 27,
     MACHINE_LEVEL_HOME_TIES = 28, /* see region_enable_home_region_tiebreak */
-    /* See region_enable_ignoring_historical_deletes. */
+    /* See region_enable_keeping_tombstones_in_anti_entropy. */
     MACHINE_LEVEL_PAST_DELETIONS = 28,
     MACHINE_LEVEL_CANCELS = 28, /* see region_enable_revoking_after_canceled_restamp */
     MACHINE_LEVEL_PURGES = 29,  /* see MACHINE_REJOIN_KEY */
     MACHINE_LEVEL_DRAINS = 29,  /* a drained region can publish its services */
-    MACHINE_LEVEL_HIDDEN = 29,  /* see region_enable_hiding_copied_entries */
-    /* See region_enable_crdt_put_refusal_in_resync. */
+    MACHINE_LEVEL_HIDDEN = 29,  /* see region_enable_saving_anti_entropy_losing_writes */
+    /* See region_enable_rejecting_crdt_puts_during_resync. */
     MACHINE_LEVEL_CRDT_COPIES = 29,
-    MACHINE_LEVEL_HOME_UNDO = 29, /* see region_enable_losing_home_move_backup */
+    MACHINE_LEVEL_HOME_UNDO = 29, /* see region_enable_keeping_superseded_home_moves */
     MACHINE_LEVEL_REPORTS = 30,   /* a drained region can write its rollout reports */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");

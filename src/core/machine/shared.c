@@ -66,7 +66,7 @@ enum err machine_check_region_access(const struct machine *m, const struct reque
     else
         return ERR_OK;
     out->by_server = r->auth_revision == REQUEST_BY_NODE;
-    region_check_may_execute_kv_op(m->region, &op, out);
+    region_check_kv_op_is_allowed_in_local_region(m->region, &op, out);
     if (!out->err)
         out->err = check_record_size(m, r, out);
     return out->err;
@@ -81,17 +81,19 @@ void machine_enable_supported_replication_features(struct machine *m)
     region_enable_key_version_reuse_prevention(m->region, m->level >= MACHINE_LEVEL_ERAS);
     region_enable_trimming_of_stored_conflicts(m->region, m->level >= MACHINE_LEVEL_CONFLICTS);
     region_enable_clock_correction(m->region, m->level >= MACHINE_LEVEL_CLOCKS);
-    region_enable_keeping_credentials_revoked(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
+    region_enable_revocation_surviving_log_discard(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
     region_enable_recovery_from_multiple_restores(m->region, m->level >= MACHINE_LEVEL_RESTORES);
     region_make_clock_correction_cancelable(m->region, m->level >= MACHINE_LEVEL_RESTAMPS);
     region_enable_saving_deleted_transit_keys(m->region, m->level >= MACHINE_LEVEL_ARCHIVES);
     region_enable_rejoin_after_forced_failover(m->region, m->level >= MACHINE_LEVEL_REJOINS);
     region_enable_home_region_tiebreak(m->region, m->level >= MACHINE_LEVEL_HOME_TIES);
-    region_enable_ignoring_historical_deletes(m->region, m->level >= MACHINE_LEVEL_PAST_DELETIONS);
+    region_enable_keeping_tombstones_in_anti_entropy(m->region,
+                                                     m->level >= MACHINE_LEVEL_PAST_DELETIONS);
     region_enable_revoking_after_canceled_restamp(m->region, m->level >= MACHINE_LEVEL_CANCELS);
-    region_enable_hiding_copied_entries(m->region, m->level >= MACHINE_LEVEL_HIDDEN);
-    region_enable_crdt_put_refusal_in_resync(m->region, m->level >= MACHINE_LEVEL_CRDT_COPIES);
-    region_enable_losing_home_move_backup(m->region, m->level >= MACHINE_LEVEL_HOME_UNDO);
+    region_enable_saving_anti_entropy_losing_writes(m->region, m->level >= MACHINE_LEVEL_HIDDEN);
+    region_enable_rejecting_crdt_puts_during_resync(m->region,
+                                                    m->level >= MACHINE_LEVEL_CRDT_COPIES);
+    region_enable_keeping_superseded_home_moves(m->region, m->level >= MACHINE_LEVEL_HOME_UNDO);
 }
 
 enum err machine_validate_request_for_replicated_keys(struct machine *m, struct request *r,
@@ -132,7 +134,7 @@ void machine_replicate_changes_to_regions(struct machine *m, const struct comman
     else if (changes_role(r))
         region_replicate_auth_change(m->region, REGION_ROLE, r->auth.role, &about);
     else if (r->type != REQUEST_AUTH_UPDATE)
-        region_end_write_and_replicate(m->region, changes, n, &about, arena);
+        region_replicate_changes_after_local_write(m->region, changes, n, &about, arena);
     if (r->goal && r->goal->role.len)
         region_replicate_auth_change(m->region, REGION_ROLE, r->goal->role, &about);
     if (r->goal && r->goal->user.len)

@@ -44,7 +44,7 @@ static void read_rule(struct mesh_config_parser *r, const struct jdoc *v, struct
     for (size_t i = 0; i < out->n_from; i++)
         out->from[i] = read_caller(r, &from->items[i], ns);
     out->n_methods = read_texts(r, jdoc_get(v, "methods"), &out->methods, read_method);
-    out->n_paths = read_texts(r, jdoc_get(v, "paths"), &out->paths, mesh_read_path);
+    out->n_paths = read_texts(r, jdoc_get(v, "paths"), &out->paths, mesh_parse_http_path_pattern);
     if (tcp && (out->n_methods || out->n_paths))
         MESH_ERROR(r, v, "the service's protocol is tcp, which has no methods or paths");
 }

@@ -17,12 +17,12 @@ void mesh_reject_unknown_fields(struct mesh_config_parser *r, const struct jdoc 
 /* Returns the number of items in an array or object, or 0 after reporting an error. */
 size_t mesh_validate_and_count_json_items(struct mesh_config_parser *r, const struct jdoc *v,
                                           enum jdoc_type type, size_t min, size_t max);
-uint32_t mesh_read_number(struct mesh_config_parser *r, const struct jdoc *v, uint32_t min,
-                          uint32_t max, uint32_t default_value);
-unsigned mesh_read_enum(struct mesh_config_parser *r, const struct jdoc *v,
-                        const char *const *choices);
+uint32_t mesh_read_json_uint_in_range(struct mesh_config_parser *r, const struct jdoc *v,
+                                      uint32_t min, uint32_t max, uint32_t default_value);
+unsigned mesh_parse_json_enum(struct mesh_config_parser *r, const struct jdoc *v,
+                              const char *const *choices);
 /* Returns an empty span on error, or if `v` is NULL. */
 struct span mesh_read_string(struct mesh_config_parser *r, const struct jdoc *v);
-struct span mesh_read_path(struct mesh_config_parser *r, const struct jdoc *v);
+struct span mesh_parse_http_path_pattern(struct mesh_config_parser *r, const struct jdoc *v);
 struct span mesh_to_lower_case(struct span text, struct arena *arena);
 bool mesh_path_is_normalized(struct span path);

@@ -67,8 +67,8 @@ size_t mesh_validate_and_count_json_items(struct mesh_config_parser *r, const st
     return 0;
 }
 
-uint32_t mesh_read_number(struct mesh_config_parser *r, const struct jdoc *v, uint32_t min,
-                          uint32_t max, uint32_t otherwise)
+uint32_t mesh_read_json_uint_in_range(struct mesh_config_parser *r, const struct jdoc *v,
+                                      uint32_t min, uint32_t max, uint32_t otherwise)
 {
     int64_t n;
     if (!v)
@@ -79,8 +79,8 @@ uint32_t mesh_read_number(struct mesh_config_parser *r, const struct jdoc *v, ui
     return otherwise;
 }
 
-unsigned mesh_read_enum(struct mesh_config_parser *r, const struct jdoc *v,
-                        const char *const *words)
+unsigned mesh_parse_json_enum(struct mesh_config_parser *r, const struct jdoc *v,
+                              const char *const *words)
 {
     return v ? one_of(r, v, v->type == JDOC_STRING ? v->text : SPAN_NONE, words, "must be one of")
              : 0;
@@ -98,7 +98,7 @@ struct span mesh_read_string(struct mesh_config_parser *r, const struct jdoc *v)
     return good ? v->text : SPAN_NONE;
 }
 
-struct span mesh_read_path(struct mesh_config_parser *r, const struct jdoc *v)
+struct span mesh_parse_http_path_pattern(struct mesh_config_parser *r, const struct jdoc *v)
 {
     struct span pattern = mesh_read_string(r, v), text;
     if (!pattern.len)

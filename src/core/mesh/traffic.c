@@ -60,7 +60,7 @@ static size_t read_shares(struct mesh_config_parser *r, const struct jdoc *v, st
     for (size_t i = 0; i < n; i++) {
         const struct jdoc *one = &v->items[i];
         all[i] = (struct mesh_weighted_target){ of, mesh_subset_index(t, one->name),
-                                                mesh_read_number(r, one, 0, 100, 0) };
+                                                mesh_read_json_uint_in_range(r, one, 0, 100, 0) };
         if (all[i].subset < 0 && !mesh_parse_service_name(one->name, of.ns, r->arena, &all[i].to))
             MESH_ERROR(r, one, "must name a subset, SERVICE or NAMESPACE/SERVICE");
         else
@@ -87,8 +87,8 @@ static void read_route(struct mesh_config_parser *r, const struct jdoc *v, struc
     const struct jdoc *headers = jdoc_get(v, "headers"), *to = jdoc_get(v, "to");
     uint32_t sum = 0;
     mesh_reject_unknown_fields(r, v, MESH_WORDS("path", "headers", "to", "timeout_ms", "mirror"));
-    out->path = mesh_read_path(r, jdoc_get(v, "path"));
-    out->timeout_ms = mesh_read_number(r, jdoc_get(v, "timeout_ms"), 1, DAY_MS, 0);
+    out->path = mesh_parse_http_path_pattern(r, jdoc_get(v, "path"));
+    out->timeout_ms = mesh_read_json_uint_in_range(r, jdoc_get(v, "timeout_ms"), 1, DAY_MS, 0);
     out->n_headers =
         mesh_validate_and_count_json_items(r, headers, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
     out->headers = ARENA_ARRAY(r->arena, struct mesh_pair, out->n_headers + 1);
@@ -137,24 +137,25 @@ static void read_resilience(struct mesh_config_parser *r, const struct jdoc *roo
     size_t n = mesh_validate_and_count_json_items(r, on, JDOC_ARRAY, 0, MESH_RETRIES);
     t->retry_on = on ? 0 : 1U << MESH_ON_CONNECT | 1U << MESH_ON_REFUSED | 1U << MESH_ON_RESET;
     for (size_t i = 0; i < n; i++)
-        t->retry_on |= 1U << mesh_read_enum(r, &on->items[i],
-                                            MESH_WORDS("connect", "refused", "reset", "5xx"));
-    t->retries = mesh_read_number(r, jdoc_get(v, "max"), 0, RETRIES_MAX, 2);
+        t->retry_on |= 1U << mesh_parse_json_enum(r, &on->items[i],
+                                                  MESH_WORDS("connect", "refused", "reset", "5xx"));
+    t->retries = mesh_read_json_uint_in_range(r, jdoc_get(v, "max"), 0, RETRIES_MAX, 2);
     if (!t->retry_on)
         t->retries = 0;
-    t->budget_percent = mesh_read_number(r, jdoc_get(v, "budget_percent"), 0, 100, 20);
+    t->budget_percent = mesh_read_json_uint_in_range(r, jdoc_get(v, "budget_percent"), 0, 100, 20);
 
     v = jdoc_get(root, "breaker");
     mesh_reject_unknown_fields(r, v, MESH_WORDS("connections", "requests", "pending"));
-    t->connections = mesh_read_number(r, jdoc_get(v, "connections"), 1, COUNT_MAX, 1024);
-    t->requests = mesh_read_number(r, jdoc_get(v, "requests"), 1, COUNT_MAX, 1024);
-    t->pending = mesh_read_number(r, jdoc_get(v, "pending"), 1, COUNT_MAX, 256);
+    t->connections =
+        mesh_read_json_uint_in_range(r, jdoc_get(v, "connections"), 1, COUNT_MAX, 1024);
+    t->requests = mesh_read_json_uint_in_range(r, jdoc_get(v, "requests"), 1, COUNT_MAX, 1024);
+    t->pending = mesh_read_json_uint_in_range(r, jdoc_get(v, "pending"), 1, COUNT_MAX, 256);
 
     v = jdoc_get(root, "eject");
     mesh_reject_unknown_fields(r, v, MESH_WORDS("failures", "for_ms", "max_percent"));
-    t->eject_failures = mesh_read_number(r, jdoc_get(v, "failures"), 1, COUNT_MAX, 5);
-    t->eject_ms = mesh_read_number(r, jdoc_get(v, "for_ms"), 1, DAY_MS, 30000);
-    t->eject_percent = mesh_read_number(r, jdoc_get(v, "max_percent"), 0, 99, 50);
+    t->eject_failures = mesh_read_json_uint_in_range(r, jdoc_get(v, "failures"), 1, COUNT_MAX, 5);
+    t->eject_ms = mesh_read_json_uint_in_range(r, jdoc_get(v, "for_ms"), 1, DAY_MS, 30000);
+    t->eject_percent = mesh_read_json_uint_in_range(r, jdoc_get(v, "max_percent"), 0, 99, 50);
 }
 
 bool mesh_parse_traffic_config(struct mesh_config_parser *r, struct span text,
@@ -168,15 +169,17 @@ bool mesh_parse_traffic_config(struct mesh_config_parser *r, struct span text,
     const struct jdoc *newer = jdoc_get(v, jdoc_get(v, "tls") ? "tls" : "connection_ms");
     if (newer && r->before_9)
         MESH_ERROR(r, newer, "needs level 9: upgrade all members first");
-    out->protocol =
-        mesh_read_enum(r, jdoc_get(v, "protocol"), MESH_WORDS("http", "http2", "grpc", "tcp"));
-    out->zones = mesh_read_enum(r, jdoc_get(v, "zones"), MESH_WORDS("prefer", "only", "ignore"));
-    out->pick = mesh_read_enum(r, jdoc_get(v, "pick"), MESH_WORDS("least", "round", "hash"));
-    out->tls_only = mesh_read_enum(r, jdoc_get(v, "tls"), MESH_WORDS("prefer", "only"));
+    out->protocol = mesh_parse_json_enum(r, jdoc_get(v, "protocol"),
+                                         MESH_WORDS("http", "http2", "grpc", "tcp"));
+    out->zones =
+        mesh_parse_json_enum(r, jdoc_get(v, "zones"), MESH_WORDS("prefer", "only", "ignore"));
+    out->pick = mesh_parse_json_enum(r, jdoc_get(v, "pick"), MESH_WORDS("least", "round", "hash"));
+    out->tls_only = mesh_parse_json_enum(r, jdoc_get(v, "tls"), MESH_WORDS("prefer", "only"));
     /* Only HTTP connections have a default age limit: an HTTP client reconnects between requests,
      * but a TCP stream would be cut off. */
-    out->connection_ms = mesh_read_number(r, jdoc_get(v, "connection_ms"), SECOND_MS, DAY_MS,
-                                          out->protocol == MESH_TCP ? 0 : HOUR_MS);
+    out->connection_ms =
+        mesh_read_json_uint_in_range(r, jdoc_get(v, "connection_ms"), SECOND_MS, DAY_MS,
+                                     out->protocol == MESH_TCP ? 0 : HOUR_MS);
     out->hash_header = hash ? header_name(r, hash, mesh_read_string(r, hash)) : SPAN("x-hash-key");
     if (hash && out->pick != MESH_PICK_HASH)
         MESH_ERROR(r, hash, "needs \"pick\": \"hash\"");

@@ -5,7 +5,7 @@
 
 enum { BEAT_FORMAT = 1 };
 
-bool sync_can_be_source_for_lagging_region(const struct region_state *s, uint32_t group)
+bool sync_local_region_can_serve_as_copy_source(const struct region_state *s, uint32_t group)
 {
     const struct region_table *t = state_table(s);
     const struct group *g = &s->groups[group];
@@ -37,7 +37,7 @@ void region_encode_heartbeat(const struct region_state *s, struct span to, struc
             !region_is_in_replication_group(state_table(s), to, group))
             continue;
         buf_u8(out, (uint8_t)group);
-        buf_u8(out, sync_can_be_source_for_lagging_region(s, group));
+        buf_u8(out, sync_local_region_can_serve_as_copy_source(s, group));
         buf_u8(out, region_is_catching_up(s, group));
         buf_reset(&heads);
         region_encode_group_replication_positions(s, group, false, &heads);
@@ -238,10 +238,10 @@ static void track_written(struct region_sync *y, struct sync_peer *p, uint32_t g
 
 static void receive_group_heads(struct region_sync *y, struct sync_peer *p, struct decoder *in)
 {
-    uint32_t group = decoder_read_byte(in, REGION_GROUPS_MAX);
+    uint32_t group = decoder_read_bounded_u8(in, REGION_GROUPS_MAX);
     struct peer_group *g = &p->groups[group];
-    g->source = decoder_read_byte(in, 1);
-    g->comparing = decoder_read_byte(in, 1);
+    g->source = decoder_read_bounded_u8(in, 1);
+    g->comparing = decoder_read_bounded_u8(in, 1);
     struct span bytes = decoder_read_length_prefixed(in, INT32_MAX);
     in->bad =
         in->bad || !group || g->told || !replication_positions_decode(bytes, &p->arena, &g->heads);
@@ -285,12 +285,12 @@ enum err region_sync_on_heartbeat(struct region_sync *sync, struct span from, st
     p->timed = false;
     arena_reset(&p->arena);
     struct decoder in = { .rest = arena_copy(&p->arena, beat) };
-    if (decoder_read_byte(&in, BEAT_FORMAT) != BEAT_FORMAT)
+    if (decoder_read_bounded_u8(&in, BEAT_FORMAT) != BEAT_FORMAT)
         return ERR_CORRUPT;
     p->origin = decoder_read_u64(&in);
     p->proof = decoder_read_u64(&in);
-    p->auth = decoder_read_byte(&in, 1);
-    p->drained = decoder_read_byte(&in, 1);
+    p->auth = decoder_read_bounded_u8(&in, 1);
+    p->drained = decoder_read_bounded_u8(&in, 1);
     while (in.rest.len && !in.bad)
         receive_group_heads(sync, p, &in);
     p->heard_ms = now_ms;
@@ -346,8 +346,8 @@ bool region_sync_may_accept_records_from(const struct region_sync *sync, struct 
                version_vector_get(&s->groups[group].applied, own);
 }
 
-void region_sync_mark_peer_unable_to_stream_log(struct region_sync *sync, struct span region,
-                                                uint32_t group)
+void region_sync_mark_peer_log_unavailable(struct region_sync *sync, struct span region,
+                                           uint32_t group)
 {
     struct sync_peer *p = sync_peer_find(sync, region);
     if (shares_group(sync, p, group))
@@ -476,10 +476,10 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
      * done so, keep the tombstone that records the revocation (its marker), because this region may
      * become the home in the meantime and need it. If no marker is waiting to be enforced, do not
      * delay dropping tombstones, because there may be no home region to wait for. */
-    if (group == AUTH_GROUP && !revocation_is_enforced_here(*y->state) &&
+    if (group == AUTH_GROUP && !revocation_is_enforced_by_local_region(*y->state) &&
         regions_get_key_version_range_index((*y->state)->table, REGION_OWN_RULE) &&
         !version_vector_dominates(&(*y->state)->groups[group].stable, v) &&
-        revocation_has_unenforced_marker(*y->state, &y->enforced))
+        revocation_any_awaits_home_enforcement(*y->state, &y->enforced))
         lower_to(v, y->alloc, &y->enforced);
     return all;
 }
@@ -496,10 +496,11 @@ void sync_propose_positions_applied_by_all_regions(struct region_sync *sync, uin
     if (lower_to_peer_minimum(sync, group, &v) &&
         (g->unswept || !version_vector_dominates(&g->stable, &v))) {
         version_vector_encode(&v, sync_get_scratch_buffer(sync));
-        sync_propose_command(sync, (struct region_command){ .kind = REGION_DO_STABLE,
-                                                            .group = group,
-                                                            .number = s->table->version,
-                                                            .bytes = buf_all(&sync->bytes) });
+        region_sync_propose_raft_command(sync,
+                                         (struct region_command){ .kind = REGION_DO_STABLE,
+                                                                  .group = group,
+                                                                  .number = s->table->version,
+                                                                  .bytes = buf_all(&sync->bytes) });
     }
     version_vector_close(&v, sync->alloc);
 }

@@ -80,7 +80,7 @@ static bool is_outdated_source(const struct region_sync *y, const struct peer_gr
             continue;
         for (size_t j = 0; j < stable->n; j++) {
             struct region_record_id dot = stable->items[j];
-            uint64_t needed = region_log_position_needed_by_causal_dependency(s, group, dot);
+            uint64_t needed = region_get_record_number_to_wait_for(s, group, dot);
             if (needed > version_vector_get(&source->heads.applied, dot.origin) &&
                 needed > version_vector_get(&s->groups[group].applied, dot.origin))
                 return true;
@@ -89,8 +89,8 @@ static bool is_outdated_source(const struct region_sync *y, const struct peer_gr
     return false;
 }
 
-bool sync_vector_covers_earlier_table_writes(const struct region_sync *sync, uint32_t group,
-                                             const struct version_vector *v)
+bool sync_vector_covers_writes_before_table_change(const struct region_sync *sync, uint32_t group,
+                                                   const struct version_vector *v)
 {
     const struct region_table *t = state_table(*sync->state);
     for (size_t i = 0; i < sync->peers.n; i++) {
@@ -116,7 +116,7 @@ static int source_score(const struct region_sync *y, const struct peer_group *g,
          * source region that is not lagging. Copying from a lagging region would turn all our
          * discarded deletions into conflicts. */
         if (!waited && s->groups[group].voids &&
-            !sync_vector_covers_earlier_table_writes(y, group, &g->heads.applied))
+            !sync_vector_covers_writes_before_table_change(y, group, &g->heads.applied))
             return 0;
         /* Prefer to copy from a region that has every replicated write that we have. This matters
          * if we have discarded some writes (`voids`), because we must then recover the values that
@@ -218,7 +218,7 @@ void anti_entropy_start_if_needed(struct region_sync *sync)
         uint32_t group = t->groups[i].id;
         /* Abandon an anti-entropy run that failed or that a previous leader began. */
         if (s->groups[group].comparison)
-            sync_propose_command(
+            region_sync_propose_raft_command(
                 sync, (struct region_command){ .kind = REGION_DO_COMPARE, .group = group });
         else if (region_self_is_in_replication_group(s, group))
             compare_if_needed(sync, group);

@@ -17,9 +17,9 @@ void region_command_encode(const struct region_command *c, struct buf *out)
 bool region_command_decode(struct span *bytes, struct region_command *out)
 {
     struct decoder in = { .rest = *bytes };
-    out->kind = decoder_read_byte(&in, REGION_DO_KINDS - 1);
-    out->flag = decoder_read_byte(&in, 1);
-    out->group = decoder_read_byte(&in, REGION_GROUPS_MAX);
+    out->kind = decoder_read_bounded_u8(&in, REGION_DO_KINDS - 1);
+    out->flag = decoder_read_bounded_u8(&in, 1);
+    out->group = decoder_read_bounded_u8(&in, REGION_GROUPS_MAX);
     out->origin = decoder_read_varint(&in);
     out->number = decoder_read_varint(&in);
     out->chain = decoder_read_varint(&in);
@@ -92,7 +92,8 @@ static enum err check_keys_of_prefix(struct region_state *s, const struct region
  * into a different group instead. */
 static void protect_previous_groups(const struct region_state *s, struct region_change *c)
 {
-    if (region_has_copy_recovery(s) && region_change_only_expands_old_group(state_table(s), c))
+    if (region_has_copy_recovery(s) &&
+        region_change_adds_regions_to_vacated_group(state_table(s), c))
         c->force = true;
 }
 
@@ -133,7 +134,7 @@ static enum err do_table(struct execution *x)
 {
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
-    uint64_t cut = state_table(s)->cut, confirmed = region_last_acked_prefix_change_time(s);
+    uint64_t cut = state_table(s)->cut, confirmed = region_last_acked_prefix_rule_change_time(s);
     struct saved_failover_epoch eras = key_version_range_save_before_sharing_change(s, x->arena);
     bool new_cluster = epoch && s->cluster && x->c->cluster && s->cluster != x->c->cluster;
     record_cluster_identity(x);
@@ -206,10 +207,10 @@ static enum err do_move(struct execution *x)
     for (size_t i = 0; i < n; i++)
         region_apply_home_change_op(s, &ops[i], mark);
     if (starts_eras)
-        key_version_range_skip_past_used_versions(s, rule, x->now_ms);
+        key_version_range_advance_to_unused(s, rule, x->now_ms);
     if (m.kind == REGION_MOVE_TAKE)
-        key_version_range_skip_past_lost_writes(s, rule, earlier_home, x->now_ms);
-    revocation_remove_all_revoked_grants(s, NULL);
+        key_version_range_advance_if_writes_may_be_lost(s, rule, earlier_home, x->now_ms);
+    revocation_enforce_all_and_resend_discarded(s, NULL);
     return ERR_OK;
 }
 
@@ -291,9 +292,10 @@ static enum err end_comparison(struct execution *x)
         key_version_range_init_for_newly_shared_prefixes(x->s, x->now_ms);
     for (size_t i = 0; !err && joins && i < t->n_rules; i++)
         if (t->rules[i].group == x->c->group)
-            key_version_range_skip_past_lost_writes(x->s, &t->rules[i], SPAN_NONE, x->now_ms);
+            key_version_range_advance_if_writes_may_be_lost(x->s, &t->rules[i], SPAN_NONE,
+                                                            x->now_ms);
     if (!err && x->c->group == AUTH_GROUP)
-        revocation_remove_all_revoked_grants(x->s, &before);
+        revocation_enforce_all_and_resend_discarded(x->s, &before);
     version_vector_close(&before, x->s->alloc);
     return err;
 }
@@ -342,13 +344,13 @@ static enum err do_cancel_restamp(struct execution *x)
     r->renewing = REGION_END_NONE;
     enum err err = region_table_withdraw_proposal(r);
     if (x->s->revokes_after_cancel)
-        revocation_remove_all_revoked_grants(x->s, NULL);
+        revocation_enforce_all_and_resend_discarded(x->s, NULL);
     return err;
 }
 
 static enum err do_forked(struct execution *x)
 {
-    region_pause_or_rewind_on_diverged_history(x->s, x->c, x->now_ms);
+    region_handle_diverged_replication_log(x->s, x->c, x->now_ms);
     return ERR_OK;
 }
 
@@ -415,6 +417,6 @@ struct region_command_result region_execute_command(struct region_state *s,
     if (!err)
         region_resolve_concurrent_home_takeovers(s, now_ms);
     s->command_ms = 0;
-    crdt_flush_pending_value_if_key_differs(s, SPAN_NONE);
+    crdt_store_pending_value_before_next_key(s, SPAN_NONE);
     return (struct region_command_result){ err, x.outcome, s->began };
 }

@@ -77,13 +77,14 @@ static uint64_t key_hash(const struct region_sync *y, const struct region_entry 
 static void propose_for(struct region_sync *y, const struct region_entry *replaced, uint8_t kind,
                         uint64_t number, struct span bytes)
 {
-    sync_propose_command(y, (struct region_command){
-                                .kind = kind,
-                                .flag = replaced && region_value_is_from_stale_backup(y, replaced),
-                                .group = y->comparison->group,
-                                .number = number,
-                                .chain = y->exchange.id,
-                                .bytes = bytes });
+    region_sync_propose_raft_command(
+        y,
+        (struct region_command){ .kind = kind,
+                                 .flag = replaced && region_value_is_from_stale_backup(y, replaced),
+                                 .group = y->comparison->group,
+                                 .number = number,
+                                 .chain = y->exchange.id,
+                                 .bytes = bytes });
 }
 
 static void propose(struct region_sync *y, uint8_t kind, uint64_t number, struct span bytes)
@@ -142,7 +143,7 @@ void anti_entropy_close(struct region_sync *sync)
     struct comparison *c = sync->comparison;
     if (!c)
         return;
-    anti_entropy_switch_back_to_source(sync, &c->verification);
+    anti_entropy_restore_original_source_peer(sync, &c->verification);
     if (sync->exchange.peer) {
         struct buf *q = sync_begin_request_to_peer(sync, MESSAGE_CLOSE);
         if (c->asks_for_repair)
@@ -228,7 +229,8 @@ static bool visit_stray(void *context, struct span key, const struct kv_version 
         return true;
     if (s->failover_rules) {
         propose_for(y, &here, REGION_DO_LEFTOVER, REGION_KEY, key);
-    } else if (conflict_encode_entry(s, rule->group, &here, &none, sync_get_scratch_buffer(y))) {
+    } else if (conflict_encode_command_to_store_loser(s, rule->group, &here, &none,
+                                                      sync_get_scratch_buffer(y))) {
         c->entries++;
         propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
     }
@@ -347,7 +349,7 @@ static void restore_hidden_winner(struct region_sync *y, const struct region_ent
     const struct region_state *s = *y->state;
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key),
                         buried;
-    if (!anti_entropy_find_value_to_restore(s, &here, &buried) ||
+    if (!anti_entropy_find_value_before_discarded_write(s, &here, &buried) ||
         region_entry_compare_write_order(s, &buried, theirs) <= 0)
         return;
     region_entry_encode(&buried, sync_get_scratch_buffer(y));
@@ -365,9 +367,10 @@ static void keep_unverified_entry(struct region_sync *y, const struct region_ent
     if (!c->verification.unverified.n)
         return;
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
-    if (!anti_entropy_entry_is_from_unverified_log(y, &c->verification, &here) ||
+    if (!anti_entropy_entry_may_be_from_forked_log(y, &c->verification, &here) ||
         region_entry_compare_write_order(s, theirs, &here) <= 0 ||
-        !conflict_encode_entry(s, c->group, &here, theirs, sync_get_scratch_buffer(y)))
+        !conflict_encode_command_to_store_loser(s, c->group, &here, theirs,
+                                                sync_get_scratch_buffer(y)))
         return;
     c->entries++;
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
@@ -390,8 +393,9 @@ static void keep_discarded_deletion(struct region_sync *y, const struct region_e
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs->space, theirs->key);
     if (here.there != THERE_DELETED || here.fate != FATE_REVIEW ||
         !writer_ids_are_of_same_region(here.origin, s->table->origin) ||
-        sync_vector_covers_earlier_table_writes(y, c->group, &c->theirs) ||
-        !conflict_encode_entry(s, c->group, &here, theirs, sync_get_scratch_buffer(y)))
+        sync_vector_covers_writes_before_table_change(y, c->group, &c->theirs) ||
+        !conflict_encode_command_to_store_loser(s, c->group, &here, theirs,
+                                                sync_get_scratch_buffer(y)))
         return;
     c->entries++;
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
@@ -443,7 +447,7 @@ static enum progress step_receive_entries(struct region_sync *y, struct comparis
         else
             propose_for(y, &e, REGION_DO_ENTRY, 0, bytes);
     }
-    if (decoder_read_byte(in, 1))
+    if (decoder_read_bounded_u8(in, 1))
         return send_request(y, MESSAGE_ENTRIES, RECEIVING);
     return in->bad ? FAILED : send_request(y, MESSAGE_LACKS, LISTING_LACKS);
 }
@@ -453,7 +457,7 @@ static enum progress step_receive_lacks(struct region_sync *y, struct comparison
     struct decoder *in = &y->exchange.in;
     while (in->rest.len > sizeof(uint64_t))
         map_set(&c->lacked, decoder_read_u64(in), c);
-    bool more = decoder_read_byte(in, 1);
+    bool more = decoder_read_bounded_u8(in, 1);
     if (!decoder_consumed_all_input(in) || c->lacked.n > c->hashes.n)
         return FAILED;
     if (more)
@@ -472,7 +476,7 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
     const struct comparison *c = y->comparison;
     struct region_entry here = region_find_replicated_entry_by_key(*y->state, e->space, e->key),
                         buried;
-    if (anti_entropy_find_value_to_restore(*y->state, &here, &buried) &&
+    if (anti_entropy_find_value_before_discarded_write(*y->state, &here, &buried) &&
         (!entry_is_in_vector(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
         return buried;
     struct region_entry next = { .key = e->key, .space = e->space, .time_ms = y->wall_ms };
@@ -563,12 +567,12 @@ static void abandon_branch(struct region_sync *y, uint32_t group)
     const struct region_retired_writer *e =
         region_find_retired_writer_id(state_table(s), group, origin);
     if (e && theirs == e->chain)
-        sync_propose_command(y,
-                             (struct region_command){
-                                 .kind = REGION_DO_FORKED,
-                                 .group = group,
-                                 .origin = origin,
-                                 .chain = region_get_checksum_of_applied_log(s, group, origin) });
+        region_sync_propose_raft_command(
+            y, (struct region_command){ .kind = REGION_DO_FORKED,
+                                        .group = group,
+                                        .origin = origin,
+                                        .chain =
+                                            region_get_checksum_of_applied_log(s, group, origin) });
 }
 
 static bool still_valid(const struct region_sync *y, const struct comparison *c)

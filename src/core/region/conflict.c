@@ -31,7 +31,7 @@ static void write_writer(const struct region_state *s, struct jsonw *w, const ch
     jsonw_object_end(w);
 }
 
-void conflict_add_from_remote_region(struct region_state *s, const struct region_entry *e)
+void region_store_write_conflict_from_remote(struct region_state *s, const struct region_entry *e)
 {
     struct kv_put_result result;
     if (kv_get(s->kv, e->key, 0))
@@ -90,13 +90,13 @@ static bool takes_effect(const struct region_state *s, const struct region_entry
     if (lost->space == REGION_KEY && is_bookkeeping(s, lost->key))
         return true;
     if (s->denylist_rules && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
-        return !denylist_value_is_stricter_than_current(lost->value, won->value, 0);
-    if (secret_losing_write_only_revokes(s, lost, won))
+        return !denylist_value_revokes_more_than_current(lost->value, won->value, 0);
+    if (secret_conflict_loser_has_only_revocations(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !may_be_undone) || entry_is_marker(lost) ||
                region_deletion_overrides_concurrent_writes(s, lost) ||
-               revocation_cascade_will_delete_conflict_winner(s, lost, won);
+               revocation_parent_delete_overrides_write(s, lost, won);
     return won->there == THERE_VALUE && lost->type == won->type &&
            span_equal(lost->value, won->value);
 }
@@ -126,8 +126,8 @@ static struct region_entry make_conflict(const struct region_state *s, uint32_t 
     struct jsonw w;
     if (!why)
         why = lost->fate ? "expelled"
-              : region_get_home_region_generation_of_entry(s, lost) <
-                      region_get_home_region_generation_of_entry(s, won)
+              : region_home_generation_when_entry_written(s, lost) <
+                      region_home_generation_when_entry_written(s, won)
                   ? "moved"
                   : "concurrent";
     buf_open(&name, s->alloc);
@@ -195,7 +195,7 @@ static void erase_from_earlier_conflicts(struct region_state *s, const struct re
 {
     enum { PAGE = 1000, HASH_DIGITS = 16 };
     struct arena arena;
-    if (!s->table->restore_rules || !secret_has_revocation_by_same_region(s, lost))
+    if (!s->table->restore_rules || !secret_writer_region_has_revoked_a_version(s, lost))
         return;
     arena_open_small(&arena, s->alloc);
     struct span end = conflict_key(lost, lost, &arena),
@@ -228,9 +228,10 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
     if (!revoked)
         erase_from_earlier_conflicts(s, lost);
     if (nothing_lost(lost, won) ||
-        (!revoked_key && keyring_preserve_keys_of_losing_write(s, lost, won)) ||
+        (!revoked_key && keyring_archive_keys_of_conflict_loser(s, lost, won)) ||
         takes_effect(s, lost, won, deletion_may_be_undone(s, group, lost)) ||
-        (lost->space == REGION_PART && !crdt_convert_loser_to_client_op(s, &write, won, may_exist)))
+        (lost->space == REGION_PART &&
+         !crdt_describe_lost_write_as_json_op(s, &write, won, may_exist)))
         return;
     /* The losing value was written before its key was shared between regions, and other regions may
      * lose their own unshared values of the same key. Label the value with this region's writer id
@@ -249,13 +250,13 @@ static void add(struct region_state *s, uint32_t group, const struct region_entr
     if (!revoked)
         revocation_erase_destroyed_secret_versions(s, &write, &arena);
     struct region_entry conflict = make_conflict(s, group, lost, &write, won, winner, why, &arena);
-    conflict_add_from_remote_region(s, &conflict);
+    region_store_write_conflict_from_remote(s, &conflict);
     arena_close(&arena);
 }
 
-bool conflict_encode_entry(const struct region_state *s, uint32_t group,
-                           const struct region_entry *loser, const struct region_entry *winner,
-                           struct buf *out)
+bool conflict_encode_command_to_store_loser(const struct region_state *s, uint32_t group,
+                                            const struct region_entry *loser,
+                                            const struct region_entry *winner, struct buf *out)
 {
     struct arena arena;
     bool discarded = loser->fate == FATE_REVIEW && loser->there == THERE_DELETED;
@@ -273,13 +274,14 @@ bool conflict_encode_entry(const struct region_state *s, uint32_t group,
     return fits;
 }
 
-void conflict_add(struct region_state *s, uint32_t group, const struct region_entry *loser,
-                  const struct region_entry *winner, const char *why)
+void region_store_write_conflict(struct region_state *s, uint32_t group,
+                                 const struct region_entry *loser,
+                                 const struct region_entry *winner, const char *why)
 {
     add(s, group, loser, winner, winner->origin, why);
 }
 
-void conflict_remove(struct region_state *s, const struct region_entry *loser)
+void region_remove_write_conflict(struct region_state *s, const struct region_entry *loser)
 {
     struct kv_delete_result gone;
     region_begin_store_txn_if_needed(s, loser->time_ms, loser->author);

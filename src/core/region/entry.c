@@ -24,9 +24,9 @@ void region_entry_encode(const struct region_entry *e, struct buf *out)
 
 void region_entry_decode(struct decoder *in, struct region_entry *out)
 {
-    *out = (struct region_entry){ .space = decoder_read_byte(in, REGION_SPACES - 1) };
-    out->there = decoder_read_byte(in, THERE_DELETED);
-    out->past = decoder_read_byte(in, 1);
+    *out = (struct region_entry){ .space = decoder_read_bounded_u8(in, REGION_SPACES - 1) };
+    out->there = decoder_read_bounded_u8(in, THERE_DELETED);
+    out->past = decoder_read_bounded_u8(in, 1);
     out->key = decoder_read_length_prefixed(in, INT32_MAX);
     out->hlc = decoder_read_u64(in);
     out->origin = decoder_read_u64(in);
@@ -36,7 +36,7 @@ void region_entry_decode(struct decoder *in, struct region_entry *out)
     in->bad = in->bad || !out->key.len || out->number >> NUMBER_BITS;
     if (out->there != THERE_VALUE)
         return;
-    out->type = decoder_read_byte(in, KV_TYPE_COUNT - 1);
+    out->type = decoder_read_bounded_u8(in, KV_TYPE_COUNT - 1);
     out->count = (int64_t)decoder_read_varint(in);
     out->version = (int64_t)decoder_read_varint(in);
     out->value = decoder_read_length_prefixed(in, INT32_MAX);
@@ -131,15 +131,15 @@ uint32_t region_entry_replication_group_id(const struct region_state *s,
 {
     if (e->space == REGION_PART) {
         const struct region_prefix_rule *rule =
-            region_find_prefix_rule_for_key(s->table, crdt_parse_key_from_component_name(e->key));
+            region_find_prefix_rule_for_key(s->table, crdt_get_owning_key_of_component(e->key));
         return rule && rule->type ? rule->group : 0;
     }
     return e->space == REGION_KEY ? region_get_replication_group_of_key(s->table, e->key)
                                   : AUTH_GROUP;
 }
 
-uint64_t region_get_home_region_generation_of_entry(const struct region_state *s,
-                                                    const struct region_entry *e)
+uint64_t region_home_generation_when_entry_written(const struct region_state *s,
+                                                   const struct region_entry *e)
 {
     if (e->space == REGION_PART)
         return 0;
@@ -150,9 +150,9 @@ uint64_t region_get_home_region_generation_of_entry(const struct region_state *s
 int region_entry_compare_write_order(const struct region_state *s, const struct region_entry *a,
                                      const struct region_entry *b)
 {
-    const uint64_t x[] = { region_get_home_region_generation_of_entry(s, a), a->hlc, a->origin,
+    const uint64_t x[] = { region_home_generation_when_entry_written(s, a), a->hlc, a->origin,
                            a->number };
-    const uint64_t y[] = { region_get_home_region_generation_of_entry(s, b), b->hlc, b->origin,
+    const uint64_t y[] = { region_home_generation_when_entry_written(s, b), b->hlc, b->origin,
                            b->number };
     /* Element 0 is the number of times that the home region had moved before the write, so a write
      * by a later home region normally wins regardless of timestamps.
@@ -205,7 +205,7 @@ static void store_key(struct region_state *s, uint32_t group, const struct regio
 static void store_part(struct region_state *s, const struct region_entry *e)
 {
     region_begin_store_txn_if_needed(s, e->time_ms, e->author);
-    crdt_flush_pending_value_if_key_differs(s, crdt_parse_key_from_component_name(e->key));
+    crdt_store_pending_value_before_next_key(s, crdt_get_owning_key_of_component(e->key));
 }
 
 /* True if storing `e` would erase a revocation that this region must still send again, because its
@@ -215,7 +215,7 @@ static void store_part(struct region_state *s, const struct region_entry *e)
  * it may replace it with an older one, because this region revoked the same access twice. */
 static bool would_lose_revocation(const struct region_state *s, const struct region_entry *e)
 {
-    if (!entry_is_marker(e) || !revocation_was_discarded_but_will_be_resent(s, e->key))
+    if (!entry_is_marker(e) || !revocation_is_waiting_to_be_replicated_again(s, e->key))
         return false;
     return !e->there || (s->rejoin_rules &&
                          e->hlc < region_find_replicated_entry_by_key(s, REGION_KEY, e->key).hlc);

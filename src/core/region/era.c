@@ -151,9 +151,9 @@ static bool may_have_lost_writes(const struct region_table *t, struct span name,
  * If the numbers were moved before, start_eras does nothing, but they still move to a new range.
  * The range depends on the region table's version, and that version rose when the table recorded
  * the data loss by retiring the region's writer id. */
-void key_version_range_skip_past_lost_writes(struct region_state *s,
-                                             const struct region_prefix_rule *rule,
-                                             struct span earlier_home, int64_t now_ms)
+void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
+                                                     const struct region_prefix_rule *rule,
+                                                     struct span earlier_home, int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct region_home_status home = regions_get_home_region_status(r, rule);
@@ -257,9 +257,8 @@ static bool note_version(void *context, struct span key, const struct kv_version
  * The starting number is derived from the number of times that the prefix's home region has moved
  * (era.h). That count is lost while a prefix has no home region. This function therefore finds the
  * highest stored version, and records dummy moves until the starting number exceeds it. */
-void key_version_range_skip_past_used_versions(struct region_state *s,
-                                               const struct region_prefix_rule *rule,
-                                               int64_t now_ms)
+void key_version_range_advance_to_unused(struct region_state *s,
+                                         const struct region_prefix_rule *rule, int64_t now_ms)
 {
     const struct regions *r = s->table;
     struct version_search x = { .prefix = rule->prefix };
@@ -294,7 +293,7 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
          * one. */
         if (span_equal(rule->heir, rule->founder))
             start_eras(s, rule, now_ms);
-        key_version_range_skip_past_used_versions(s, rule, now_ms);
+        key_version_range_advance_to_unused(s, rule, now_ms);
     }
 }
 

@@ -46,7 +46,7 @@ static uint64_t grant_id(enum grant_kind kind, struct span a, struct span b)
     return siphash((struct siphash_key){ kind, a.len }, a, b);
 }
 
-uint64_t grant_id_for_role(struct span role)
+uint64_t grant_id_for_role_membership(struct span role)
 {
     return grant_id(ROLE, role, SPAN_NONE);
 }
@@ -95,13 +95,13 @@ static void walk_user(struct walk *w, struct span value)
     buf_open(&roles, w->arena->alloc);
     buf_sized(&w->out, name);
     struct span hash = decoder_read_length_prefixed(&in, AUTH_HASH_MAX);
-    bool no_password = decoder_read_byte(&in, 1);
+    bool no_password = decoder_read_bounded_u8(&in, 1);
     buf_sized(&w->out, no_password ? hash : walk_password(w, hash));
     buf_u8(&w->out, no_password);
     for (size_t n = decoder_read_item_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
         struct span role = decoder_read_length_prefixed(&in, AUTH_NAME_MAX);
         bool permanent = span_equal(name, AUTH_ROOT) && span_equal(role, AUTH_ROOT);
-        if (permanent || keeps(w, grant_id_for_role(role))) {
+        if (permanent || keeps(w, grant_id_for_role_membership(role))) {
             buf_sized(&roles, role);
             kept++;
         }
@@ -117,7 +117,7 @@ static void walk_role(struct walk *w, struct span value)
     buf_open(&permissions, w->arena->alloc);
     buf_sized(&w->out, decoder_read_length_prefixed(&in, AUTH_NAME_MAX));
     for (size_t n = decoder_read_item_count(&in, AUTH_BYTES_MAX, 1); n > 0 && !in.bad; n--) {
-        uint8_t right = decoder_read_byte(&in, AUTH_READ_WRITE);
+        uint8_t right = decoder_read_bounded_u8(&in, AUTH_READ_WRITE);
         struct span key = decoder_read_length_prefixed(&in, AUTH_KEY_MAX),
                     end = decoder_read_length_prefixed(&in, AUTH_KEY_MAX);
         bool reads = right != AUTH_WRITE && keeps(w, grant_id(READ, key, end));
@@ -230,7 +230,7 @@ void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena
     e->value = arena_take(arena, &b);
 }
 
-uint64_t grant_id_for_secret_settings(const struct region_entry *e, struct arena *arena)
+uint64_t grant_revocation_id_for_secret_settings(const struct region_entry *e, struct arena *arena)
 {
     struct secret *s = ARENA_NEW(arena, struct secret);
     struct buf b;
@@ -253,8 +253,9 @@ static bool has_version(struct secret *s, const struct secret_version *v, int64_
             (secret_deleted(same, time_ms) && secret_deleted(v, time_ms)));
 }
 
-bool secret_is_superset_of_losing_write(const struct region_entry *kept,
-                                        const struct region_entry *loser, struct arena *arena)
+bool secret_has_all_versions_of_conflict_loser(const struct region_entry *kept,
+                                               const struct region_entry *loser,
+                                               struct arena *arena)
 {
     struct secret *a = ARENA_NEW(arena, struct secret), *b = ARENA_NEW(arena, struct secret);
     if (secret_read(kept->value, a) != ERR_OK || secret_read(loser->value, b) != ERR_OK)

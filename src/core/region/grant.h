@@ -30,12 +30,13 @@ enum {
 bool region_key_can_hold_access_grants(uint8_t space, struct span key);
 /* True for users, roles, service accounts and the records of Vault auth methods. */
 bool region_key_is_user_role_or_account(uint8_t space, struct span key);
-uint64_t grant_id_for_role(struct span role); /* Returns the grant id for membership in the role. */
+uint64_t grant_id_for_role_membership(
+    struct span role); /* Returns the grant id for membership in the role. */
 /* Returns an id for the settings of the secret `e`, such as its version limit and custom metadata.
  * When a secret is removed, its versions and its settings are revoked by id in all regions. The id
  * is a hash of the settings. Settings that another region changed during a split brain thus have a
  * different id, and survive the removal. */
-uint64_t grant_id_for_secret_settings(const struct region_entry *e, struct arena *arena);
+uint64_t grant_revocation_id_for_secret_settings(const struct region_entry *e, struct arena *arena);
 
 bool region_entry_contains_access_grant(const struct region_entry *e, uint64_t grant_id,
                                         bool track_soft_deletes, struct alloc *alloc);
@@ -62,5 +63,6 @@ void secret_entry_advance_updated_timestamp(struct region_entry *e, struct arena
 
 /* Compares two concurrent writes of a secret. True if `kept` has the same settings as `loser`, and
  * contains each of loser's secret versions in the same state. */
-bool secret_is_superset_of_losing_write(const struct region_entry *kept,
-                                        const struct region_entry *loser, struct arena *arena);
+bool secret_has_all_versions_of_conflict_loser(const struct region_entry *kept,
+                                               const struct region_entry *loser,
+                                               struct arena *arena);

@@ -48,9 +48,9 @@ static struct span encode(struct region_state *s, const struct region_entry *e)
     return buf_all(&s->scratch);
 }
 
-void anti_entropy_back_up_losing_copied_entry(struct region_state *s, uint32_t group,
-                                              const struct region_entry *winner,
-                                              const struct region_entry *loser)
+void anti_entropy_back_up_received_conflict_loser(struct region_state *s, uint32_t group,
+                                                  const struct region_entry *winner,
+                                                  const struct region_entry *loser)
 {
     const struct group *g = &s->groups[group];
     struct region_entry kept, copied = *loser;
@@ -60,7 +60,7 @@ void anti_entropy_back_up_losing_copied_entry(struct region_state *s, uint32_t g
         return;
     /* The source region sends its own backups of overwritten entries last, so we may already have
      * saved an entry that is newer than `loser`. */
-    if (region_decode_entry_backup(hidden_by(s, winner), &g->theirs, &kept) &&
+    if (region_decode_newest_overwritten_entry(hidden_by(s, winner), &g->theirs, &kept) &&
         region_entry_compare_write_order(s, loser, &kept) <= 0)
         return;
     buf_reset(&s->scratch);
@@ -83,7 +83,7 @@ void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_
         return;
     bool certain = entry_is_valid(local) && entry_is_in_vector(local, applied);
     store(s, group, remote, certain ? encode(s, local) : hidden_by(s, local));
-    anti_entropy_back_up_losing_copied_entry(s, group, remote, local);
+    anti_entropy_back_up_received_conflict_loser(s, group, remote, local);
 }
 
 static void store_if_newer(struct region_state *s, uint32_t group, const struct region_entry *here,
@@ -95,9 +95,9 @@ static void store_if_newer(struct region_state *s, uint32_t group, const struct 
         store(s, group, here, encode(s, loser));
 }
 
-void anti_entropy_back_up_write_that_lost_conflict(struct region_state *s, uint32_t group,
-                                                   const struct region_entry *local,
-                                                   const struct region_entry *loser)
+void anti_entropy_back_up_remote_conflict_loser(struct region_state *s, uint32_t group,
+                                                const struct region_entry *local,
+                                                const struct region_entry *loser)
 {
     if (s->recovery_rules && !entry_is_in_vector(local, &s->groups[group].applied))
         store_if_newer(s, group, local, loser);
@@ -116,13 +116,13 @@ void clock_correction_save_losing_write_if_needed(struct region_state *s, uint32
                                                   const struct region_entry *loser)
 {
     if (region_entry_is_unacked_local_write(s, group, local) &&
-        region_get_home_region_generation_of_entry(s, loser) ==
-            region_get_home_region_generation_of_entry(s, local))
+        region_home_generation_when_entry_written(s, loser) ==
+            region_home_generation_when_entry_written(s, local))
         store_if_newer(s, group, local, loser);
 }
 
-bool region_decode_entry_backup(struct span saved, const struct version_vector *applied,
-                                struct region_entry *out)
+bool region_decode_newest_overwritten_entry(struct span saved, const struct version_vector *applied,
+                                            struct region_entry *out)
 {
     struct decoder in = { .rest = saved };
     bool found = false;
@@ -144,6 +144,6 @@ bool region_find_backup_of_overwritten_entry(const struct region_state *s,
                                              struct region_entry *out)
 {
     uint32_t group = region_entry_replication_group_id(s, local);
-    return region_decode_entry_backup(hidden_by(s, local), region_applied_version_vector(s, group),
-                                      out);
+    return region_decode_newest_overwritten_entry(hidden_by(s, local),
+                                                  region_applied_version_vector(s, group), out);
 }

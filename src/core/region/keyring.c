@@ -68,14 +68,14 @@ static void save_if_hidden(struct region_state *s, const struct region_entry *ar
     if (store_key_holds_archived_transit_key(archived->key) &&
         secret_keys_read(archived->value, &s->out, &keys) == ERR_OK &&
         keyring_tombstone_covers_any_key_version(marker->value, &keys))
-        conflict_add(s, AUTH_GROUP, archived, marker, "revoked");
+        region_store_write_conflict(s, AUTH_GROUP, archived, marker, "revoked");
 }
 
 /* Deleting a Vault transit key leaves a marker, which makes the archived copies of the key's
  * versions unusable. This function saves each copy that a marker makes unusable as a conflict
  * record. `key` is the store key of either an archived copy or a marker. A marker's store key
  * consists of KEYRING_DELETED, the transit key's name, two slashes and a hash. */
-void keyring_save_deleted_archived_key_as_conflict(struct region_state *s, struct span key)
+void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct span key)
 {
     enum { HASH_DIGITS = 16 };
     const size_t skip = strlen(KEYRING_DELETED);
@@ -97,17 +97,18 @@ void keyring_save_deleted_archived_key_as_conflict(struct region_state *s, struc
     VEC_CLOSE(&others.entries, s->alloc);
 }
 
-void keyring_save_deleted_archived_keys_as_conflicts(struct region_state *s)
+void keyring_save_deleted_transit_keys_as_conflicts(struct region_state *s)
 {
     struct entry_list all = entries_below(s, SPAN(KEYRING_KEPT));
     for (size_t i = 0; i < all.entries.n; i++)
         if (!entry_is_in_vector(&all.entries.items[i], &s->groups[AUTH_GROUP].applied))
-            keyring_save_deleted_archived_key_as_conflict(s, all.entries.items[i].key);
+            keyring_save_deleted_transit_key_as_conflict(s, all.entries.items[i].key);
     VEC_CLOSE(&all.entries, s->alloc);
 }
 
-bool keyring_preserve_keys_of_losing_write(struct region_state *s, const struct region_entry *loser,
-                                           const struct region_entry *winner)
+bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
+                                            const struct region_entry *loser,
+                                            const struct region_entry *winner)
 {
     if (loser->space != REGION_KEY || loser->there != THERE_VALUE ||
         !regions_all_confirmed_min_cluster_version(s->table))
@@ -123,7 +124,8 @@ bool keyring_preserve_keys_of_losing_write(struct region_state *s, const struct 
         if (store_key_holds_archived_transit_key(loser->key) &&
             has_deleted_version(s, keyring_archive_path_to_transit_key_path(loser->key, &s->out),
                                 loser->value))
-            conflict_add(s, region_entry_replication_group_id(s, loser), loser, winner, "revoked");
+            region_store_write_conflict(s, region_entry_replication_group_id(s, loser), loser,
+                                        winner, "revoked");
         else
             keep(s, again, winner);
         return true;
@@ -133,7 +135,7 @@ bool keyring_preserve_keys_of_losing_write(struct region_state *s, const struct 
         winner->there == THERE_DELETED, &s->out);
     if (store_key_holds_vault_transit_key(loser->key) &&
         has_deleted_version(s, loser->key, loss.keep.value)) {
-        conflict_add(s, AUTH_GROUP, loser, winner, "revoked");
+        region_store_write_conflict(s, AUTH_GROUP, loser, winner, "revoked");
         return true;
     }
     keep(s, loss.keep, winner);
@@ -189,12 +191,12 @@ void keyring_back_up_keys_destroyed_in_split_brain(struct region_state *s,
         struct region_entry ring = { .key = keyring_archive_path_to_transit_key_path(local->key,
                                                                                      &s->out) };
         if (region_write_may_be_split_brain(s, &ring))
-            conflict_add(s, region_entry_replication_group_id(s, local), local, incoming,
-                         "revoked");
+            region_store_write_conflict(s, region_entry_replication_group_id(s, local), local,
+                                        incoming, "revoked");
     }
     if (s->failover_rules && local->space == REGION_KEY && local->there == THERE_VALUE &&
         !local->fate && store_key_holds_vault_transit_key(local->key) &&
         region_write_may_be_split_brain(s, local) &&
         destroys_versions(s, local->value, incoming->value))
-        conflict_add(s, AUTH_GROUP, local, incoming, "revoked");
+        region_store_write_conflict(s, AUTH_GROUP, local, incoming, "revoked");
 }

@@ -83,7 +83,7 @@ static bool heads_acceptable(const struct region_state *s, uint32_t group,
 /* True if writes may still have to be undone in one of this region's replication groups. That is
  * the case while anti-entropy is copying data from another region, or while keys hold writes that
  * replication has discarded. Undoing a write needs the key's old versions in the store
- * (anti_entropy_find_value_to_restore). */
+ * (anti_entropy_find_value_before_discarded_write). */
 static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
@@ -152,7 +152,7 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
         !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     if (c->group == AUTH_GROUP)
-        keyring_save_deleted_archived_keys_as_conflicts(s);
+        keyring_save_deleted_transit_keys_as_conflicts(s);
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         struct writer_state *row = region_find_writer_replication_state(s, c->group, h->origin);
         if (!row || h->applied.number < version_vector_get(&g->applied, h->origin))
@@ -212,9 +212,9 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
  *
  * If the overwritten version is a deletion, it is assumed to be still valid, because the history
  * does not say which replicated transaction it came from. */
-bool anti_entropy_find_value_to_restore(const struct region_state *s,
-                                        const struct region_entry *discarded_write,
-                                        struct region_entry *overwritten_out)
+bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
+                                                    const struct region_entry *discarded_write,
+                                                    struct region_entry *overwritten_out)
 {
     const struct kv_version *v;
     if (discarded_write->fate != FATE_REVIEW ||
@@ -243,7 +243,7 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
         (s->table->restore_rules && region_resent_entry_is_older_than_local(s, theirs, here)) ||
         (here->fate > FATE_DROP && !superseded &&
          anti_entropy_must_replace_local_entry(s, group, here)))
-        conflict_add(s, group, here, theirs, NULL);
+        region_store_write_conflict(s, group, here, theirs, NULL);
     else
         keyring_back_up_keys_destroyed_in_split_brain(s, here, theirs);
 }
@@ -270,7 +270,7 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
     bool redundant = is_redundant_past_deletion(s, &here, theirs);
     if (redundant ||
         (entry_is_valid(&here) && region_entry_compare_write_order(s, theirs, &here) < 0))
-        anti_entropy_back_up_losing_copied_entry(s, group, &here, theirs);
+        anti_entropy_back_up_received_conflict_loser(s, group, &here, theirs);
     if (redundant || denylist_local_entry_is_stricter(s, &here, theirs))
         return;
     if (!theirs->there) {
@@ -295,7 +295,7 @@ static void merge(struct region_state *s, uint32_t group, const struct region_en
             replace(s, group, &here, theirs, !known_there);
         } else if (order < 0 && !known_here && !theirs->past) {
             clock_correction_save_losing_write_if_needed(s, group, &here, theirs);
-            conflict_add(s, group, theirs, &here, NULL);
+            region_store_write_conflict(s, group, theirs, &here, NULL);
         }
     }
 }
@@ -335,7 +335,7 @@ enum err anti_entropy_merge_entry(struct region_state *s, const struct region_co
         return ERR_CORRUPT;
     g->entries++;
     if (entry_is_conflict(&e))
-        conflict_add_from_remote_region(s, &e);
+        region_store_write_conflict_from_remote(s, &e);
     else if (!c->flag || !replace_outdated(s, c->group, &e))
         merge(s, c->group, &e, s->recovery_rules && c->number);
     if (e.there == THERE_DELETED && !entry_is_in_vector(&e, &g->applied))
@@ -388,7 +388,7 @@ enum err anti_entropy_apply_repair_command(struct region_state *s, const struct 
     struct region_entry here = region_find_replicated_entry_by_key(s, theirs.space, theirs.key);
     region_store_replicated_entry(s, c->group, &theirs);
     if (here.there)
-        conflict_add(s, c->group, &here, &theirs, "repair");
-    s->counts.repaired += !revocation_entry_is_regrant_marker(&theirs);
+        region_store_write_conflict(s, c->group, &here, &theirs, "repair");
+    s->counts.repaired += !revocation_entry_marks_access_granted_again(&theirs);
     return ERR_OK;
 }

@@ -29,7 +29,8 @@ struct span mount_build_revocation_key_from_uuid(const struct region_state *s,
     return uuid.len ? ARENA_JOIN(arena, SPAN(MOUNT_MARKERS), uuid) : SPAN_NONE;
 }
 
-bool mount_write_is_remount(const struct region_entry *before, const struct region_entry *after)
+bool mount_entry_was_created_by_vault_remount(const struct region_entry *before,
+                                              const struct region_entry *after)
 {
     return before->there != THERE_VALUE && contains(after->value, SPAN("\"moved_from\":"));
 }
@@ -50,17 +51,17 @@ static bool visit_record(void *context, struct span key, const struct kv_version
     return true;
 }
 
-void mount_list_records_matching_revocation_key(const struct region_state *s,
-                                                struct span marker_key, struct arena *arena,
-                                                struct revocation_children *out)
+void mount_list_store_keys_for_revocation_marker(const struct region_state *s,
+                                                 struct span marker_key, struct arena *arena,
+                                                 struct revocation_children *out)
 {
     struct search x = { span_from(marker_key, strlen(MOUNT_MARKERS)), arena, out };
     kv_scan(s->kv, SPAN(MOUNT_RECORDS), 0, visit_record, &x);
 }
 
-struct region_entry mount_get_default_auth_method_record(const struct region_state *s,
-                                                         struct span marker_key,
-                                                         struct arena *arena)
+struct region_entry mount_default_record_for_builtin_auth(const struct region_state *s,
+                                                          struct span marker_key,
+                                                          struct arena *arena)
 {
     for (size_t i = 0; i < sizeof(built_in) / sizeof(*built_in); i++) {
         if (!span_is(span_from(marker_key, strlen(MOUNT_MARKERS)), built_in[i].uuid))

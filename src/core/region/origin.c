@@ -167,8 +167,8 @@ void region_reconfigure_replication_for_new_table(struct region_state *s,
         }
 }
 
-void region_pause_or_rewind_on_diverged_history(struct region_state *s,
-                                                const struct region_command *c, int64_t now_ms)
+void region_handle_diverged_replication_log(struct region_state *s, const struct region_command *c,
+                                            int64_t now_ms)
 {
     const struct group *g = &s->groups[c->group];
     uint64_t applied = version_vector_get(&g->applied, c->origin);
@@ -192,9 +192,9 @@ void region_pause_or_rewind_on_diverged_history(struct region_state *s,
 
 /* ---- switching to a new writer id (origin) ---- */
 
-void region_encode_writer_final_positions(const struct region_state *s,
-                                          const struct writer_final_position *last_record_by_group,
-                                          struct buf *out)
+void region_encode_writer_last_record_per_group(
+    const struct region_state *s, const struct writer_final_position *last_record_by_group,
+    struct buf *out)
 {
     for (const struct writer_final_position *e = last_record_by_group + 1;
          e <= last_record_by_group + REGION_GROUPS_MAX; e++) {

@@ -165,7 +165,7 @@ bool revocation_find_mount_disabled_by_write(const struct region_state *s,
     return empty;
 }
 
-bool revocation_is_mount_storage_key(struct span key)
+bool revocation_is_mount_storage_in_use_marker(struct span key)
 {
     return span_starts(key, SPAN(MOUNT_STORES));
 }

@@ -38,4 +38,4 @@ bool revocation_find_mount_disabled_by_write(const struct region_state *s,
                                              const struct region_entry *e, struct arena *arena,
                                              struct revocation_parent *out);
 /* True for the key that marks a mount's storage name as in use. */
-bool revocation_is_mount_storage_key(struct span key);
+bool revocation_is_mount_storage_in_use_marker(struct span key);

@@ -111,9 +111,9 @@ static bool may_vote(const struct region_state *s, uint32_t group)
            !region_is_catching_up(s, group);
 }
 
-bool region_global_quorum_vote_if_caught_up(const struct region_sync *sync,
-                                            struct span requesting_region,
-                                            const struct region_vote_request *p, struct buf *out)
+bool region_global_quorum_answer_vote_request(const struct region_sync *sync,
+                                              struct span requesting_region,
+                                              const struct region_vote_request *p, struct buf *out)
 {
     const struct region_state *s = *sync->state;
     if (!may_vote(s, p->group) || state_table(s)->epoch != p->epoch ||
@@ -316,7 +316,7 @@ static enum global_quorum_step begin_run(struct global_quorum_state *q, bool ear
     return REGION_QUORUM_RUN;
 }
 
-bool region_global_quorum_ran_without_catching_up(const struct global_quorum_state *q)
+bool region_global_quorum_request_skipped_catch_up(const struct global_quorum_state *q)
 {
     return q->early;
 }
@@ -366,8 +366,8 @@ static void begin_confirm_round(struct global_quorum_state *q, int64_t now_ms)
  * member must catch up first. That is unnecessary if the request made a replicated write, because
  * the confirmations then give the same guarantee: a remote member that has applied the write has
  * also applied everything that its own region committed earlier. */
-void region_global_quorum_mark_request_executed(struct global_quorum_state *q, bool whole,
-                                                int64_t now_ms)
+void region_global_quorum_begin_confirmation(struct global_quorum_state *q, bool whole,
+                                             int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     CHECK(q->phase == RUNS);

@@ -60,15 +60,15 @@ static bool deps_proposed(const struct region_state *s, const struct region_rece
 {
     const struct version_vector *deps = &a->record->deps;
     for (size_t i = 0; i < deps->n; i++)
-        if (region_log_position_needed_by_causal_dependency(s, a->group, deps->items[i]) >
+        if (region_get_record_number_to_wait_for(s, a->group, deps->items[i]) >
             a->proposed(a->context, a->group, deps->items[i].origin))
             return false;
     return true;
 }
 
 enum region_admission
-region_may_propose_remote_record(const struct region_state *s,
-                                 const struct region_received_record *received)
+region_may_append_remote_record_to_raft_log(const struct region_state *s,
+                                            const struct region_received_record *received)
 {
     enum region_outcome outcome = region_predict_outcome_of_applying_record(
         s, received->group, received->origin, received->chain, received->record);
@@ -115,7 +115,7 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
                           const struct region_record *r)
 {
     if (region_entry_written_under_old_prefix_rule(s, group, op)) {
-        region_save_late_write_as_conflict(s, op);
+        region_save_conflict_for_old_sharing_rule_write(s, op);
         return;
     }
     if (region_entry_replication_group_id(s, op) != group)
@@ -127,12 +127,12 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
         if (entry_is_valid(&here) ? !had_seen(s, group, op, r, &here)
                                   : region_key_existed_before_prefix_was_shared(s, &here) ||
                                         region_resent_entry_is_older_than_local(s, op, &here))
-            conflict_add(s, group, &here, op, NULL);
+            region_store_write_conflict(s, group, &here, op, NULL);
         else
             keyring_back_up_keys_destroyed_in_split_brain(s, &here, op);
         return;
     }
-    anti_entropy_back_up_write_that_lost_conflict(s, group, &here, op);
+    anti_entropy_back_up_remote_conflict_loser(s, group, &here, op);
     /* The incoming write `op` loses to our entry `here`. Record a conflict, unless `here` may
      * simply be a later write that arrived first. That happens if anti-entropy copied `here` from a
      * region that had already applied `op`. */
@@ -140,7 +140,7 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct r
         !entry_is_in_vector(&here, &s->groups[group].applied) &&
         op->number <= region_find_writer_replication_state(s, group, op->origin)->ahead.number;
     if (order < 0 && !came_ahead)
-        conflict_add(s, group, op, &here, NULL);
+        region_store_write_conflict(s, group, op, &here, NULL);
 }
 
 void region_apply_home_change_op(struct region_state *s, const struct region_op *op,
@@ -212,9 +212,9 @@ enum err region_apply_remote_record(struct region_state *s, const struct region_
         receive_op(s, c, &r, &r.ops[i]);
     if (c->group != AUTH_GROUP)
         return ERR_OK;
-    revocation_remove_grants_after_remote_write(s, c->origin, &r);
+    revocation_remove_revoked_grants_after_write(s, c->origin, &r);
     for (size_t i = 0; i < r.n_ops; i++)
         if (r.ops[i].kind == REGION_OP_PUT)
-            keyring_save_deleted_archived_key_as_conflict(s, r.ops[i].put.key);
+            keyring_save_deleted_transit_key_as_conflict(s, r.ops[i].put.key);
     return ERR_OK;
 }

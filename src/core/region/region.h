@@ -253,15 +253,13 @@ enum region_outcome region_predict_outcome_of_applying_record(const struct regio
  * Returns the number of the record to wait for, which is normally dep.number. If the stream of the
  * writer dep.origin was closed before that number, returns the number of the stream's final record
  * instead. */
-uint64_t region_log_position_needed_by_causal_dependency(const struct region_state *s,
-                                                         uint32_t group,
-                                                         struct region_record_id dep);
+uint64_t region_get_record_number_to_wait_for(const struct region_state *s, uint32_t group,
+                                              struct region_record_id dep);
 /* Returns how many of the transactions that the version vector `v` covers are lost for good. When a
  * region is removed or restored, the region table records its last accepted transaction. Any that
  * it had written after that one will never be applied. */
-uint64_t region_count_log_records_that_will_never_apply(const struct region_state *s,
-                                                        uint32_t group,
-                                                        const struct version_vector *v);
+uint64_t region_count_permanently_lost_log_records(const struct region_state *s, uint32_t group,
+                                                   const struct version_vector *v);
 
 /* A record's timestamp may be at most REGION_AHEAD_MS ahead of the local clock. A record that is
  * further ahead must wait before it enters the log. region_clock_skew_wait_ms returns the time to
@@ -283,7 +281,7 @@ bool region_key_awaits_initial_sync(const struct region_state *s, struct span ke
 /* Returns ERR_OK if this region has a complete copy of the configs. Returns ERR_REGION_ABSENT if
  * the region has been removed from the federation and so deletes its copy, or ERR_REGION_JOINING if
  * it is new and has not received all configs yet. */
-enum err region_require_complete_config_replica(const struct region_state *s) MUST_CHECK;
+enum err region_check_has_complete_copy_of_configs(const struct region_state *s) MUST_CHECK;
 /* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. An unfinished
  * anti-entropy run holds compaction back: if its source region is lost, the copied keys must revert
  * to their previous versions.
@@ -323,7 +321,7 @@ struct region_key_metadata region_get_key_replication_metadata(const struct regi
 
 /* The namespace of an entry's name. Stored: append, never renumber. */
 enum region_space { REGION_KEY, REGION_USER, REGION_ROLE, REGION_PART, REGION_SPACES };
-struct span crdt_parse_key_from_component_name(
+struct span crdt_get_owning_key_of_component(
     struct span name); /* Returns the key that a CRDT part belongs to. */
 size_t crdt_count_state_components_of_key(const struct region_state *s, struct span key);
 
@@ -383,8 +381,8 @@ bool region_is_denylist_key(struct span key);
  * lost a conflict, and `current` is the key's value. Returns true if `losing_value` has not expired
  * and is stricter: either `current` is empty, or `current` only schedules a revocation that
  * `losing_value` makes at once. */
-bool denylist_value_is_stricter_than_current(struct span losing_value, struct span current,
-                                             int64_t now_ms);
+bool denylist_value_revokes_more_than_current(struct span losing_value, struct span current,
+                                              int64_t now_ms);
 
 /* True for the key of a revocation marker: an internal tombstone that replicates a revocation
  * (revocation.c). Users never write such keys. */

@@ -18,11 +18,11 @@ static void reissue(struct region_sync *y, const struct region_entry *e)
 {
     y->reissued++;
     if ((*y->state)->table->renewing == REGION_END_RESTAMPED)
-        clock_correction_queue_write_for_new_timestamp(y, e);
+        clock_correction_queue_write_to_retimestamp(y, e);
     else
-        sync_propose_command(y, (struct region_command){ .kind = REGION_DO_REISSUE,
-                                                         .number = e->space,
-                                                         .bytes = e->key });
+        region_sync_propose_raft_command(y, (struct region_command){ .kind = REGION_DO_REISSUE,
+                                                                     .number = e->space,
+                                                                     .bytes = e->key });
 }
 
 /* Writes that a region made after a disk rollback are normally replicated again. Returns true if
@@ -109,7 +109,7 @@ static bool reissue_abandoned_branch(struct region_sync *y, const struct region_
         if (region_self_is_in_replication_group(s, y->reissue_group) &&
             !scan_group(y, y->reissue_group))
             return true;
-    sync_propose_command(
+    region_sync_propose_raft_command(
         y, (struct region_command){ .kind = REGION_DO_RESUME, .origin = s->table->origin });
     return false;
 }
@@ -144,7 +144,7 @@ bool region_continue_rereplicating_entries(struct region_sync *sync)
     if (sync->pending || (move.kind == REGION_MOVE_OPEN && !scan_group(sync, group)))
         return true;
     region_home_move_encode(&move, sync_get_scratch_buffer(sync));
-    sync_propose_command(
+    region_sync_propose_raft_command(
         sync, (struct region_command){ .kind = REGION_DO_MOVE, .bytes = buf_all(&sync->bytes) });
     return false;
 }

@@ -15,11 +15,11 @@ static bool detect_own_fork(struct region_sync *y, struct peer_group *g, uint32_
         g->forked_own && sync_find_writer_whose_log_diverged(y, group, &g->heads) == own;
     if (!g->forked_own && has <= version_vector_get(&s->groups[group].applied, own))
         return false;
-    sync_propose_command(y, (struct region_command){ .kind = REGION_DO_FORKED,
-                                                     .flag = g->forked_own,
-                                                     .group = group,
-                                                     .origin = own,
-                                                     .number = has });
+    region_sync_propose_raft_command(y, (struct region_command){ .kind = REGION_DO_FORKED,
+                                                                 .flag = g->forked_own,
+                                                                 .group = group,
+                                                                 .origin = own,
+                                                                 .number = has });
     return true;
 }
 
@@ -54,10 +54,11 @@ bool region_detect_diverged_history(struct region_sync *sync)
         if (region_self_is_in_replication_group(s, e->group) &&
             sync_peer_log_checksum_differs_from_local(
                 sync, e->group, e->origin, (struct history_position){ e->last, e->chain })) {
-            sync_propose_command(sync, (struct region_command){ .kind = REGION_DO_FORKED,
-                                                                .group = e->group,
-                                                                .origin = e->origin,
-                                                                .chain = chain });
+            region_sync_propose_raft_command(sync,
+                                             (struct region_command){ .kind = REGION_DO_FORKED,
+                                                                      .group = e->group,
+                                                                      .origin = e->origin,
+                                                                      .chain = chain });
             return true;
         }
     }
@@ -131,15 +132,16 @@ static void propose_origin(struct region_sync *y, const struct bisection *b)
     if (s->table->renewing == REGION_END_RESTAMPED) {
         enum restamp_step step = clock_correction_decide_next_step(y, b->endings, &c.chain);
         if (step == RESTAMP_CANCEL)
-            sync_propose_command(y, (struct region_command){ .kind = REGION_DO_CANCEL_RESTAMP,
-                                                             .number = b->version });
+            region_sync_propose_raft_command(
+                y,
+                (struct region_command){ .kind = REGION_DO_CANCEL_RESTAMP, .number = b->version });
         if (step != RESTAMP_SWITCH)
             return;
         c.origin = y->restamp.hlc;
     }
-    region_encode_writer_final_positions(s, b->endings, sync_get_scratch_buffer(y));
+    region_encode_writer_last_record_per_group(s, b->endings, sync_get_scratch_buffer(y));
     c.bytes = buf_all(&y->bytes);
-    sync_propose_command(y, c);
+    region_sync_propose_raft_command(y, c);
 }
 
 /* ---- choosing which of two diverged histories survives ---- */

@@ -21,8 +21,7 @@ const struct region_prefix_rule *region_entry_find_prefix_rule(const struct regi
                                                                const struct region_entry *e)
 {
     if (e->space == REGION_PART)
-        return region_find_prefix_rule_for_key(s->table,
-                                               crdt_parse_key_from_component_name(e->key));
+        return region_find_prefix_rule_for_key(s->table, crdt_get_owning_key_of_component(e->key));
     return e->space == REGION_KEY ? region_find_prefix_rule_for_key(s->table, e->key) : NULL;
 }
 
@@ -146,7 +145,7 @@ bool region_prefix_data_may_be_from_backup(const struct region_state *s,
     return false;
 }
 
-uint64_t region_last_acked_prefix_change_time(const struct region_state *s)
+uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s)
 {
     const struct region_table *next = regions_proposed_table(s->table);
     if (!region_self_is_in_replication_group(s, AUTH_GROUP))
@@ -277,12 +276,13 @@ bool region_value_is_from_stale_backup(const struct region_sync *sync, const str
 
 /* ---- commands ---- */
 
-void region_save_late_write_as_conflict(struct region_state *s, const struct region_entry *late)
+void region_save_conflict_for_old_sharing_rule_write(struct region_state *s,
+                                                     const struct region_entry *late)
 {
     uint32_t group = region_entry_replication_group_id(s, late);
     struct region_entry here = region_find_replicated_entry_by_key(s, late->space, late->key);
     if (region_self_is_in_replication_group(s, group))
-        conflict_add(s, group, late, &here, "moved");
+        region_store_write_conflict(s, group, late, &here, "moved");
 }
 
 static void regroup_item(struct region_state *s, struct non_kv_item *x)
@@ -347,7 +347,7 @@ void region_delete_leftover_key_after_sharing_change(struct region_state *s, uin
         return;
     if ((listed && !founder_has_newer_keys(s, rule)) ||
         !region_entry_replicated_before_sharing_change(s, &here))
-        conflict_add(s, rule->group, &here, &none, NULL);
+        region_store_write_conflict(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }
 
@@ -392,9 +392,9 @@ void region_activate_prefix_sharing_change_if_ready(struct region_sync *sync)
         return;
     struct region_change c = { .kind = REGION_CHANGE_SWITCH, .id = s->last_hlc };
     region_change_encode(&c, sync_get_scratch_buffer(sync));
-    sync_propose_command(sync, (struct region_command){ .kind = REGION_DO_CHANGE,
-                                                        .chain = t->epoch,
-                                                        .bytes = buf_all(&sync->bytes) });
+    region_sync_propose_raft_command(
+        sync, (struct region_command){
+                  .kind = REGION_DO_CHANGE, .chain = t->epoch, .bytes = buf_all(&sync->bytes) });
 }
 
 void region_stop_key_cleanup_after_sharing_change(struct region_sync *sync)
@@ -409,7 +409,7 @@ static bool visit_leftover(void *context, const struct region_entry *e)
     const struct region_state *s = *y->state;
     if (is_leftover(s, e) || (s->failover_rules && region_key_lacks_replication_metadata(s, e))) {
         y->sweep.found = true;
-        sync_propose_command(
+        region_sync_propose_raft_command(
             y, (struct region_command){ .kind = REGION_DO_LEFTOVER,
                                         .flag = region_value_is_from_stale_backup(y, e),
                                         .number = e->space,

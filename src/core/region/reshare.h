@@ -49,10 +49,10 @@ bool region_prefix_data_may_be_from_backup(const struct region_state *s,
 /* Every region must acknowledge a change to a prefix's replication settings. Returns the timestamp
  * of the last such change that this region has acknowledged, or UINT64_MAX if this region is not in
  * the region table. */
-uint64_t region_last_acked_prefix_change_time(const struct region_state *s);
+uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s);
 /* Pauses writes to shared keys if the region table has a change of a sharing rule that this region
  * does not remember confirming, which means that its disk was rolled back. Call this when a new
- * table takes effect. `last_acked_time` is what region_last_acked_prefix_change_time
+ * table takes effect. `last_acked_time` is what region_last_acked_prefix_rule_change_time
  * returned under the previous table. */
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms);

@@ -180,8 +180,8 @@ static void free_write(struct tree_node *node, void *alloc)
     mem_free(alloc, w, sizeof(*w) + w->key_len);
 }
 
-void clock_correction_queue_write_for_new_timestamp(struct region_sync *sync,
-                                                    const struct region_entry *e)
+void clock_correction_queue_write_to_retimestamp(struct region_sync *sync,
+                                                 const struct region_entry *e)
 {
     static const struct tree_type type = { compare_writes, NULL };
     struct queued_write *w = mem_alloc(sync->alloc, sizeof(*w) + e->key.len);
@@ -210,11 +210,11 @@ bool clock_correction_propose_new_write_timestamps(struct region_sync *sync)
             r->hlc = region_next_hlc(*sync->state);
         r->hlc += w->hlc != r->replaced_hlc;
         r->replaced_hlc = w->hlc;
-        sync_propose_command(sync,
-                             (struct region_command){ .kind = REGION_DO_REISSUE,
-                                                      .number = w->space,
-                                                      .chain = w->hlc < r->hlc ? w->hlc : r->hlc,
-                                                      .bytes = span_of(w->key, w->key_len) });
+        region_sync_propose_raft_command(
+            sync, (struct region_command){ .kind = REGION_DO_REISSUE,
+                                           .number = w->space,
+                                           .chain = w->hlc < r->hlc ? w->hlc : r->hlc,
+                                           .bytes = span_of(w->key, w->key_len) });
         free_write(&w->node, sync->alloc);
     }
     return any;
@@ -262,8 +262,8 @@ bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group
          * record a logout, which must not be undone. */
         if (!is_later && e->space == REGION_KEY && !keys_is_reserved(e->key)) {
             region_store_replicated_entry(s, group, &rival);
-            conflict_remove(s, &rival);
-            conflict_add(s, group, e, &rival, "concurrent");
+            region_remove_write_conflict(s, &rival);
+            region_store_write_conflict(s, group, e, &rival, "concurrent");
             return false;
         }
         hlc = hlc > rival.hlc ? hlc : rival.hlc + 1;

@@ -414,7 +414,7 @@ static enum record_kind kind_of(const struct region_state *s, const struct regio
     return store_key_holds_vault_transit_key(e->key) ? TRANSIT : OTHER;
 }
 
-bool acl_key_tracks_restrictions(const struct region_state *s, struct span key)
+bool acl_key_is_tracked_for_access_reduction(const struct region_state *s, struct span key)
 {
     return kind_of(s, &(struct region_entry){ .key = key }) != OTHER;
 }
@@ -592,10 +592,10 @@ static bool repeat_changes(const struct region_state *s, enum record_kind kind, 
            changed;
 }
 
-struct span acl_describe_how_write_restricts_access(const struct region_state *s,
-                                                    const struct region_entry *before,
-                                                    const struct region_entry *after,
-                                                    struct arena *arena)
+struct span acl_describe_access_reduced_by_write(const struct region_state *s,
+                                                 const struct region_entry *before,
+                                                 const struct region_entry *after,
+                                                 struct arena *arena)
 {
     json_t *is = read_record(s, after, arena);
     if (!is)
@@ -610,8 +610,8 @@ struct span acl_describe_how_write_restricts_access(const struct region_state *s
     return restriction;
 }
 
-bool revocation_marker_is_acl_restriction(const struct region_state *s,
-                                          const struct region_entry *e, struct span key_suffix)
+bool revocation_marker_tightens_vault_settings(const struct region_state *s,
+                                               const struct region_entry *e, struct span key_suffix)
 {
     return kind_of(s, e) != OTHER && span_starts(key_suffix, SPAN("{"));
 }
@@ -648,9 +648,9 @@ void acl_restriction_checker_clear_cache(struct acl_restriction_checker *c)
     c->policy = NULL;
 }
 
-bool acl_restriction_is_violated_by_entry(const struct region_state *s,
-                                          struct acl_restriction_checker *c,
-                                          struct span restriction)
+bool acl_vault_record_still_allows_revoked_access(const struct region_state *s,
+                                                  struct acl_restriction_checker *c,
+                                                  struct span restriction)
 {
     if (c->entry->there == THERE_VALUE && kind_of(s, c->entry) == POLICY)
         return policy_violates(c, restriction);

@@ -19,18 +19,19 @@
 #define RESTRICTION_DEFAULT_POLICY "confman/policy/default"
 
 /* True if writes to this key are tracked for changes that reduce access (restrictions). */
-bool acl_key_tracks_restrictions(const struct region_state *s, struct span key);
+bool acl_key_is_tracked_for_access_reduction(const struct region_state *s, struct span key);
 /* Returns a description of how the write reduces access (a restriction), allocated in the arena.
  * Returns an empty span if it does not reduce access. */
-struct span acl_describe_how_write_restricts_access(const struct region_state *s,
-                                                    const struct region_entry *before,
-                                                    const struct region_entry *after,
-                                                    struct arena *arena);
+struct span acl_describe_access_reduced_by_write(const struct region_state *s,
+                                                 const struct region_entry *before,
+                                                 const struct region_entry *after,
+                                                 struct arena *arena);
 /* A revocation is replicated as a marker key, whose suffix can hold a new password hash or a JSON
  * description of tightened Vault settings. Returns true if `key_suffix`, from a marker for the
  * entry `e`, holds tightened settings. */
-bool revocation_marker_is_acl_restriction(const struct region_state *s,
-                                          const struct region_entry *e, struct span key_suffix);
+bool revocation_marker_tightens_vault_settings(const struct region_state *s,
+                                               const struct region_entry *e,
+                                               struct span key_suffix);
 /* Applies `restriction`, a JSON description of tightened Vault settings, to the value of the entry
  * `e`. Returns true if the value changed. */
 bool acl_restriction_apply_to_entry(const struct region_state *s, struct region_entry *e,
@@ -44,7 +45,7 @@ struct acl_restriction_checker {
     const struct region_entry *entry;
     struct json_t *policy;
 };
-bool acl_restriction_is_violated_by_entry(const struct region_state *s,
-                                          struct acl_restriction_checker *c,
-                                          struct span restriction);
+bool acl_vault_record_still_allows_revoked_access(const struct region_state *s,
+                                                  struct acl_restriction_checker *c,
+                                                  struct span restriction);
 void acl_restriction_checker_clear_cache(struct acl_restriction_checker *c);

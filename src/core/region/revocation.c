@@ -50,7 +50,7 @@ bool region_is_revocation_marker(struct span key)
     return span_starts(key, keys_prefix(KEYS_REVOCATION));
 }
 
-bool revocation_entry_is_regrant_marker(const struct region_entry *e)
+bool revocation_entry_marks_access_granted_again(const struct region_entry *e)
 {
     size_t space_at = keys_prefix(KEYS_REVOCATION).len;
     return entry_is_marker(e) && e->key.len > space_at && (e->key.data[space_at] & REGRANTED);
@@ -64,14 +64,14 @@ static bool is_secret(const struct region_entry *e)
 static bool is_tracked(const struct region_state *s, uint8_t space, struct span key)
 {
     return region_key_can_hold_access_grants(space, key) ||
-           (space == REGION_KEY && acl_key_tracks_restrictions(s, key));
+           (space == REGION_KEY && acl_key_is_tracked_for_access_reduction(s, key));
 }
 
 static bool marker_read(const struct non_kv_item *x, struct marker *out)
 {
     struct decoder in = { .rest = span_from(span_of(x->bytes, x->key_len),
                                             keys_prefix(KEYS_REVOCATION).len) };
-    out->space = decoder_read_byte(&in, REGION_ROLE);
+    out->space = decoder_read_bounded_u8(&in, REGION_ROLE);
     out->key = decoder_read_length_prefixed(&in, INT32_MAX);
     out->grant = decoder_read_u64(&in);
     decoder_read_u64(&in);
@@ -82,7 +82,7 @@ static bool marker_read(const struct non_kv_item *x, struct marker *out)
 static bool is_restriction(const struct region_state *s, const struct marker *m)
 {
     struct region_entry e = { .space = m->space, .key = m->key };
-    return s->vault_rules && revocation_marker_is_acl_restriction(s, &e, m->replacement);
+    return s->vault_rules && revocation_marker_tightens_vault_settings(s, &e, m->replacement);
 }
 
 static void write_marker_prefix(uint8_t space, struct span key, struct buf *out)
@@ -204,8 +204,9 @@ static void on_grant_changed(void *context, uint64_t id, bool revoked, struct sp
     }
     add_marker(c->state, &(struct marker){ c->entry->space, c->entry->key, id, replacement });
     if (id == GRANT_EXISTS && c->entry->space == REGION_ROLE)
-        add_marker(c->state, &(struct marker){ .space = REGION_USER,
-                                               .grant = grant_id_for_role(c->entry->key) });
+        add_marker(c->state,
+                   &(struct marker){ .space = REGION_USER,
+                                     .grant = grant_id_for_role_membership(c->entry->key) });
 }
 
 /* If a write tightens a Vault setting, such as a role's TTL, this queues a marker entry that
@@ -225,18 +226,18 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
     find_markers_for(s, after, &found);
     for (size_t i = 0; i < found.list.n; i++)
         if (marker_read(found.list.items[i], &m) && is_restriction(s, &m) &&
-            acl_restriction_is_violated_by_entry(s, &is, m.replacement) &&
-            !acl_restriction_is_violated_by_entry(s, &was, m.replacement))
+            acl_vault_record_still_allows_revoked_access(s, &is, m.replacement) &&
+            !acl_vault_record_still_allows_revoked_access(s, &was, m.replacement))
             add_marker(s, &(struct marker){ m.space | REGRANTED, after->key, m.grant, SPAN_NONE });
     VEC_CLOSE(&found.list, s->alloc);
     acl_restriction_checker_clear_cache(&was);
     acl_restriction_checker_clear_cache(&is);
     m = (struct marker){ after->space, after->key, __builtin_bswap64(after->hlc),
-                         acl_describe_how_write_restricts_access(s, before, after, arena) };
+                         acl_describe_access_reduced_by_write(s, before, after, arena) };
     if (m.replacement.len)
         add_marker(s, &m);
     m.key = mount_build_revocation_key_from_uuid(s, after, arena);
-    if (m.replacement.len && m.key.len && !mount_write_is_remount(before, after))
+    if (m.replacement.len && m.key.len && !mount_entry_was_created_by_vault_remount(before, after))
         add_marker(s, &m);
 }
 
@@ -268,7 +269,8 @@ void revocation_track_access_removed_by_local_write(struct region_state *s,
     if (s->cascade_rules && is_secret(after) && before->there == THERE_VALUE &&
         after->there == THERE_DELETED)
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
-                                        grant_id_for_secret_settings(before, &arena), SPAN_NONE });
+                                        grant_revocation_id_for_secret_settings(before, &arena),
+                                        SPAN_NONE });
     if (s->cascade_rules && revocation_find_mount_disabled_by_write(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
@@ -277,9 +279,9 @@ void revocation_track_access_removed_by_local_write(struct region_state *s,
 /* Writes the replication record for a change to users, roles or credentials. Each revocation is
  * also sent as a special tombstone (a marker). Markers precede `ops`, so that the receiving region
  * has them when it resolves conflicts. Markers that do not fit follow in further records. */
-void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
-                                          const struct region_op *ops, size_t n,
-                                          const struct region_write_info *write_info)
+void region_replicate_user_and_role_changes(struct region_state *s, uint64_t hlc,
+                                            const struct region_op *ops, size_t n,
+                                            const struct region_write_info *write_info)
 {
     struct region_write_info info = *write_info;
     VEC(struct region_op) all = { 0 };
@@ -338,8 +340,8 @@ static bool was_unseen(const struct region_state *s, const struct region_entry *
         return false;
     if (before && entry_is_in_vector(e, before) && !entry_is_in_vector(marker, before))
         return true;
-    return region_get_home_region_generation_of_entry(s, e) <
-               region_get_home_region_generation_of_entry(s, marker) ||
+    return region_home_generation_when_entry_written(s, e) <
+               region_home_generation_when_entry_written(s, marker) ||
            !entry_is_in_vector(marker,
                                region_writer_last_known_version_vector(s, AUTH_GROUP, e->origin));
 }
@@ -400,9 +402,9 @@ static bool is_orphan(const struct region_state *s, const struct region_entry *e
     return orphan;
 }
 
-bool revocation_cascade_will_delete_conflict_winner(const struct region_state *s,
-                                                    const struct region_entry *losing_deletion,
-                                                    const struct region_entry *winner)
+bool revocation_parent_delete_overrides_write(const struct region_state *s,
+                                              const struct region_entry *losing_deletion,
+                                              const struct region_entry *winner)
 {
     struct items markers = { 0 };
     bool deletes = false;
@@ -469,7 +471,7 @@ static void overwrite(struct region_state *s, const struct region_entry *lost,
     revocation_track_access_removed_by_local_write(s, lost, next);
     region_store_replicated_entry(s, AUTH_GROUP, next);
     struct region_op op = region_build_replication_op_for_entry(next);
-    region_write_auth_replication_record(s, next->hlc, &op, 1, &about);
+    region_replicate_user_and_role_changes(s, next->hlc, &op, 1, &about);
 }
 
 /* True if the secret `e` must be deleted to honor a concurrent deletion. That is the case if
@@ -480,7 +482,7 @@ static bool is_removed_secret(const struct region_state *s, const struct region_
 {
     return s->cascade_rules && revoked->n && is_secret(e) &&
            !region_entry_grants_any_access(e, arena) &&
-           map_get(revoked, grant_id_for_secret_settings(e, arena));
+           map_get(revoked, grant_revocation_id_for_secret_settings(e, arena));
 }
 
 /* Removes revoked access from the user, role or key `e`. Revocations are recorded in replicated
@@ -511,7 +513,7 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
                          : !applies(s, e, &marker, m.grant, before)))
             continue;
         if (is_restriction(s, &m)) {
-            if (!acl_restriction_is_violated_by_entry(s, &check, m.replacement))
+            if (!acl_vault_record_still_allows_revoked_access(s, &check, m.replacement))
                 continue;
             restricted |= acl_restriction_apply_to_entry(s, e, m.replacement, arena);
             acl_restriction_checker_clear_cache(&check);
@@ -534,8 +536,8 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
     return changed || restricted;
 }
 
-bool secret_has_revocation_by_same_region(const struct region_state *s,
-                                          const struct region_entry *e)
+bool secret_writer_region_has_revoked_a_version(const struct region_state *s,
+                                                const struct region_entry *e)
 {
     struct items markers = { 0 };
     bool marked = false;
@@ -569,19 +571,19 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-bool secret_losing_write_only_revokes(const struct region_state *s,
-                                      const struct region_entry *loser,
-                                      const struct region_entry *winner)
+bool secret_conflict_loser_has_only_revocations(const struct region_state *s,
+                                                const struct region_entry *loser,
+                                                const struct region_entry *winner)
 {
     struct region_entry result = *winner, cause = { 0 };
     struct arena arena;
     if (!s->cascade_rules || !is_secret(loser) || winner->there != THERE_VALUE)
         return false;
     arena_open_small(&arena, s->alloc);
-    bool kept =
-        remove_revoked(s, &result, NULL, true, &arena, &cause) &&
-        (loser->there == THERE_VALUE ? secret_is_superset_of_losing_write(&result, loser, &arena)
-                                     : result.there == THERE_DELETED);
+    bool kept = remove_revoked(s, &result, NULL, true, &arena, &cause) &&
+                (loser->there == THERE_VALUE
+                     ? secret_has_all_versions_of_conflict_loser(&result, loser, &arena)
+                     : result.there == THERE_DELETED);
     arena_close(&arena);
     return kept;
 }
@@ -622,8 +624,9 @@ static void enforce_on_entry(struct region_state *s, uint8_t space, struct span 
     /* The key may be the record of a Vault mount or AppRole. If the code below deletes it, the keys
      * that belong to that mount or AppRole must be deleted too. `deleted` identifies the mount or
      * AppRole for that purpose. */
-    struct revocation_parent deleted = { key, revocation_is_mount_storage_key(key) ? GRANT_CONTENTS
-                                                                                   : GRANT_EXISTS };
+    struct revocation_parent deleted = { key, revocation_is_mount_storage_in_use_marker(key)
+                                                  ? GRANT_CONTENTS
+                                                  : GRANT_EXISTS };
     if (orphan) {
         next.there = THERE_DELETED;
         next.value = SPAN_NONE;
@@ -670,7 +673,7 @@ static void create_key(struct region_state *s, struct span key, const char *valu
  * discarded, the record is lost and only the restriction remains. */
 static void enforce_on_built_in_mount(struct region_state *s, struct span key, struct arena *arena)
 {
-    struct region_entry e = mount_get_default_auth_method_record(s, key, arena), next = e,
+    struct region_entry e = mount_default_record_for_builtin_auth(s, key, arena), next = e,
                         cause = { 0 };
     if (!e.there || !remove_revoked(s, &next, NULL, false, arena, &cause))
         return;
@@ -686,7 +689,7 @@ static void enforce_on_mount(struct region_state *s, struct span key,
     struct revocation_children records = { 0 };
     struct arena arena;
     arena_open_small(&arena, s->alloc);
-    mount_list_records_matching_revocation_key(s, key, &arena, &records);
+    mount_list_store_keys_for_revocation_marker(s, key, &arena, &records);
     for (size_t i = 0; i < records.keys.n; i++)
         enforce_on_entry(s, REGION_KEY, records.keys.items[i], before);
     if (!records.keys.n)
@@ -723,15 +726,15 @@ static void enforce_marker(struct region_state *s, const struct non_kv_item *x,
 /* True if this is the home region of confman's own keys, such as users and roles. That region
  * rewrites entries that still grant revoked access. It does so even if an operator has stopped its
  * writes, because no other region is allowed to rewrite them. */
-bool revocation_is_enforced_here(const struct region_state *s)
+bool revocation_is_enforced_by_local_region(const struct region_state *s)
 {
     uint8_t may = region_get_key_placement(s->table, REGION_OWN_RULE).may;
     return regions_all_confirmed_min_cluster_version(s->table) &&
            (may == REGION_WRITABLE || may == REGION_DRAINED);
 }
 
-bool revocation_has_unenforced_marker(const struct region_state *s,
-                                      const struct version_vector *enforced)
+bool revocation_any_awaits_home_enforcement(const struct region_state *s,
+                                            const struct version_vector *enforced)
 {
     struct items markers = { 0 };
     bool found = false;
@@ -749,7 +752,7 @@ static bool has_grant(const struct region_state *s, struct acl_restriction_check
                       const struct marker *m)
 {
     return is_restriction(s, m)
-               ? acl_restriction_is_violated_by_entry(s, c, m->replacement)
+               ? acl_vault_record_still_allows_revoked_access(s, c, m->replacement)
                : region_entry_contains_access_grant(c->entry, m->grant, s->cascade_rules, s->alloc);
 }
 
@@ -806,10 +809,10 @@ static void enforce_new_markers(struct region_state *s, uint64_t origin,
     version_vector_close(&before, s->alloc);
 }
 
-void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_t writer_id,
-                                                 const struct region_record *r)
+void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64_t writer_id,
+                                                  const struct region_record *r)
 {
-    bool home = revocation_is_enforced_here(s);
+    bool home = revocation_is_enforced_by_local_region(s);
     for (const struct region_op *op = r->ops; op < r->ops + r->n_ops; op++) {
         bool is_auth = op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE;
         if (!is_auth && op->kind != REGION_OP_PUT)
@@ -838,7 +841,7 @@ void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_
  * mount or tightens a Vault setting. The other regions may since have enabled the mount again or
  * relaxed the setting. Repeating the revocation would undo that, and delete the mount's new
  * data. */
-bool revocation_was_discarded_but_will_be_resent(const struct region_state *s, struct span marker)
+bool revocation_is_waiting_to_be_replicated_again(const struct region_state *s, struct span marker)
 {
     struct region_entry e = region_find_replicated_entry_by_key(s, REGION_KEY, marker);
     struct marker m;
@@ -861,21 +864,21 @@ static void reissue_markers(struct region_state *s, const struct items *markers)
 {
     for (size_t i = 0; i < markers->list.n; i++) {
         struct region_entry e = region_entry_from_non_kv_item(s, markers->list.items[i]);
-        if (!revocation_was_discarded_but_will_be_resent(s, e.key))
+        if (!revocation_is_waiting_to_be_replicated_again(s, e.key))
             continue;
         VEC_PUSH(&s->markers, s->alloc, e.key);
         struct non_kv_item *const *x = &markers->list.items[i];
         if (s->failover_rules && i + 1 < markers->list.n && x[1]->stamp.dot == x[0]->stamp.dot &&
-            revocation_was_discarded_but_will_be_resent(s, span_of(x[1]->bytes, x[1]->key_len)))
+            revocation_is_waiting_to_be_replicated_again(s, span_of(x[1]->bytes, x[1]->key_len)))
             continue;
-        region_write_auth_replication_record(
+        region_replicate_user_and_role_changes(
             s, region_next_hlc(s), NULL, 0,
             &(struct region_write_info){ e.time_ms, e.author, SPAN_NONE });
     }
 }
 
-void revocation_remove_all_revoked_grants(struct region_state *s,
-                                          const struct version_vector *before)
+void revocation_enforce_all_and_resend_discarded(struct region_state *s,
+                                                 const struct version_vector *before)
 {
     struct items markers = { 0 };
     if (!region_self_is_in_replication_group(s, AUTH_GROUP) ||
@@ -884,7 +887,7 @@ void revocation_remove_all_revoked_grants(struct region_state *s,
     non_kv_items_visit(s, REGION_KEY, keys_prefix(KEYS_REVOCATION), collect_item, &markers);
     reissue_markers(s, &markers);
     denylist_rereplicate_revoked_credentials(s);
-    for (size_t i = 0; revocation_is_enforced_here(s) && i < markers.list.n; i++)
+    for (size_t i = 0; revocation_is_enforced_by_local_region(s) && i < markers.list.n; i++)
         enforce_marker(s, markers.list.items[i], before);
     VEC_CLOSE(&markers.list, s->alloc);
 }

@@ -83,8 +83,8 @@ static void load_vector(struct region_state *s, struct decoder *in, struct versi
 
 static void load_row(struct region_state *s, struct decoder *in)
 {
-    struct writer_state row = { .group = decoder_read_byte(in, REGION_GROUPS_MAX) };
-    row.fate = decoder_read_byte(in, FATE_REISSUE);
+    struct writer_state row = { .group = decoder_read_bounded_u8(in, REGION_GROUPS_MAX) };
+    row.fate = decoder_read_bounded_u8(in, FATE_REISSUE);
     row.origin = decoder_read_u64(in);
     row.chain = decoder_read_u64(in);
     *(row.fate ? &row.cut : &row.forgotten) = decoder_read_varint(in);
@@ -127,8 +127,8 @@ enum err region_state_load(struct region_state *s, struct span *bytes)
         load_vector(s, &in, &g->applied);
         load_vector(s, &in, &g->stable);
         load_vector(s, &in, &g->theirs);
-        g->unswept = decoder_read_byte(&in, 1);
-        g->voids = decoder_read_byte(&in, 1);
+        g->unswept = decoder_read_bounded_u8(&in, 1);
+        g->voids = decoder_read_bounded_u8(&in, 1);
         g->comparison = decoder_read_varint(&in);
         g->entries = decoder_read_varint(&in);
         buf_span(&g->heads, decoder_read_length_prefixed(&in, INT32_MAX));
@@ -162,7 +162,7 @@ enum err region_load_non_kv_items(struct region_state *s, struct span *bytes)
         const struct region_prefix_rule *rule = region_entry_find_prefix_rule(s, &e);
         non_kv_item_add(s, rule && rule->since ? rule->group : s->rows.items[row].group, &e,
                         (struct kv_stamp){ e.hlc, e.number << ROW_BITS | row });
-        region_tally_tombstone_kept_for_removed_region(s, non_kv_item_find(s, e.space, e.key));
+        region_count_tombstone_if_kept_for_rejoin(s, non_kv_item_find(s, e.space, e.key));
     }
     *bytes = in.rest;
     return ERR_OK;

@@ -81,7 +81,7 @@ static bool peer_may_read(const struct anti_entropy_server *x, uint32_t group)
 
 static bool handle_chain(struct anti_entropy_server *x, struct decoder *in)
 {
-    uint32_t group = decoder_read_byte(in, REGION_GROUPS_MAX);
+    uint32_t group = decoder_read_bounded_u8(in, REGION_GROUPS_MAX);
     uint64_t origin = decoder_read_u64(in), number = decoder_read_varint(in), chain;
     if (!decoder_consumed_all_input(in) || !peer_may_read(x, group))
         return false;
@@ -112,12 +112,12 @@ static bool would_serve_partial_copy(const struct anti_entropy_server *x, uint32
 static bool handle_open(struct anti_entropy_server *x, struct decoder *in)
 {
     struct region_state *s = *x->sync->state;
-    uint32_t group = decoder_read_byte(in, REGION_GROUPS_MAX);
+    uint32_t group = decoder_read_bounded_u8(in, REGION_GROUPS_MAX);
     struct replication_positions theirs;
-    x->repair = decoder_read_byte(in, 1);
-    bool trusted = decoder_read_byte(in, 1);
+    x->repair = decoder_read_bounded_u8(in, 1);
+    bool trusted = decoder_read_bounded_u8(in, 1);
     if (in->bad || !peer_may_read(x, group) ||
-        !(sync_can_be_source_for_lagging_region(s, group) || (trusted && !s->table->renewing)))
+        !(sync_local_region_can_serve_as_copy_source(s, group) || (trusted && !s->table->renewing)))
         return false;
     CHECK(!x->pin);
     x->pin = region_snapshot_open(s, group);
@@ -146,7 +146,7 @@ static bool handle_digests(struct anti_entropy_server *x, struct decoder *in)
 {
     if (x->digests && (x->bits || x->serial > 3))
         return false;
-    x->bits = decoder_read_byte(in, BUCKET_BITS_MAX);
+    x->bits = decoder_read_bounded_u8(in, BUCKET_BITS_MAX);
     size_t n = (size_t)1 << x->bits;
     if (in->bad || in->rest.len != n * sizeof(uint64_t))
         return false;
@@ -176,10 +176,11 @@ static bool handle_lacks(struct anti_entropy_server *x)
  * region. Only the leader can run the repair. */
 static void ask_leader_for_repair(struct anti_entropy_server *x)
 {
-    sync_propose_command(x->sync, (struct region_command){ .kind = REGION_DO_REPAIR,
-                                                           .flag = true,
-                                                           .group = x->pin->group,
-                                                           .bytes = name_of(&x->region) });
+    region_sync_propose_raft_command(x->sync,
+                                     (struct region_command){ .kind = REGION_DO_REPAIR,
+                                                              .flag = true,
+                                                              .group = x->pin->group,
+                                                              .bytes = name_of(&x->region) });
 }
 
 static bool handle_request(struct anti_entropy_server *x, struct decoder *in)
@@ -217,7 +218,7 @@ void anti_entropy_server_on_request(struct anti_entropy_server *server, struct s
                                     int64_t now_ms)
 {
     struct decoder in = { .rest = question };
-    uint8_t kind = decoder_read_byte(&in, UINT8_MAX);
+    uint8_t kind = decoder_read_bounded_u8(&in, UINT8_MAX);
     uint64_t id = decoder_read_u64(&in), serial = decoder_read_varint(&in);
     if (id != server->id || serial != server->serial + 1 || kind == MESSAGE_OPEN || server->kind)
         unpin(server);
@@ -341,7 +342,7 @@ static void send_backup(struct anti_entropy_server *x, const struct region_entry
     const struct region_state *s = x->pin->state;
     struct region_entry hidden;
     if (item->fate || entry_is_in_vector(item, &x->ours) ||
-        !region_decode_entry_backup(item->value, &x->ours, &hidden) ||
+        !region_decode_newest_overwritten_entry(item->value, &x->ours, &hidden) ||
         entry_is_in_vector(&hidden, &x->theirs) ||
         region_entry_replication_group_id(s, &hidden) != x->pin->group ||
         region_entry_written_under_old_prefix_rule(s, x->pin->group, &hidden))
@@ -369,8 +370,8 @@ static bool visit_entry(void *context, const struct region_entry *e)
     return x->body.len < x->sync->set.answer_bytes;
 }
 
-bool anti_entropy_server_continue_request(struct anti_entropy_server *server, int64_t now_ms,
-                                          struct buf *answer)
+bool anti_entropy_server_continue_building_reply(struct anti_entropy_server *server, int64_t now_ms,
+                                                 struct buf *answer)
 {
     if (server->pin &&
         (!region_snapshot_is_valid(server->pin) || now_ms - server->opened_ms > REGION_PIN_MS ||

@@ -109,7 +109,7 @@ void region_enable_clock_correction(struct region_state *s, bool enabled)
     s->clock_rules = enabled;
 }
 
-void region_enable_keeping_credentials_revoked(struct region_state *s, bool enabled)
+void region_enable_revocation_surviving_log_discard(struct region_state *s, bool enabled)
 {
     s->denylist_rules = enabled;
 }
@@ -139,17 +139,17 @@ void region_enable_home_region_tiebreak(struct region_state *s, bool enabled)
     s->breaks_home_ties = enabled;
 }
 
-void region_enable_hiding_copied_entries(struct region_state *s, bool enabled)
+void region_enable_saving_anti_entropy_losing_writes(struct region_state *s, bool enabled)
 {
     s->hides_copied_entries = enabled;
 }
 
-void region_enable_crdt_put_refusal_in_resync(struct region_state *s, bool enabled)
+void region_enable_rejecting_crdt_puts_during_resync(struct region_state *s, bool enabled)
 {
     s->crdt_puts_await_copy = enabled;
 }
 
-void region_enable_losing_home_move_backup(struct region_state *s, bool enabled)
+void region_enable_keeping_superseded_home_moves(struct region_state *s, bool enabled)
 {
     s->table->keeps_superseded = enabled;
 }
@@ -159,7 +159,7 @@ void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool 
     s->revokes_after_cancel = enabled;
 }
 
-void region_enable_ignoring_historical_deletes(struct region_state *s, bool enabled)
+void region_enable_keeping_tombstones_in_anti_entropy(struct region_state *s, bool enabled)
 {
     s->skips_past_deletions = enabled;
 }
@@ -198,7 +198,7 @@ uint32_t region_find_or_add_writer_replication_state(struct region_state *s, uin
         return (uint32_t)(row - s->rows.items);
     /* The array cannot be full. It gains a row for each id under which a region writes, and each
      * time that diverged records are discarded. The region table limits the number of ids, and
-     * region_pause_or_rewind_on_diverged_history limits the discards. */
+     * region_handle_diverged_replication_log limits the discards. */
     CHECK(s->rows.n < ROWS_MAX);
     VEC_PUSH(&s->groups[group].rows, s->alloc, (uint32_t)s->rows.n);
     VEC_PUSH(&s->rows, s->alloc, ((struct writer_state){ .origin = writer_id, .group = group }));
@@ -267,7 +267,7 @@ bool region_has_applied_version_vector(const struct region_state *s, uint32_t gr
 {
     for (size_t i = 0; i < v->n; i++)
         if (version_vector_get(&s->groups[group].applied, v->items[i].origin) <
-            region_log_position_needed_by_causal_dependency(s, group, v->items[i]))
+            region_get_record_number_to_wait_for(s, group, v->items[i]))
             return false;
     return true;
 }
@@ -299,7 +299,7 @@ void region_advance_fully_replicated_positions(struct region_state *s, uint32_t 
         if (row)
             region_drop_log_checksums_up_to_record(s, row, dot.number);
     }
-    region_prune_superseded_home_moves(s->table, group, &g->stable);
+    region_prune_superseded_home_region_changes(s->table, group, &g->stable);
     g->unswept = true;
 }
 
@@ -486,7 +486,7 @@ bool region_key_awaits_initial_sync(const struct region_state *s, struct span ke
            !region_is_initial_sync_done(s->table, rule);
 }
 
-enum err region_require_complete_config_replica(const struct region_state *s)
+enum err region_check_has_complete_copy_of_configs(const struct region_state *s)
 {
     if (s && regions_local_region_removal_reason(s->table))
         return ERR_REGION_ABSENT;
@@ -558,23 +558,20 @@ bool region_is_catching_up(const struct region_state *s, uint32_t group)
             region_has_data_from_unfinished_anti_entropy(s, group));
 }
 
-uint64_t region_log_position_needed_by_causal_dependency(const struct region_state *s,
-                                                         uint32_t group,
-                                                         struct region_record_id dep)
+uint64_t region_get_record_number_to_wait_for(const struct region_state *s, uint32_t group,
+                                              struct region_record_id dep)
 {
     const struct region_retired_writer *e =
         s ? region_find_retired_writer_id(state_table(s), group, dep.origin) : NULL;
     return e && e->last < dep.number ? e->last : dep.number;
 }
 
-uint64_t region_count_log_records_that_will_never_apply(const struct region_state *s,
-                                                        uint32_t group,
-                                                        const struct version_vector *v)
+uint64_t region_count_permanently_lost_log_records(const struct region_state *s, uint32_t group,
+                                                   const struct version_vector *v)
 {
     uint64_t lost = 0;
     for (size_t i = 0; i < v->n; i++)
-        lost += v->items[i].number -
-                region_log_position_needed_by_causal_dependency(s, group, v->items[i]);
+        lost += v->items[i].number - region_get_record_number_to_wait_for(s, group, v->items[i]);
     return lost;
 }
 

@@ -97,7 +97,7 @@ void region_enable_clock_correction(struct region_state *s, bool enabled);
 
 /* From cluster version 22 on, tokens and certificates stay revoked when the record that revoked
  * them is discarded (denylist.c). Call before each region_execute_command. */
-void region_enable_keeping_credentials_revoked(struct region_state *s, bool enabled);
+void region_enable_revocation_surviving_log_discard(struct region_state *s, bool enabled);
 
 /* Enables the rules of cluster version 23. Call it before each region command.
  *
@@ -142,7 +142,7 @@ void region_enable_home_region_tiebreak(struct region_state *s, bool enabled);
 /* Enables a rule for anti-entropy: an old deletion from the source region's history of a key does
  * not replace our tombstone for that key. Without the rule, our deletion could lose to the source's
  * value without being saved as a conflict. */
-void region_enable_ignoring_historical_deletes(struct region_state *s, bool enabled);
+void region_enable_keeping_tombstones_in_anti_entropy(struct region_state *s, bool enabled);
 /* Enables a rule for a home region that pauses its writes to correct timestamps from a wrong clock
  * (restamp.c). During the pause it cannot remove access that has been revoked. If the correction
  * completes, the anti-entropy run that follows removes that access. With this rule, the region also
@@ -151,14 +151,14 @@ void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool 
 /* Enables a rule for conflicts during anti-entropy. A received entry can lose to an entry that was
  * copied by an anti-entropy run that has not finished, and the winner may yet be discarded. With
  * this rule the loser is saved, so that it can be restored in that case (hidden.c). */
-void region_enable_hiding_copied_entries(struct region_state *s, bool enabled);
+void region_enable_saving_anti_entropy_losing_writes(struct region_state *s, bool enabled);
 /* Enables the rule that, after a prefix's list of regions changes, a put of a CRDT key is refused
  * until the anti-entropy run that copies the prefix has finished. */
-void region_enable_crdt_put_refusal_in_resync(struct region_state *s, bool enabled);
+void region_enable_rejecting_crdt_puts_during_resync(struct region_state *s, bool enabled);
 /* Enables a rule for two competing moves of a prefix's home region. The losing move is remembered
  * until all regions have the winning one. If the replication record of the winning move is
  * discarded, the losing move takes effect again (table_home.c). */
-void region_enable_losing_home_move_backup(struct region_state *s, bool enabled);
+void region_enable_keeping_superseded_home_moves(struct region_state *s, bool enabled);
 
 /* Returns the name of the user that the last command deleted through anti-entropy, or an empty
  * span. The caller cannot find this out from the stored users, because the user may have been
@@ -183,8 +183,9 @@ enum err region_validate_prefix_rule_change(struct region_state *s, const struct
 
 /* Checks whether this region may execute op. Both branches of a transaction are checked, so the
  * result does not depend on its compares. */
-void region_check_may_execute_kv_op(const struct region_state *s, const struct kv_op *op,
-                                    struct region_verdict *out);
+void region_check_kv_op_is_allowed_in_local_region(const struct region_state *s,
+                                                   const struct kv_op *op,
+                                                   struct region_verdict *out);
 
 /* These two functions turn an operation on a CRDT key, such as {"add": 1}, into a put of the
  * resulting merged value. In a transaction, only the branches that will run are changed. The number
@@ -205,9 +206,10 @@ struct region_write_info {
 void region_begin_write_to_replicated_keys(struct region_state *s, uint32_t group);
 /* Call after kv_end. Writes a replication record if any of the changed keys is shared with other
  * regions. */
-void region_end_write_and_replicate(struct region_state *s, const struct kv_change *changes,
-                                    size_t n, const struct region_write_info *info,
-                                    struct arena *arena);
+void region_replicate_changes_after_local_write(struct region_state *s,
+                                                const struct kv_change *changes, size_t n,
+                                                const struct region_write_info *info,
+                                                struct arena *arena);
 /* Writes a record for the user or role if it differs from its last replicated state. */
 void region_replicate_auth_change(struct region_state *s, enum region_space space, struct span name,
                                   const struct region_write_info *info);

@@ -180,7 +180,7 @@ struct region_state {
      * region_enable_trimming_of_stored_conflicts. */
     bool conflict_rules;
     bool clock_rules;      /* see region_enable_clock_correction */
-    bool denylist_rules;   /* see region_enable_keeping_credentials_revoked */
+    bool denylist_rules;   /* see region_enable_revocation_surviving_log_discard */
     bool cancels_restamps; /* see region_make_clock_correction_cancelable */
     bool archive_rules;    /* see region_enable_saving_deleted_transit_keys */
     /* True if the rules of cluster version 25 apply, for a former home region that returns after a
@@ -191,16 +191,16 @@ struct region_state {
     bool breaks_home_ties;
     int64_t command_ms;    /* the time of the region command that is running, or 0 */
     /* If true, anti-entropy does not replace our tombstone with an old deletion from the other
-     * region's history of the key; see region_enable_ignoring_historical_deletes. */
+     * region's history of the key; see region_enable_keeping_tombstones_in_anti_entropy. */
     bool skips_past_deletions;
     /* If true, revoked access is removed when a correction of wrong timestamps is canceled; see
      * region_enable_revoking_after_canceled_restamp. */
     bool revokes_after_cancel;
     /* If true, an entry that loses to one copied by an unfinished anti-entropy run is saved, so
-     * that it can be restored; see region_enable_hiding_copied_entries. */
+     * that it can be restored; see region_enable_saving_anti_entropy_losing_writes. */
     bool hides_copied_entries;
     /* True if puts of CRDT keys are refused while a prefix is copied to a changed list of regions
-     * (region_enable_crdt_put_refusal_in_resync). */
+     * (region_enable_rejecting_crdt_puts_during_resync). */
     bool crdt_puts_await_copy;
     struct arena out;
     struct buf scratch;
@@ -330,8 +330,8 @@ struct region_entry region_find_replicated_entry_by_key(const struct region_stat
 /* Returns the id of the entry's replication group, or 0 if its key is local to this region. */
 uint32_t region_entry_replication_group_id(const struct region_state *s,
                                            const struct region_entry *e);
-uint64_t region_get_home_region_generation_of_entry(const struct region_state *s,
-                                                    const struct region_entry *e);
+uint64_t region_home_generation_when_entry_written(const struct region_state *s,
+                                                   const struct region_entry *e);
 int region_entry_compare_write_order(const struct region_state *s, const struct region_entry *a,
                                      const struct region_entry *b);
 struct kv_stamp region_entry_pack_timestamp_and_record_id(struct region_state *s, uint32_t group,
@@ -366,8 +366,7 @@ void region_purge_fully_replicated_tombstones(struct region_state *s, uint32_t g
 /* Increments s->held if the item is a tombstone that all current regions have, and that is kept
  * only in case a removed region returns. Call this for each item that is loaded from a
  * checkpoint. */
-void region_tally_tombstone_kept_for_removed_region(struct region_state *s,
-                                                    struct non_kv_item *item);
+void region_count_tombstone_if_kept_for_rejoin(struct region_state *s, struct non_kv_item *item);
 
 /* ---- hidden.c: backups of entries that an unfinished anti-entropy run has overwritten ---- */
 
@@ -379,21 +378,21 @@ void anti_entropy_back_up_entry_before_overwrite(struct region_state *s, uint32_
 /* Saves `loser`, a write from another region that lost to our stored entry `local`, in case `local`
  * is undone. That can happen if `local` was copied by an unfinished anti-entropy run: aborting the
  * run removes it, and `loser` should then win. A newer saved value is not replaced. */
-void anti_entropy_back_up_write_that_lost_conflict(struct region_state *s, uint32_t group,
-                                                   const struct region_entry *local,
-                                                   const struct region_entry *loser);
+void anti_entropy_back_up_remote_conflict_loser(struct region_state *s, uint32_t group,
+                                                const struct region_entry *local,
+                                                const struct region_entry *loser);
 /* Saves `loser`, an entry that anti-entropy delivered and that lost to `winner`, so that `loser`
  * can be restored if `winner` is discarded. This is needed only if, once the current anti-entropy
  * run ends, our version vector will count `loser` as applied but not `winner`. Otherwise nothing is
  * saved. */
-void anti_entropy_back_up_losing_copied_entry(struct region_state *s, uint32_t group,
-                                              const struct region_entry *winner,
-                                              const struct region_entry *loser);
+void anti_entropy_back_up_received_conflict_loser(struct region_state *s, uint32_t group,
+                                                  const struct region_entry *winner,
+                                                  const struct region_entry *loser);
 /* Decodes into *out the newest backup in `saved` whose write is covered by the version vector
  * `applied`. Returns false if there is none. `saved` is the value of a SPACE_HIDDEN item, which
  * holds backups of a key's overwritten entries. */
-bool region_decode_entry_backup(struct span saved, const struct version_vector *applied,
-                                struct region_entry *out);
+bool region_decode_newest_overwritten_entry(struct span saved, const struct version_vector *applied,
+                                            struct region_entry *out);
 /* Call this when another region's write `loser` loses to our entry `local`. `local` may have won
  * only because our clock was ahead. If its timestamp can still be corrected (restamp.c), this saves
  * `loser`, which might then win after all. */
@@ -449,15 +448,16 @@ static inline bool entry_is_conflict(const struct region_entry *e)
     return e->space == REGION_KEY && span_starts(e->key, keys_prefix(KEYS_CONFLICT));
 }
 /* Stores a conflict. If `why` is NULL, the reason is derived from the two entries. */
-void conflict_add(struct region_state *s, uint32_t group, const struct region_entry *loser,
-                  const struct region_entry *winner, const char *why);
+void region_store_write_conflict(struct region_state *s, uint32_t group,
+                                 const struct region_entry *loser,
+                                 const struct region_entry *winner, const char *why);
 /* Appends to `out` the payload of a REGION_DO_ENTRY log command that stores the conflict between
  * the writes `loser` and `winner`. Returns false if no data is lost, if `loser` is a region's
  * contribution to a CRDT value, or if the conflict is too large. A discarded deletion counts as
  * lost even if `winner` has no value. */
-bool conflict_encode_entry(const struct region_state *s, uint32_t group,
-                           const struct region_entry *loser, const struct region_entry *winner,
-                           struct buf *out);
+bool conflict_encode_command_to_store_loser(const struct region_state *s, uint32_t group,
+                                            const struct region_entry *loser,
+                                            const struct region_entry *winner, struct buf *out);
 /* Stores the write `loser` as a conflict, because it still granted access that was concurrently
  * revoked. `winner` is the home region's write that removed the access, and `revoker` is the writer
  * id of the region that revoked it. */
@@ -465,28 +465,29 @@ void conflict_save_write_undone_by_revocation(struct region_state *s,
                                               const struct region_entry *loser,
                                               const struct region_entry *winner, uint64_t revoker);
 /* Deletes the stored conflict that holds the losing write `loser`, if there is one. */
-void conflict_remove(struct region_state *s, const struct region_entry *loser);
+void region_remove_write_conflict(struct region_state *s, const struct region_entry *loser);
 /* Stores a conflict that was received from another region. */
-void conflict_add_from_remote_region(struct region_state *s, const struct region_entry *e);
+void region_store_write_conflict_from_remote(struct region_state *s, const struct region_entry *e);
 
 /* ---- keyring.c ---- */
 
 /* If `loser`, the losing write of a conflict, contains encryption keys that `winner` lacks,
  * archives them so that data encrypted with them stays readable. Returns true if nothing else is
  * lost, so that no conflict needs to be stored. */
-bool keyring_preserve_keys_of_losing_write(struct region_state *s, const struct region_entry *loser,
-                                           const struct region_entry *winner);
+bool keyring_archive_keys_of_conflict_loser(struct region_state *s,
+                                            const struct region_entry *loser,
+                                            const struct region_entry *winner);
 /* Saves a conflict for each backup copy of a Vault transit key's versions that a deletion of the
  * transit key has made unusable. `key` is a store key that another region wrote. It is ignored
  * unless it holds such a copy or a list of deleted versions.
  *
  * Call this only after the whole transaction is applied. An ordinary deletion writes the list and
  * removes the copies in one transaction, and must leave no conflict. */
-void keyring_save_deleted_archived_key_as_conflict(struct region_state *s, struct span key);
+void keyring_save_deleted_transit_key_as_conflict(struct region_state *s, struct span key);
 /* Anti-entropy may copy archived versions of a Vault transit key that another region has deleted.
  * The deletion makes them unusable, so this saves them as conflicts. Call it when the anti-entropy
  * run ends, before the version vector advances. */
-void keyring_save_deleted_archived_keys_as_conflicts(struct region_state *s);
+void keyring_save_deleted_transit_keys_as_conflicts(struct region_state *s);
 /* True if `e` holds archived versions of a transit key, which must be saved in a conflict if a
  * concurrent deletion removes them. */
 bool keyring_entry_holds_archived_transit_keys(const struct region_state *s,
@@ -543,9 +544,9 @@ struct region_op region_build_forced_failover_op(const struct regions *r, struct
  *
  * Call this while applying the Raft command that lets this region write as the prefix's home
  * region. It does nothing in any other region. */
-void key_version_range_skip_past_lost_writes(struct region_state *s,
-                                             const struct region_prefix_rule *rule,
-                                             struct span earlier_home, int64_t now_ms);
+void key_version_range_advance_if_writes_may_be_lost(struct region_state *s,
+                                                     const struct region_prefix_rule *rule,
+                                                     struct span earlier_home, int64_t now_ms);
 /* Gives the write `e` a key version from an unused range (era.h). This region made `e` after a disk
  * rollback and is replicating it again. A write that was lost in the rollback may have had the same
  * version number. Does nothing unless this region is the key's home. */
@@ -570,10 +571,9 @@ void key_version_range_restore_after_sharing_change(struct region_state *s,
 /* Makes this home region number the prefix's future key versions from a new range (era.h). The
  * range lies above all version numbers that the keys received under earlier replication
  * settings. */
-void key_version_range_skip_past_used_versions(struct region_state *s,
-                                               const struct region_prefix_rule *rule,
-                                               int64_t now_ms);
-/* Calls key_version_range_skip_past_used_versions for each prefix that this region is about to
+void key_version_range_advance_to_unused(struct region_state *s,
+                                         const struct region_prefix_rule *rule, int64_t now_ms);
+/* Calls key_version_range_advance_to_unused for each prefix that this region is about to
  * start replicating as the home region. New writes then get higher version numbers than the
  * prefix's existing keys. */
 void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, int64_t now_ms);
@@ -591,7 +591,7 @@ struct span revocation_marker_get_deleted_user_name(const struct region_state *s
 /* True if `e` is a marker which says that revoked access was deliberately granted again. Each
  * region can create this marker by itself from the writes that it receives, so it is normal for the
  * regions' copies to have different timestamps. */
-bool revocation_entry_is_regrant_marker(const struct region_entry *e);
+bool revocation_entry_marks_access_granted_again(const struct region_entry *e);
 /* Finds the access that a local write has revoked, such as a role removed from a user. For each
  * item, queues a marker for the other regions, so that a concurrent write cannot undo the
  * revocation (revocation.c). */
@@ -601,25 +601,25 @@ void revocation_track_access_removed_by_local_write(struct region_state *s,
 /* Writes `ops` as a replication record of the group that holds users and roles (AUTH_GROUP). Adds
  * the markers that tell other regions which access the write revoked. Call
  * revocation_track_access_removed_by_local_write first to compute them. */
-void region_write_auth_replication_record(struct region_state *s, uint64_t hlc,
-                                          const struct region_op *ops, size_t n,
-                                          const struct region_write_info *write_info);
+void region_replicate_user_and_role_changes(struct region_state *s, uint64_t hlc,
+                                            const struct region_op *ops, size_t n,
+                                            const struct region_write_info *write_info);
 /* True if a deletion takes effect although it lost a conflict to the write `winner`. That happens
  * if the deleting region also deleted the Vault mount or AppRole that contains the key. The home
  * region will then delete `winner` too. */
-bool revocation_cascade_will_delete_conflict_winner(const struct region_state *s,
-                                                    const struct region_entry *losing_deletion,
-                                                    const struct region_entry *winner);
+bool revocation_parent_delete_overrides_write(const struct region_state *s,
+                                              const struct region_entry *losing_deletion,
+                                              const struct region_entry *winner);
 /* `loser` and `winner` are concurrent writes to one secret. Returns true if nothing of `loser` is
  * lost, because it only made revocations, such as destroying a version. Revocations are replicated
  * separately, and will be applied to `winner` too. */
-bool secret_losing_write_only_revokes(const struct region_state *s,
-                                      const struct region_entry *loser,
-                                      const struct region_entry *winner);
+bool secret_conflict_loser_has_only_revocations(const struct region_state *s,
+                                                const struct region_entry *loser,
+                                                const struct region_entry *winner);
 /* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
  * that secret, for example by destroying a version. */
-bool secret_has_revocation_by_same_region(const struct region_state *s,
-                                          const struct region_entry *e);
+bool secret_writer_region_has_revoked_a_version(const struct region_state *s,
+                                                const struct region_entry *e);
 
 /* Call before storing the secret `loser` as a conflict. Erases the versions that another home
  * region has destroyed, so that the conflict does not preserve their data. */
@@ -630,27 +630,27 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
 bool region_deletion_overrides_concurrent_writes(const struct region_state *s,
                                                  const struct region_entry *e);
 /* A revocation is replicated as the tombstone of a special key, `marker`. Returns true if the
- * replication record that carried it was discarded, but revocation_remove_all_revoked_grants will
- * send it again. */
-bool revocation_was_discarded_but_will_be_resent(const struct region_state *s, struct span marker);
+ * replication record that carried it was discarded, but revocation_enforce_all_and_resend_discarded
+ * will send it again. */
+bool revocation_is_waiting_to_be_replicated_again(const struct region_state *s, struct span marker);
 /* Call this after applying another region's replication record `r`. If one region revoked access,
  * such as a user's role, a concurrent write may have preserved it. In the home region, this removes
  * such access from the entries that `r` affects. */
-void revocation_remove_grants_after_remote_write(struct region_state *s, uint64_t writer_id,
-                                                 const struct region_record *r);
+void revocation_remove_revoked_grants_after_write(struct region_state *s, uint64_t writer_id,
+                                                  const struct region_record *r);
 /* Enforces revocations that conflicted with concurrent writes. In the home region, it removes all
  * access (such as a user's role) that one region revoked and a concurrent write preserved. In every
  * region, it also resends the revocations whose replication records were discarded. If an
  * anti-entropy run has just ended, `before` is this region's version vector from before that run;
  * otherwise it is NULL. */
-void revocation_remove_all_revoked_grants(struct region_state *s,
-                                          const struct version_vector *before);
-bool revocation_is_enforced_here(const struct region_state *s);
+void revocation_enforce_all_and_resend_discarded(struct region_state *s,
+                                                 const struct version_vector *before);
+bool revocation_is_enforced_by_local_region(const struct region_state *s);
 /* True if there is a revocation of access that a home region may not have enforced yet. That is the
  * case if the replication record with the revocation's marker has not reached all regions, and is
  * not covered by the version vector `enforced`. */
-bool revocation_has_unenforced_marker(const struct region_state *s,
-                                      const struct version_vector *enforced);
+bool revocation_any_awaits_home_enforcement(const struct region_state *s,
+                                            const struct version_vector *enforced);
 
 /* ---- denylist.c: revoked tokens and certificates ---- */
 
@@ -702,9 +702,9 @@ bool anti_entropy_entry_needs_repair(const struct region_state *s,
 /* If the source region is lost before an anti-entropy run completes, the writes that were copied
  * from it are discarded. For such a write, `discarded_write`, this finds the value that it
  * overwrote here, so that the value can be put back. Returns false if there is none. */
-bool anti_entropy_find_value_to_restore(const struct region_state *s,
-                                        const struct region_entry *discarded_write,
-                                        struct region_entry *overwritten_out);
+bool anti_entropy_find_value_before_discarded_write(const struct region_state *s,
+                                                    const struct region_entry *discarded_write,
+                                                    struct region_entry *overwritten_out);
 bool anti_entropy_must_replace_local_entry(const struct region_state *s, uint32_t group,
                                            const struct region_entry *local);
 enum err anti_entropy_apply_repair_command(struct region_state *s, const struct region_command *c);
@@ -722,11 +722,11 @@ struct state_before_table_change {
 /* Call when a new version of the region table takes effect. */
 void region_reconfigure_replication_for_new_table(struct region_state *s,
                                                   struct state_before_table_change before);
-void region_pause_or_rewind_on_diverged_history(struct region_state *s,
-                                                const struct region_command *c, int64_t now_ms);
-void region_encode_writer_final_positions(const struct region_state *s,
-                                          const struct writer_final_position *last_record_by_group,
-                                          struct buf *out);
+void region_handle_diverged_replication_log(struct region_state *s, const struct region_command *c,
+                                            int64_t now_ms);
+void region_encode_writer_last_record_per_group(
+    const struct region_state *s, const struct writer_final_position *last_record_by_group,
+    struct buf *out);
 enum err region_switch_to_new_writer_id(struct region_state *s, const struct region_command *c,
                                         int64_t now_ms, struct arena *arena);
 void region_resume_writes_to_replicated_keys(struct region_state *s);
@@ -751,7 +751,8 @@ bool region_entry_replicated_before_sharing_change(const struct region_state *s,
                                                    const struct region_entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */
-void region_save_late_write_as_conflict(struct region_state *s, const struct region_entry *late);
+void region_save_conflict_for_old_sharing_rule_write(struct region_state *s,
+                                                     const struct region_entry *late);
 /* Call after sharing rules were replaced. Moves CRDT parts to their new replication group, and
  * drops the items that are no longer needed. */
 void region_move_crdts_to_new_replication_group(struct region_state *s);

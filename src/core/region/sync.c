@@ -54,7 +54,7 @@ void region_sync_close(struct region_sync *sync)
 
 /* ---- commands ---- */
 
-void sync_propose_command(struct region_sync *sync, struct region_command c)
+void region_sync_propose_raft_command(struct region_sync *sync, struct region_command c)
 {
     sync->pending++;
     sync->io.propose(sync->io.context, &c);
@@ -77,7 +77,7 @@ void sync_propose_region_table_change(struct region_sync *sync, struct region_ch
         return;
     sync->duty_ms = sync->now_ms + SYNC_RETRY_MS;
     region_change_encode(&c, sync_get_scratch_buffer(sync));
-    sync_propose_command(
+    region_sync_propose_raft_command(
         sync, (struct region_command){ .kind = REGION_DO_CHANGE, .bytes = buf_all(&sync->bytes) });
 }
 
@@ -121,12 +121,12 @@ void sync_send_request_to_peer(struct region_sync *sync)
     sync->io.ask(sync->io.context, name_of(&x->peer->name), buf_all(&x->question));
 }
 
-void region_sync_store_reply_from_peer(struct region_sync *sync, struct span from,
+void region_sync_on_anti_entropy_reply(struct region_sync *sync, struct span from,
                                        struct span answer)
 {
     struct exchange *x = &sync->exchange;
     struct decoder in = { .rest = answer };
-    uint8_t kind = decoder_read_byte(&in, MESSAGE_KINDS - 1);
+    uint8_t kind = decoder_read_bounded_u8(&in, MESSAGE_KINDS - 1);
     if (!x->waits || x->peer != sync_peer_find(sync, from) || decoder_read_u64(&in) != x->id ||
         decoder_read_varint(&in) != x->serial || !kind)
         return;
@@ -179,7 +179,7 @@ static void remember_peer_auth(struct region_sync *y, const struct region_state 
     for (size_t i = 0; i < t->n_groups; i++)
         groups |= (uint32_t)peer_has_auth(y, t->groups[i].id) << (t->groups[i].id - 1);
     if (t->upgraded && groups != s->table->auth_groups)
-        sync_propose_command(
+        region_sync_propose_raft_command(
             y, (struct region_command){ .kind = REGION_DO_AUTH_GROUPS, .number = groups });
 }
 
@@ -233,7 +233,7 @@ static void each_second(struct region_sync *y, const struct region_state *s)
     y->stable_ms = y->now_ms + SYNC_RETRY_MS;
     remember_peer_auth(y, s);
     expel_silent(y, s);
-    struct span returning = region_name_of_rejoining_region(s->table);
+    struct span returning = region_get_name_of_region_asking_to_rejoin(s->table);
     y->returning_s = returning.len ? y->returning_s + 1 : 0;
     if (y->returning_s > SYNC_RETURN_S)
         sync_propose_region_table_change(
@@ -256,7 +256,7 @@ static void step_while_removed(struct region_sync *y, const struct region_state 
     region_stop_rereplicating_entries(y);
     if (regions_local_region_removal_reason(s->table) == REGION_END_LEFT &&
         region_has_replicated_data(s))
-        sync_propose_command(y, (struct region_command){ .kind = REGION_DO_PURGE });
+        region_sync_propose_raft_command(y, (struct region_command){ .kind = REGION_DO_PURGE });
     if (regions_local_region_removal_reason(s->table) == REGION_END_EXPELLED &&
         !regions_proposed_table(s->table))
         sync_propose_region_table_change(y, (struct region_change){ .kind = REGION_CHANGE_REJOIN });

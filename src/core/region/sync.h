@@ -68,12 +68,12 @@ bool region_sync_encode_restored_backup_id(struct region_sync *sync, struct buf 
 /* Pass true once this member is leader and has applied an entry of its term; false on step-down. */
 void region_sync_set_leader(struct region_sync *sync, bool is_leader);
 /* Call every 100 ms, and after region_sync_on_proposal_finished or
- * region_sync_store_reply_from_peer. Returns true if it must be called again in the next loop
+ * region_sync_on_anti_entropy_reply. Returns true if it must be called again in the next loop
  * iteration. */
 bool region_sync_run_leader_tasks(struct region_sync *sync, int64_t now_ms, int64_t wall_ms);
 /* Call when a proposed command was applied, or was rejected before it reached the log. */
 void region_sync_on_proposal_finished(struct region_sync *sync);
-void region_sync_store_reply_from_peer(struct region_sync *sync, struct span from,
+void region_sync_on_anti_entropy_reply(struct region_sync *sync, struct span from,
                                        struct span reply);
 
 /* ---- heartbeats, in which regions exchange their replication positions ---- */
@@ -108,8 +108,8 @@ bool region_sync_may_accept_records_from(const struct region_sync *sync, struct 
  * Call when the region cannot send the next records, because it no longer has them or its history
  * differs from ours.
  */
-void region_sync_mark_peer_unable_to_stream_log(struct region_sync *sync, struct span region,
-                                                uint32_t group);
+void region_sync_mark_peer_log_unavailable(struct region_sync *sync, struct span region,
+                                           uint32_t group);
 
 /* Returns a bit mask of the replication groups in which our data may have diverged from other
  * regions' data. Call it before proposing the message `gossip` as REGION_DO_GOSSIP.
@@ -186,8 +186,8 @@ void anti_entropy_server_on_request(struct anti_entropy_server *server, struct s
 /* Continues the work on the current anti-entropy request, and appends the reply once it is
  * complete. Call it after each request and once a second. Returns true if it must be called again
  * in the next loop iteration. */
-bool anti_entropy_server_continue_request(struct anti_entropy_server *server, int64_t now_ms,
-                                          struct buf *reply);
+bool anti_entropy_server_continue_building_reply(struct anti_entropy_server *server, int64_t now_ms,
+                                                 struct buf *reply);
 
 /* True if authentication is off in this region but on in another region of the replication group.
  * Anybody could control this region while its authentication is off, so it must not become a home

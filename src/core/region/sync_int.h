@@ -193,7 +193,7 @@ struct region_sync {
 
 /* ---- sync.c ---- */
 
-void sync_propose_command(struct region_sync *sync, struct region_command c);
+void region_sync_propose_raft_command(struct region_sync *sync, struct region_command c);
 struct buf *sync_get_scratch_buffer(struct region_sync *sync); /* clears and returns sync->bytes */
 /* Proposes a change of the region table, at most once per SYNC_RETRY_MS. */
 void sync_propose_region_table_change(struct region_sync *sync, struct region_change c);
@@ -239,7 +239,7 @@ bool sync_peer_log_checksum_differs_from_local(const struct region_sync *sync, u
 uint64_t sync_find_writer_whose_log_diverged(const struct region_sync *sync, uint32_t group,
                                              const struct replication_positions *positions);
 /* True if another region can catch up by copying this region's data for the replication group. */
-bool sync_can_be_source_for_lagging_region(const struct region_state *s, uint32_t group);
+bool sync_local_region_can_serve_as_copy_source(const struct region_state *s, uint32_t group);
 void sync_propose_positions_applied_by_all_regions(struct region_sync *sync, uint32_t group);
 
 /* ---- restamp.c ---- */
@@ -256,8 +256,8 @@ enum restamp_step
 clock_correction_decide_next_step(struct region_sync *sync,
                                   const struct writer_final_position *last_record_by_group,
                                   uint64_t *valid_hlc);
-void clock_correction_queue_write_for_new_timestamp(struct region_sync *sync,
-                                                    const struct region_entry *e);
+void clock_correction_queue_write_to_retimestamp(struct region_sync *sync,
+                                                 const struct region_entry *e);
 bool clock_correction_propose_new_write_timestamps(
     struct region_sync *sync); /* returns false if no writes were queued */
 void clock_correction_clear_write_queue(struct region_sync *sync);
@@ -296,12 +296,13 @@ bool anti_entropy_continue_log_divergence_check(struct region_sync *sync, struct
 /* Makes further anti-entropy requests go to the source region again, that is, the region whose data
  * we are copying. While checking that the source's replication records match ours, we may have sent
  * requests to the region that originally wrote those records instead. */
-void anti_entropy_switch_back_to_source(struct region_sync *sync, const struct fork_check *check);
+void anti_entropy_restore_original_source_peer(struct region_sync *sync,
+                                               const struct fork_check *check);
 /* Our entry `e` came from the replication log of some region. Returns true if anti-entropy could
  * not verify that this region and the peer have identical copies of that log. The same sequence
  * number may then mean different records on the two sides, so the peer may never have had `e`, even
  * if its version vector covers it. */
-bool anti_entropy_entry_is_from_unverified_log(const struct region_sync *sync,
+bool anti_entropy_entry_may_be_from_forked_log(const struct region_sync *sync,
                                                const struct fork_check *check,
                                                const struct region_entry *e);
 
@@ -332,5 +333,5 @@ static inline bool comparison_uses_hash_for(const struct region_entry *e)
 
 /* True if the version vector `v` is known to include every write that the replication group's other
  * regions had applied when the current region table took effect. */
-bool sync_vector_covers_earlier_table_writes(const struct region_sync *sync, uint32_t group,
-                                             const struct version_vector *v);
+bool sync_vector_covers_writes_before_table_change(const struct region_sync *sync, uint32_t group,
+                                                   const struct version_vector *v);

@@ -233,7 +233,7 @@ enum region_drain regions_local_drain_mode(const struct regions *r);
 bool regions_all_confirmed_min_cluster_version(const struct regions *r);
 /* Returns the other regions that have yet to confirm our proposed change to the region table. Bit i
  * stands for region i of the proposed table. Returns 0 if we have no proposal pending. */
-uint32_t regions_get_missing_acks_for_proposed_table(const struct regions *r);
+uint32_t regions_get_bitmask_of_missing_table_acks(const struct regions *r);
 /* Lists the regions that must receive a deletion before its tombstone can be dropped: those of the
  * replication group, in both the current and the proposed region table. `out` gets the id under
  * which each region writes, at most 2 * REGIONS_MAX in all. A region that has not reported its id
@@ -452,7 +452,7 @@ bool regions_gossip_decode_tables(struct span message, struct arena *arena,
                                   struct region_table *now, struct region_table *next);
 /* Returns why another region refused this region's last proposed table, or ERR_OK. Sets *by to the
  * refusing region's name. */
-enum err regions_last_proposal_rejection(const struct regions *r, struct span *by);
+enum err regions_why_proposed_table_was_rejected(const struct regions *r, struct span *by);
 /* Applies a gossip message from the log. Nothing changes on an error. */
 enum err regions_gossip_apply(struct regions *r, struct span message, struct arena *arena,
                               const struct regions_callbacks *callbacks) MUST_CHECK;

@@ -149,7 +149,7 @@ static enum err add_region(const struct regions *r, const struct region_change *
         inherit_groups(d, c->name);
     d->groups[0].regions |= UINT32_C(1) << t->n_regions;
     d->regions[t->n_regions++] = (struct region_info){ c->name, 0, c->urls, c->n_urls };
-    return region_table_adds_replica_without_data(r, t) ? ERR_REGION_JOINING : ERR_OK;
+    return region_table_would_add_replica_lacking_keys(r, t) ? ERR_REGION_JOINING : ERR_OK;
 }
 
 /* Adds this region to the table again after its removal, in the groups that it was in before. */
@@ -305,7 +305,7 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
                                struct draft *d)
 {
     const struct region_table *was = &r->now.table;
-    struct span returning = region_name_of_rejoining_region(r);
+    struct span returning = region_get_name_of_region_asking_to_rejoin(r);
     /* If a previously removed region is in the middle of rejoining, cancel its attempt, because
      * that region may have gone down again. To cancel it, retire the writer id with which the
      * region is rejoining. If the region is alive, it will simply retry. */
@@ -490,8 +490,8 @@ static bool only_adds_regions(const struct region_table *t, const struct region_
            regions != was && !(was & ~regions);
 }
 
-bool region_change_only_expands_old_group(const struct region_table *t,
-                                          const struct region_change *c)
+bool region_change_adds_regions_to_vacated_group(const struct region_table *t,
+                                                 const struct region_change *c)
 {
     const struct region_prefix_rule *rule =
         c->kind == REGION_CHANGE_RULE && c->n_names ? region_get_prefix_rule(t, c->prefix) : NULL;
@@ -501,8 +501,8 @@ bool region_change_only_expands_old_group(const struct region_table *t,
     return false;
 }
 
-bool region_table_adds_replica_without_data(const struct regions *r,
-                                            const struct region_table *next)
+bool region_table_would_add_replica_lacking_keys(const struct regions *r,
+                                                 const struct region_table *next)
 {
     const struct region_table *t = &r->now.table;
     for (size_t i = 0; r->restore_rules && i < t->n_rules; i++) {
@@ -542,7 +542,7 @@ static enum err change_rule(const struct regions *r, const struct region_change 
      * just add those regions to the group. */
     if (!c->force && !c->webhook.len && is_alone_in_group(t, rule)) {
         was->regions = regions;
-        return region_table_adds_replica_without_data(r, t) ? ERR_REGION_JOINING : ERR_OK;
+        return region_table_would_add_replica_lacking_keys(r, t) ? ERR_REGION_JOINING : ERR_OK;
     }
     if (was->regions && !(was->regions & regions))
         return ERR_REGION_LAST_COPY;

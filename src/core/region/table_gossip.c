@@ -363,7 +363,7 @@ static enum err refusal_reason(const struct regions *r, const struct gossip *w,
             around->has_keys(around->context, rule->prefix))
             return ERR_REGION_KEYS;
     }
-    if (region_table_adds_replica_without_data(r, &w->next))
+    if (region_table_would_add_replica_lacking_keys(r, &w->next))
         return ERR_REGION_JOINING;
     if (!r->now.table.epoch && w->auth && !r->auth)
         return ERR_REGION_AUTH;
@@ -416,7 +416,7 @@ static bool proposes_new_origin(const struct regions *r)
 
 bool region_new_writer_id_is_acked_by_all_regions(const struct regions *r)
 {
-    return proposes_new_origin(r) && !regions_get_missing_acks_for_proposed_table(r);
+    return proposes_new_origin(r) && !regions_get_bitmask_of_missing_table_acks(r);
 }
 
 /* Copies the proposed region table to *t, and fills in what the other regions reported when they
@@ -451,7 +451,7 @@ static struct region_retired_writer *fill_in_proposal(const struct regions *r, s
 static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;
-    if (regions_get_missing_acks_for_proposed_table(r) || proposes_new_origin(r))
+    if (regions_get_bitmask_of_missing_table_acks(r) || proposes_new_origin(r))
         return;
     fill_in_proposal(r, arena, &t);
     region_table_activate(r, &t, now_ms);

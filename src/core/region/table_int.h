@@ -126,7 +126,7 @@ struct regions {
      * each points to memory owned by the entry in `homes` for the same prefix. */
     VEC(struct prefix_home) superseded;
     /* If true, the loser of two competing moves of a home region is kept, in case the winning move
-     * is discarded (region_enable_losing_home_move_backup). This field is not saved. */
+     * is discarded (region_enable_keeping_superseded_home_moves). This field is not saved. */
     bool keeps_superseded;
 };
 
@@ -172,7 +172,7 @@ void region_activate_new_writer_id(struct regions *r,
                                    struct arena *arena);
 /* Returns the name of the removed region whose proposal to rejoin is pending here, or an empty span
  * if there is none. */
-struct span region_name_of_rejoining_region(const struct regions *r);
+struct span region_get_name_of_region_asking_to_rejoin(const struct regions *r);
 /* Marks the group as one that this region has to catch up with. */
 void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
 
@@ -180,13 +180,13 @@ void region_table_mark_group_needs_catch_up(struct regions *r, uint32_t group);
  * from one replication group to another, and `next` would put a region that lacks those keys in
  * both groups. Any region in both groups is assumed to have the keys: it answers reads during the
  * copy, and may have to finish the copy. */
-bool region_table_adds_replica_without_data(const struct regions *r,
-                                            const struct region_table *next);
+bool region_table_would_add_replica_lacking_keys(const struct regions *r,
+                                                 const struct region_table *next);
 /* True if the change `c` only adds regions to a replication group that some prefix has moved out
  * of. This matters because the members of a prefix's previous group are assumed to have the
  * prefix's keys, and the added regions would not have them. */
-bool region_change_only_expands_old_group(const struct region_table *t,
-                                          const struct region_change *c);
+bool region_change_adds_regions_to_vacated_group(const struct region_table *t,
+                                                 const struct region_change *c);
 
 /* ---- home regions of prefixes ---- */
 
@@ -201,8 +201,8 @@ void region_undo_home_moves_after_record(struct regions *r, uint32_t group, uint
 /* Forgets the superseded home region moves of each prefix in the replication group, once all
  * regions have the prefix's current move. `stable` is the version vector of the records that all
  * regions have. */
-void region_prune_superseded_home_moves(struct regions *r, uint32_t group,
-                                        const struct version_vector *stable);
+void region_prune_superseded_home_region_changes(struct regions *r, uint32_t group,
+                                                 const struct version_vector *stable);
 /* Forgets the home region, and its past moves, of each key prefix that the new region table `t`
  * stops sharing or shares under a different rule. */
 void region_clear_home_regions_of_changed_prefixes(struct regions *r, const struct region_table *t);

@@ -183,20 +183,20 @@ static bool load_joining(struct regions *r, struct span *s)
 
 void region_decode_and_merge_home_region_assignments(struct regions *r, struct decoder *in)
 {
-    while (decoder_read_byte(in, 1)) {
+    while (decoder_read_bounded_u8(in, 1)) {
         struct span prefix = decoder_read_length_prefixed(in, REGION_PREFIX_MAX);
         struct prefix_home h = { .turn = decoder_read_varint(in) };
         h.mark.hlc = decoder_read_u64(in);
         h.mark.origin = decoder_read_u64(in);
         h.mark.number = decoder_read_varint(in);
         region_name_set(&h.region, decoder_read_length_prefixed(in, REGION_NAME_MAX));
-        h.handed = decoder_read_byte(in, 1);
+        h.handed = decoder_read_bounded_u8(in, 1);
         region_name_set(&h.from, decoder_read_length_prefixed(in, REGION_NAME_MAX));
         in->bad = in->bad || !prefix.len;
         if (r && !in->bad)
             region_update_prefix_home_if_newer(r, prefix, &h);
     }
-    while (decoder_read_byte(in, 1)) {
+    while (decoder_read_bounded_u8(in, 1)) {
         struct span prefix = decoder_read_length_prefixed(in, REGION_PREFIX_MAX);
         struct home_generation t = { .turn = decoder_read_varint(in) };
         t.origin = decoder_read_u64(in);
@@ -211,15 +211,15 @@ static bool load_status(struct regions *r, struct span *s)
 {
     struct decoder in = { .rest = *s };
     uint64_t version = r->version;
-    r->renewing = decoder_read_byte(&in, REGION_ENDS - 1);
-    r->reissuing = decoder_read_byte(&in, 1);
-    r->drained = decoder_read_byte(&in, REGION_DRAIN_EXCEPT_STATUS);
-    r->auth = decoder_read_byte(&in, 1);
+    r->renewing = decoder_read_bounded_u8(&in, REGION_ENDS - 1);
+    r->reissuing = decoder_read_bounded_u8(&in, 1);
+    r->drained = decoder_read_bounded_u8(&in, REGION_DRAIN_EXCEPT_STATUS);
+    r->auth = decoder_read_bounded_u8(&in, 1);
     r->proof = decoder_read_u64(&in);
     for (size_t n = decoder_read_item_count(&in, (size_t)REGIONS_MAX * REGION_GROUPS_MAX, 11);
          n > 0; n--) {
-        struct report report = { .place = decoder_read_byte(&in, REGIONS_MAX - 1) };
-        report.group = decoder_read_byte(&in, REGION_GROUPS_MAX);
+        struct report report = { .place = decoder_read_bounded_u8(&in, REGIONS_MAX - 1) };
+        report.group = decoder_read_bounded_u8(&in, REGION_GROUPS_MAX);
         report.tail.number = decoder_read_varint(&in);
         report.tail.chain = decoder_read_u64(&in);
         in.bad = in.bad || report.place >= r->next.table.n_regions;

@@ -126,7 +126,7 @@ bool regions_all_confirmed_min_cluster_version(const struct regions *r)
     return r && r->now.table.upgraded;
 }
 
-uint32_t regions_get_missing_acks_for_proposed_table(const struct regions *r)
+uint32_t regions_get_bitmask_of_missing_table_acks(const struct regions *r)
 {
     uint32_t needed = 0;
     if (!regions_proposed_table(r) || r->proposer != r->origin)
@@ -174,7 +174,7 @@ bool regions_may_accept_replication_record(const struct regions *r, uint32_t gro
     return g && at >= 0 && g->regions >> at & 1;
 }
 
-enum err regions_last_proposal_rejection(const struct regions *r, struct span *by)
+enum err regions_why_proposed_table_was_rejected(const struct regions *r, struct span *by)
 {
     *by = r ? name_of(&r->refuser) : SPAN_NONE;
     return r ? r->refuser_why : ERR_OK;
@@ -200,7 +200,7 @@ void regions_mark_local_region_joined(struct regions *r, uint32_t group)
         }
 }
 
-struct span region_name_of_rejoining_region(const struct regions *r)
+struct span region_get_name_of_region_asking_to_rejoin(const struct regions *r)
 {
     bool outsider = r->now.table.epoch && r->proposer != r->origin &&
                     region_find_index_by_writer_id(&r->now.table, r->proposer) < 0;

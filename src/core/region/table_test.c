@@ -157,7 +157,7 @@ TEST(region_table_refuses_one_with_keys)
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     exchange_gossip(2);
     EXPECT(epoch(0) == 1 && epoch(1) == 0 && !regions_proposed_table(clusters[0].regions));
-    EXPECT(regions_last_proposal_rejection(clusters[0].regions, &by) == ERR_REGION_KEYS &&
+    EXPECT(regions_why_proposed_table_was_rejected(clusters[0].regions, &by) == ERR_REGION_KEYS &&
            span_is(by, "us"));
     clusters[1].has_keys = false;
     EXPECT(add(0, "us") == ERR_OK);

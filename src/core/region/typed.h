@@ -79,7 +79,7 @@ bool crdt_parse_integer(struct span text, int64_t *out);
 int64_t crdt_get_region_share_of_bounded_counter(const struct crdt *crdt, struct span region);
 /* For a key with the merge policy first-writer, max or min, returns the stored write that
  * determines its value: the earliest, the highest or the lowest. Returns NULL if there is none. */
-const struct crdt_part *crdt_find_min_max_or_first_write_winner(const struct crdt *crdt);
+const struct crdt_part *crdt_find_winning_write_by_merge_policy(const struct crdt *crdt);
 struct span crdt_format_concurrent_value_id(const struct crdt *crdt, const struct crdt_part *p);
 /* Computes a CRDT key's value from all regions' contributions, for example by summing a counter's
  * totals. Stores the value and its type in `out`. Returns false if the key does not exist. */
@@ -88,18 +88,20 @@ bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, 
  * different key. A CRDT key's value is derived from several stored entries, such as a set's
  * elements, and this avoids recomputing it for each entry that a command changes. Call it before
  * storing an entry of `next_key`, and with an empty span at the end of the command. */
-void crdt_flush_pending_value_if_key_differs(struct region_state *s, struct span next_key);
+void crdt_store_pending_value_before_next_key(struct region_state *s, struct span next_key);
 /* A CRDT value is stored as several internal entries, such as one counter total per region. `loser`
  * is such an entry that has lost a conflict. This function rewrites it as a client operation like
  * {"add": 5}, which users can read in the conflict list and apply again. Returns false if there is
  * nothing to report. Set `may_exist_elsewhere` if other regions may still have the entry although
  * `winner` is empty. */
-bool crdt_convert_loser_to_client_op(struct region_state *s, struct region_entry *loser,
-                                     const struct region_entry *winner, bool may_exist_elsewhere);
+bool crdt_describe_lost_write_as_json_op(struct region_state *s, struct region_entry *loser,
+                                         const struct region_entry *winner,
+                                         bool may_exist_elsewhere);
 
 /* ---- typed_write.c ---- */
 
 /* A CRDT value is merged from separately replicated parts, such as each region's total in a
  * counter. Returns the parts that the current command changed when it wrote the new value `v`. */
-const struct crdt *crdt_get_state_delta_of_write(struct region_state *s, const struct kv_version *v,
-                                                 struct arena *arena);
+const struct crdt *crdt_get_components_changed_by_write(struct region_state *s,
+                                                        const struct kv_version *v,
+                                                        struct arena *arena);

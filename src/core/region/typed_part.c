@@ -2,7 +2,7 @@
  * component, such as one set element or one region's total in a counter. */
 #include "core/region/typed.h"
 
-struct span crdt_parse_key_from_component_name(struct span name)
+struct span crdt_get_owning_key_of_component(struct span name)
 {
     struct span key;
     return span_sized(&name, SIZE_MAX, &key) ? key : SPAN_NONE;
@@ -17,10 +17,10 @@ bool crdt_deserialize_state_component(const struct region_entry *e, struct span 
     enum { IDS = 1 + 2 * sizeof(uint64_t) };
     struct decoder name = { .rest = e->key }, value = { .rest = e->value };
     *key = decoder_read_length_prefixed(&name, INT32_MAX);
-    *out = (struct crdt_part){ .tag = decoder_read_byte(&name, UINT8_MAX) };
+    *out = (struct crdt_part){ .tag = decoder_read_bounded_u8(&name, UINT8_MAX) };
     if (name.rest.len < IDS || !span_take(&name.rest, name.rest.len - IDS, &out->text))
         return false;
-    decoder_read_byte(&name, 0);
+    decoder_read_bounded_u8(&name, 0);
     out->id = __builtin_bswap64(decoder_read_u64(&name));
     out->origin = __builtin_bswap64(decoder_read_u64(&name));
     out->gone = !e->value.len;
@@ -102,8 +102,7 @@ static size_t collect(struct tree_node *node, struct span key, bool before, bool
     while (node) {
         struct non_kv_item *x = (struct non_kv_item *)(void *)node;
         struct span name = span_of(x->bytes, x->key_len), its_key;
-        int order =
-            before && after ? 0 : span_compare(key, crdt_parse_key_from_component_name(name));
+        int order = before && after ? 0 : span_compare(key, crdt_get_owning_key_of_component(name));
         struct crdt_part part;
         if (order == 0) {
             struct region_entry e = {

@@ -110,7 +110,7 @@ static bool write_list(const struct crdt *t, struct jsonw *w)
     return last != NULL;
 }
 
-const struct crdt_part *crdt_find_min_max_or_first_write_winner(const struct crdt *crdt)
+const struct crdt_part *crdt_find_winning_write_by_merge_policy(const struct crdt *crdt)
 {
     const struct crdt_part *best = NULL;
     for (size_t i = 0; i < crdt->n; i++) {
@@ -124,7 +124,7 @@ const struct crdt_part *crdt_find_min_max_or_first_write_winner(const struct crd
 
 bool crdt_compute_merged_value(struct region_state *s, const struct crdt *crdt, struct kv_put *out)
 {
-    const struct crdt_part *best = crdt_find_min_max_or_first_write_winner(crdt);
+    const struct crdt_part *best = crdt_find_winning_write_by_merge_policy(crdt);
     int64_t number = best ? best->amount : 0;
     bool exists = crdt->type == REGION_TYPE_COUNTER ? sum_counter(crdt, &number) : best != NULL;
     struct jsonw w;
@@ -166,12 +166,12 @@ static void record_losing_writers(struct region_state *s, const struct crdt *t)
     for (size_t i = 1; i < t->n; i++) {
         struct region_entry won = value_entry(s, t, t->parts),
                             lost = value_entry(s, t, &t->parts[i]);
-        conflict_add(s, region_find_prefix_rule_for_key(s->table, t->key)->group, &lost, &won,
-                     "concurrent");
+        region_store_write_conflict(s, region_find_prefix_rule_for_key(s->table, t->key)->group,
+                                    &lost, &won, "concurrent");
     }
 }
 
-void crdt_flush_pending_value_if_key_differs(struct region_state *s, struct span next_key)
+void crdt_store_pending_value_before_next_key(struct region_state *s, struct span next_key)
 {
     struct kv_put put = { .key = s->stale };
     struct kv_delete_result gone;
@@ -255,8 +255,9 @@ static bool continues_winner(const struct region_state *s, const struct region_e
     return won->origin == lost->origin;
 }
 
-bool crdt_convert_loser_to_client_op(struct region_state *s, struct region_entry *loser,
-                                     const struct region_entry *winner, bool may_exist_elsewhere)
+bool crdt_describe_lost_write_as_json_op(struct region_state *s, struct region_entry *loser,
+                                         const struct region_entry *winner,
+                                         bool may_exist_elsewhere)
 {
     struct crdt_part p, kept;
     struct span key;

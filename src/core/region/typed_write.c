@@ -189,7 +189,7 @@ static enum err plan_max_or_min(struct operation *o)
     if (!amount_of(o->body, &o->fresh.amount))
         return ERR_REGION_TYPE;
     crdt_find_or_add_component_for_update(o->t, o->fresh);
-    int64_t best = crdt_find_min_max_or_first_write_winner(o->t)->amount;
+    int64_t best = crdt_find_winning_write_by_merge_policy(o->t)->amount;
     for (size_t i = 0; i < o->t->n; i++)
         drop(&o->t->parts[i]);
     crdt_find_or_add_component_for_update(o->t, o->fresh)->amount = best;
@@ -276,8 +276,9 @@ enum err region_rewrite_txn_crdt_ops_as_puts(struct region_state *s, struct kv_t
 /* Returns the CRDT value for the write `v`, with the changed components marked, such as set
  * elements or per-writer counter totals. If `v` deletes the key, a counter is reset. For other
  * types, every component that this region knows of is deleted. */
-const struct crdt *crdt_get_state_delta_of_write(struct region_state *s, const struct kv_version *v,
-                                                 struct arena *arena)
+const struct crdt *crdt_get_components_changed_by_write(struct region_state *s,
+                                                        const struct kv_version *v,
+                                                        struct arena *arena)
 {
     for (const struct crdt *t = s->plans; t && !v->tombstone; t = t->next)
         if (span_equal(t->key, kv_key(v)))

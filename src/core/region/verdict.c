@@ -192,8 +192,9 @@ static void check_op(struct check *j, const struct kv_op *op)
         check_op(j, &op->txn->failure[i]);
 }
 
-void region_check_may_execute_kv_op(const struct region_state *s, const struct kv_op *op,
-                                    struct region_verdict *out)
+void region_check_kv_op_is_allowed_in_local_region(const struct region_state *s,
+                                                   const struct kv_op *op,
+                                                   struct region_verdict *out)
 {
     static const enum err errs[] = {
         [REGION_WRITABLE] = ERR_OK,

@@ -42,7 +42,8 @@ static void ask_for_hash(struct region_sync *y, struct fork_check *v, struct syn
     sync_send_request_to_peer(y);
 }
 
-void anti_entropy_switch_back_to_source(struct region_sync *sync, const struct fork_check *check)
+void anti_entropy_restore_original_source_peer(struct region_sync *sync,
+                                               const struct fork_check *check)
 {
     struct exchange *x = &sync->exchange;
     if (!check->source || !x->peer || x->peer == check->source)
@@ -91,7 +92,7 @@ bool anti_entropy_continue_log_divergence_check(struct region_sync *sync, struct
     struct exchange *x = &sync->exchange;
     uint64_t answer = x->answered == MESSAGE_CHAIN ? decoder_read_u64(&x->in) : 0;
     x->asked = x->answered = 0;
-    anti_entropy_switch_back_to_source(sync, check);
+    anti_entropy_restore_original_source_peer(sync, check);
     for (; check->next < check->theirs.n; check->next++) {
         if (!verify_stream(sync, check, &check->theirs.items[check->next], answer))
             return false;
@@ -101,7 +102,7 @@ bool anti_entropy_continue_log_divergence_check(struct region_sync *sync, struct
     return true;
 }
 
-bool anti_entropy_entry_is_from_unverified_log(const struct region_sync *sync,
+bool anti_entropy_entry_may_be_from_forked_log(const struct region_sync *sync,
                                                const struct fork_check *check,
                                                const struct region_entry *e)
 {

@@ -137,16 +137,17 @@ static void store_changed_parts(struct region_state *s, const struct crdt *t,
     }
 }
 
-void region_end_write_and_replicate(struct region_state *s, const struct kv_change *changes,
-                                    size_t n, const struct region_write_info *about,
-                                    struct arena *arena)
+void region_replicate_changes_after_local_write(struct region_state *s,
+                                                const struct kv_change *changes, size_t n,
+                                                const struct region_write_info *about,
+                                                struct arena *arena)
 {
     struct ops ops = { 0 };
     for (size_t i = 0; i < n; i++) {
         const struct kv_version *v = changes[i].now;
         bool last = i + 1 == n || kv_get(s->kv, kv_key(v), 0) == (v->tombstone ? NULL : v);
         if (last && !v->stamped && region_get_crdt_type_of_key(s->table, kv_key(v)))
-            store_changed_parts(s, crdt_get_state_delta_of_write(s, v, arena), about, &ops);
+            store_changed_parts(s, crdt_get_components_changed_by_write(s, v, arena), about, &ops);
         if (!last || !region_get_replication_group_of_key(s->table, kv_key(v)))
             continue;
         struct region_entry e = region_entry_from_kv_version(s, v);
@@ -163,7 +164,7 @@ void region_end_write_and_replicate(struct region_state *s, const struct kv_chan
             non_kv_item_remove(s, non_kv_item_find(s, REGION_KEY, e.key));
     }
     if (s->markers.n)
-        region_write_auth_replication_record(s, s->stamp.hlc, ops.list.items, ops.list.n, about);
+        region_replicate_user_and_role_changes(s, s->stamp.hlc, ops.list.items, ops.list.n, about);
     else if (ops.list.n)
         region_write_replication_record(s, s->writing, s->stamp.hlc, ops.list.items, ops.list.n,
                                         about);
@@ -188,7 +189,7 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
         non_kv_item_add(s, AUTH_GROUP, &e,
                         region_entry_pack_timestamp_and_record_id(s, AUTH_GROUP, &e));
         revocation_track_access_removed_by_local_write(s, &before, &e);
-        region_write_auth_replication_record(s, e.hlc, &op, 1, about);
+        region_replicate_user_and_role_changes(s, e.hlc, &op, 1, about);
     }
     buf_close(&all);
 }

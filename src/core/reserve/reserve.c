@@ -562,10 +562,10 @@ static bool is_denied(const struct machine *m, struct request r)
     return e != ERR_OK && e != ERR_AUTH_OLD_REVISION;
 }
 
-enum log_priority emergency_space_compute_log_priority(const struct machine *m,
-                                                       const struct request *r,
-                                                       enum reserve_class class,
-                                                       struct arena *arena)
+enum log_priority emergency_space_log_priority_on_full_disk(const struct machine *m,
+                                                            const struct request *r,
+                                                            enum reserve_class class,
+                                                            struct arena *arena)
 {
     static const enum log_priority by_class[] = { [RESERVE_NONE] = LOG_PRIORITY_OTHER,
                                                   [RESERVE_LOGIN] = LOG_PRIORITY_LOGIN,
@@ -610,8 +610,8 @@ enum log_priority emergency_space_compute_log_priority(const struct machine *m,
 
 /* ---- writes from other regions ---- */
 
-bool writing_key_might_be_kill_switch_or_revocation(const struct kv *kv, struct span key,
-                                                    struct span value, struct arena *arena)
+bool replicated_put_might_be_emergency_write(const struct kv *kv, struct span key,
+                                             struct span value, struct arena *arena)
 {
     switch (keys_find_reserved_prefix(key)) {
     case KEYS_FLAG:

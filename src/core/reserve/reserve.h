@@ -37,14 +37,14 @@ enum { LOG_PRIORITY_PARTS = 64 };
 
 /* Returns the request's priority for log space on a full disk. `class` is its reserve class, from
  * emergency_space_compute_write_priority. */
-enum log_priority emergency_space_compute_log_priority(const struct machine *m,
-                                                       const struct request *r,
-                                                       enum reserve_class class,
-                                                       struct arena *arena);
+enum log_priority emergency_space_log_priority_on_full_disk(const struct machine *m,
+                                                            const struct request *r,
+                                                            enum reserve_class class,
+                                                            struct arena *arena);
 
 /* True if a put replicated from another region might switch a flag off, end a rollout, delete a
  * secret's version or revoke access. The check cannot rely on the stored value being the one that
  * the put replaces, because earlier writes of the key may still be queued. */
-bool writing_key_might_be_kill_switch_or_revocation(const struct kv *kv, struct span key,
-                                                    struct span value, struct arena *arena);
+bool replicated_put_might_be_emergency_write(const struct kv *kv, struct span key,
+                                             struct span value, struct arena *arena);
 bool deleting_key_might_revoke_access(struct span key);

@@ -257,8 +257,8 @@ static bool is_untried(const struct rollout_state *s, const struct rollout_censu
     return true;
 }
 
-struct rollout_counts rollout_count_client_groups(const struct rollout_state *s,
-                                                  const struct rollout_census *c)
+struct rollout_counts rollout_count_client_groups_by_status(const struct rollout_state *s,
+                                                            const struct rollout_census *c)
 {
     struct rollout_counts k = { 0 };
     struct rollout_client_group u;

@@ -11,12 +11,12 @@
 
 /* Prepends a tag that restricts the error text to users who can read `readable_key`, or all keys
  * below it if `is_prefix` is set. */
-struct span client_error_tag_with_acl_key(struct span error, struct span readable_key,
-                                          bool is_prefix, struct arena *arena);
+struct span client_error_restrict_to_readers_of_key(struct span error, struct span readable_key,
+                                                    bool is_prefix, struct arena *arena);
 
 /* Returns true if the caller may read the range. `end` is empty for a single key. */
 typedef bool client_error_allows(const void *context, struct span key, struct span end);
-/* Returns `tagged_error` without the tag that client_error_tag_with_acl_key added. The
+/* Returns `tagged_error` without the tag that client_error_restrict_to_readers_of_key added. The
  * tag names a key or prefix. If `allows` reports that the caller may not read it, the error message
  * is replaced with CLIENT_ERROR_HIDDEN. If `allows` is NULL, the message is always kept. */
 struct span client_error_redact_unless_authorized(struct span tagged_error,

@@ -179,7 +179,7 @@ static bool fill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
     int64_t bound =
-        rollout_max_wave_size_without_mass_restarts(&x->r->plan, s, x->f->census, x->arena);
+        rollout_cap_wave_size_to_limit_app_restarts(&x->r->plan, s, x->f->census, x->arena);
     bool writes = bound > rollout_current_wave_bound(s) || s->skip;
     if (!writes)
         return continue_rollout(x);
@@ -187,7 +187,7 @@ static bool fill_wave(struct step_context *x)
         bound > rollout_current_wave_bound(s) ? bound : rollout_current_wave_bound(s);
     if (x->f->tracks)
         rollout_start_client_crash_tracking(s, x->f, x->arena);
-    struct rollout_counts k = rollout_count_client_groups(s, x->f->census);
+    struct rollout_counts k = rollout_count_client_groups_by_status(s, x->f->census);
     rollout_state_set_client_group_counts(s, &k);
     s->roster.populated = x->f->tracks && k.newest;
     s->skip = false;
@@ -197,7 +197,7 @@ static bool fill_wave(struct step_context *x)
 
 static void set_goal(struct step_context *x, int64_t goal)
 {
-    int64_t stop = rollout_wave_size_at_next_observation_pause(&x->r->plan, x->s, x->f->census);
+    int64_t stop = rollout_next_pause_bucket_threshold(&x->r->plan, x->s, x->f->census);
     x->s->goal = stop < goal ? stop : goal;
     x->s->final_goal = stop < goal ? goal : 0;
 }
@@ -260,7 +260,7 @@ static bool open_wave(struct step_context *x)
     goal = pick_remote_canaries(x, goal);
     s->bounds[s->n_waves++] = 0;
     set_goal(x, goal ? goal
-                     : ROLLOUT_BOUND_ALL * rollout_wave_target_share_of_audience(w) /
+                     : ROLLOUT_BOUND_ALL * rollout_wave_target_fraction_of_users(w) /
                            ROLLOUT_SHARE_SCALE);
     s->n_approvals = 0;
     enter_phase(x, ROLLOUT_GOING, "wave", rollout_wave_name(w, x->arena));
@@ -284,7 +284,7 @@ static bool reselect_wave(const struct step_context *x, struct rollout_state *gr
         grown->goal = bound + 1;
     grown->bounds[grown->n_waves++] = grown->goal;
     return grown->goal <= ROLLOUT_BOUND_ALL &&
-           rollout_count_client_groups(grown, x->f->census).in > x->k->in;
+           rollout_count_client_groups_by_status(grown, x->f->census).in > x->k->in;
 }
 
 /* Limits how many replacement clients join the current wave at once, so that not too many restart
@@ -303,7 +303,7 @@ static struct rollout_selection limit_refill(const struct step_context *x,
     int64_t bound = x->s->bounds[wave];
     grown.bounds[wave] = 0;
     int64_t paced =
-        rollout_max_wave_size_without_mass_restarts(&x->r->plan, &grown, x->f->census, x->arena);
+        rollout_cap_wave_size_to_limit_app_restarts(&x->r->plan, &grown, x->f->census, x->arena);
     if (paced >= bound || !(old->limited >> wave & 1))
         return kept;
     if (kept.limits[wave] > paced)
@@ -360,7 +360,8 @@ static bool replace_departed_pollers(struct step_context *x)
     if (!x->k->wave_untried || is_blocked_besides_silence(x))
         return false;
     struct rollout_state grown;
-    if (!reselect_wave(x, &grown) || rollout_count_client_groups(&grown, x->f->census).wave_silent)
+    if (!reselect_wave(x, &grown) ||
+        rollout_count_client_groups_by_status(&grown, x->f->census).wave_silent)
         return false;
     x->s->selection = grown.selection;
     set_goal(x, grown.goal);
@@ -444,7 +445,7 @@ bool rollout_compute_next_state(const struct rollout *r, struct rollout_leader_s
     sync_with_wave(r, leader, inputs->now_ms);
     bool changed = rollout_update_client_crash_tracking(
         &r->plan, next, inputs, rollout_census_interval_ms(leader, inputs->now_ms), arena);
-    struct rollout_counts k = rollout_count_client_groups(next, inputs->census);
+    struct rollout_counts k = rollout_count_client_groups_by_status(next, inputs->census);
     struct step_context x = { r, leader, inputs, arena, next, &k };
     rollout_evaluate_local_gates(r, leader, inputs, &k);
     rebake_after_restarts(&x);

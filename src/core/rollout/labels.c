@@ -132,8 +132,8 @@ struct span rollout_labels_to_json(struct span labels, struct arena *arena)
     return arena_take(arena, &b);
 }
 
-void rollout_label_add_if_missing(struct span labels, struct span name, struct span value,
-                                  size_t *count, struct buf *out)
+void rollout_append_client_label_if_missing(struct span labels, struct span name, struct span value,
+                                            size_t *count, struct buf *out)
 {
     /* Compute the longest that the header could become, assuming that every byte is
      * percent-encoded. */

@@ -314,7 +314,7 @@ void rollout_wave_write_json(struct jsonw *w, const struct rollout_wave *wave)
         raw_put(w, "percent", span_of(percent, number_text((double)wave->share / 100, percent)));
     raw_put(w, "where", buf_all(&where));
     jsonw_put_text_if_set(w, "each", wave->each);
-    rollout_write_field_if_true(w, "flags", wave->flags);
+    rollout_write_json_field_if_true(w, "flags", wave->flags);
     buf_close(&where);
 }
 
@@ -343,8 +343,8 @@ void rollout_settings_write_json(struct jsonw *w, const struct rollout_plan *p)
         jsonw_array_end(w);
     }
     jsonw_put_text_if_set(w, "hours", p->hours);
-    rollout_write_field_if_true(w, "beside", p->beside);
-    rollout_write_field_if_true(w, "guarded", p->guarded);
+    rollout_write_json_field_if_true(w, "beside", p->beside);
+    rollout_write_json_field_if_true(w, "guarded", p->guarded);
 }
 
 struct span rollout_plan_encode(const struct rollout_plan *p, struct arena *arena)
@@ -356,8 +356,8 @@ struct span rollout_plan_encode(const struct rollout_plan *p, struct arena *aren
     jsonw_put_text_if_set(&w, "seed", p->seed);
     rollout_settings_write_json(&w, p);
     jsonw_put_number_if_set(&w, "approvals", p->approvals);
-    rollout_write_field_if_true(&w, "confirmed", p->confirmed);
-    rollout_write_field_if_true(&w, "forced", p->forced);
+    rollout_write_json_field_if_true(&w, "confirmed", p->confirmed);
+    rollout_write_json_field_if_true(&w, "forced", p->forced);
     if (p->n_environments) {
         jsonw_put_array(&w, "environments");
         for (size_t i = 0; i < p->n_environments; i++)
@@ -407,7 +407,7 @@ bool rollout_wave_targets_all_clients(const struct rollout_wave *w)
 
 /* The users of a feature flag cannot be counted, so a wave whose size is a count is treated as
  * 1%. */
-int64_t rollout_wave_target_share_of_audience(const struct rollout_wave *w)
+int64_t rollout_wave_target_fraction_of_users(const struct rollout_wave *w)
 {
     return w->count ? ROLLOUT_SHARE_SCALE / 100 : w->share ? w->share : ROLLOUT_SHARE_SCALE;
 }
@@ -431,7 +431,7 @@ const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena)
     if (w->count && !w->flags)
         buf_format(&b, "%lld unit%s", (long long)w->count, w->count > 1 ? "s" : "");
     else if (w->count || w->share)
-        buf_format(&b, "%g%%", (double)rollout_wave_target_share_of_audience(w) / 100);
+        buf_format(&b, "%g%%", (double)rollout_wave_target_fraction_of_users(w) / 100);
     if (b.len && (w->flags || w->where))
         buf_text(&b, " of ");
     if (w->flags)
@@ -450,7 +450,7 @@ struct span rollout_plan_zone_label_name(const struct rollout_plan *p)
 }
 
 /* Config keys sort before flag keys, so checking the first or last change is enough. */
-bool rollout_plan_changes_flags_or_configs(const struct rollout_plan *p, bool is_flag)
+bool rollout_plan_changes_any_key_of_kind(const struct rollout_plan *p, bool is_flag)
 {
     return p->changes[is_flag ? p->n_changes - 1 : 0].flag == is_flag;
 }

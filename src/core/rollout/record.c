@@ -41,7 +41,7 @@ const struct jdoc *rollout_get_json_list_field(const struct jdoc *o, const char 
     return v ? v : &empty;
 }
 
-void rollout_write_field_if_true(struct jsonw *w, const char *name, bool value)
+void rollout_write_json_field_if_true(struct jsonw *w, const char *name, bool value)
 {
     if (value)
         jsonw_put_bool(w, name, true);

@@ -38,7 +38,7 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
         .roster = rollout_decode_client_crash_tracking(o, arena),
     };
     struct rollout_selection *selection = ARENA_NEW(arena, struct rollout_selection);
-    if (rollout_decode_client_selection(o, selection) && selection->limited)
+    if (rollout_decode_client_selection_json(o, selection) && selection->limited)
         s.selection = selection;
     for (enum rollout_verdict i = 0; i < ROLLOUT_BREAKS; i++)
         if (span_is(jdoc_get_text(o, "verdict"), rollout_verdict_name(i)))
@@ -112,7 +112,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
     s->roster = own->roster;
     rollout_update_client_crash_tracking(&r->plan, s, inputs,
                                          rollout_census_interval_ms(leader, inputs->now_ms), arena);
-    struct rollout_counts k = rollout_count_client_groups(s, inputs->census);
+    struct rollout_counts k = rollout_count_client_groups_by_status(s, inputs->census);
     if (!is_current(own, s)) {
         if (inputs->census->silent.len && k.failed <= r->plan.errors_max)
             return SPAN_NONE;
@@ -128,7 +128,7 @@ struct span rollout_build_region_report(const struct rollout *shared,
          * disappeared since this region's last report, its list of processes (`roster`) lacks them,
          * so mark the list as incomplete. */
         s->roster.partial = s->roster.partial || fewer;
-        k = rollout_count_client_groups(s, inputs->census);
+        k = rollout_count_client_groups_by_status(s, inputs->census);
     }
     rollout_evaluate_local_gates(r, leader, inputs, &k);
     for (size_t i = 0; i < r->plan.n_gates; i++)
@@ -153,13 +153,13 @@ struct span rollout_build_region_report(const struct rollout *shared,
         jsonw_put_number_if_set(&w, "next_goal",
                                 rollout_select_next_wave_clients(&r->plan, s, inputs->census));
     if (s->selection.limited >> s->n_waves & 1) {
-        rollout_encode_client_selection(&w, &s->selection);
+        rollout_encode_client_selection_json(&w, &s->selection);
         jsonw_put_number_if_set(&w, "next_canary", find_canary(s, inputs->census));
     }
     jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
     jsonw_put_text_if_set(&w, "why", span_text(worst.why));
-    rollout_write_field_if_true(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
-    rollout_write_field_if_true(&w, "survives_drain", inputs->survives_drain);
+    rollout_write_json_field_if_true(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
+    rollout_write_json_field_if_true(&w, "survives_drain", inputs->survives_drain);
     rollout_encode_client_crash_tracking(&w, &s->roster, false);
     jsonw_object_end(&w);
     return arena_take(arena, &b);

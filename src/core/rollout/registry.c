@@ -137,11 +137,11 @@ struct span rollout_extra_client_labels_from_registry(struct rollout_index *inde
     size_t count = rollout_labels_count(existing_labels);
     struct buf b;
     buf_open(&b, arena->alloc);
-    rollout_label_add_if_missing(existing_labels, SPAN("zone"), jdoc_get_text(record, "zone"),
-                                 &count, &b);
+    rollout_append_client_label_if_missing(existing_labels, SPAN("zone"),
+                                           jdoc_get_text(record, "zone"), &count, &b);
     for (uint32_t i = 0; jdoc_is(meta, JDOC_OBJECT) && i < meta->n; i++)
         if (meta->items[i].type == JDOC_STRING)
-            rollout_label_add_if_missing(existing_labels, meta->items[i].name, meta->items[i].text,
-                                         &count, &b);
+            rollout_append_client_label_if_missing(existing_labels, meta->items[i].name,
+                                                   meta->items[i].text, &count, &b);
     return arena_take(arena, &b);
 }

@@ -171,7 +171,7 @@ bool rollout_wave_targets_all_clients(const struct rollout_wave *w);
 /* Returns a description of the wave, such as "zone b". */
 const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena);
 /* True if the plan changes any flag (if is_flag is true) or any config (if it is false). */
-bool rollout_plan_changes_flags_or_configs(const struct rollout_plan *p, bool is_flag);
+bool rollout_plan_changes_any_key_of_kind(const struct rollout_plan *p, bool is_flag);
 /* Returns the number of approvals that each wave needs. */
 int64_t rollout_approvals_needed(const struct rollout_plan *p);
 /* Returns the checksum of a version's type and value, or 0 for NULL. */
@@ -339,7 +339,8 @@ struct rollout_set {
 };
 const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id);
 /* Returns the active rollout that changes this key, or NULL. */
-const struct rollout *rollout_that_changes_key(const struct rollout_set *s, struct span key);
+const struct rollout *rollout_find_active_by_changed_key(const struct rollout_set *s,
+                                                         struct span key);
 /* True if a write to this key could change the set of active rollouts. */
 bool rollout_key_may_affect_active_set(const struct rollout_set *s, struct span key);
 /* Returns the id of an older rollout that r must wait for, or 0. */
@@ -437,13 +438,13 @@ void rollout_index_reset(struct rollout_index *index, const struct kv *kv, struc
 void rollout_index_apply_changes(struct rollout_index *index, const struct kv *kv,
                                  struct span region, const struct kv_change *changes, size_t n);
 /* Returns the active rollouts. Valid until the next change. */
-const struct rollout_set *rollout_active_set(const struct rollout_index *index);
+const struct rollout_set *rollout_get_active_rollouts(const struct rollout_index *index);
 /* Returns the rollouts that a write must be validated against. A direct write to one of a rollout's
  * keys ends that rollout, but the rollout stays in the active set until the leader records its end.
  * Such rollouts are left out of the result. */
 const struct rollout_set *rollout_active_set_excluding_ended(const struct rollout_index *index);
 /* Returns the rollouts that were active before the last rollout_index_apply_changes. The pointer
- * equals that of rollout_active_set if they did not change. */
+ * equals that of rollout_get_active_rollouts if they did not change. */
 const struct rollout_set *
 rollouts_active_before_last_index_update(const struct rollout_index *index);
 /* Returns the revision since which the set of active rollouts has not changed. */
@@ -589,8 +590,8 @@ struct rollout_counts {
     bool wave_untried;
     const struct rollout_client *a_failed, *a_pending, *a_critical;
 };
-struct rollout_counts rollout_count_client_groups(const struct rollout_state *s,
-                                                  const struct rollout_census *c);
+struct rollout_counts rollout_count_client_groups_by_status(const struct rollout_state *s,
+                                                            const struct rollout_census *c);
 
 /* The numbers of client groups in one wave or zone. A client group (also called a unit) is a set of
  * clients that get the new values together. rollout_count_client_groups_per_wave counts each group
@@ -614,9 +615,10 @@ struct rollout_regions {
 };
 /* Expands the requested waves, or the defaults if there are none, into the waves to store. Errors:
  * ERR_ROLLOUT_REACHES_NOBODY, ERR_ROLLOUT_INVALID. */
-enum err rollout_expand_requested_waves(struct rollout_plan *p, const struct rollout_census *c,
-                                        struct rollout_regions regions, struct arena *arena,
-                                        const char **why) MUST_CHECK;
+enum err rollout_plan_build_waves_from_request(struct rollout_plan *p,
+                                               const struct rollout_census *c,
+                                               struct rollout_regions regions, struct arena *arena,
+                                               const char **why) MUST_CHECK;
 
 /* ---- gates ---- */
 

@@ -14,7 +14,7 @@ bool rollout_parse_int_in_range(const struct jdoc *v, int64_t min, int64_t max, 
 int64_t rollout_get_json_number_field(const struct jdoc *o, const char *name);
 const struct jdoc *rollout_get_json_list_field(const struct jdoc *o, const char *name);
 /* Writes the JSON field only if the value is true. */
-void rollout_write_field_if_true(struct jsonw *w, const char *name, bool value);
+void rollout_write_json_field_if_true(struct jsonw *w, const char *name, bool value);
 double rollout_parse_double(struct span number); /* Returns NaN if the text is not a number. */
 
 /* ---- labels.c, hours.c, plan.c, view.c ---- */
@@ -22,15 +22,15 @@ double rollout_parse_double(struct span number); /* Returns NaN if the text is n
 bool rollout_label_name_valid(struct span name);
 /* Appends "; name=value" to `out`, unless `labels` already has that name or a limit would be
  * exceeded. *count is the number of labels so far, and is incremented if one is added. */
-void rollout_label_add_if_missing(struct span labels, struct span name, struct span value,
-                                  size_t *count, struct buf *out);
+void rollout_append_client_label_if_missing(struct span labels, struct span name, struct span value,
+                                            size_t *count, struct buf *out);
 size_t rollout_labels_count(struct span labels);
 bool rollout_time_window_is_valid(struct span hours);
 /* True if a client's label value matches `want`, the string or list of strings that a wave's
  * "where" filter gives for that label. */
 bool rollout_label_matches(const struct jdoc *want, struct span value);
 /* Returns the wave's share of users or hash buckets, out of ROLLOUT_SHARE_SCALE. */
-int64_t rollout_wave_target_share_of_audience(const struct rollout_wave *w);
+int64_t rollout_wave_target_fraction_of_users(const struct rollout_wave *w);
 
 /* ---- census.c ---- */
 
@@ -85,8 +85,8 @@ bool rollout_wave_includes_client(const struct rollout_state *s, size_t wave,
                                   struct rollout_client_bucket bucket);
 /* These two functions decode and encode which clients a rollout's waves select, as the JSON fields
  * "limits" and "picks". */
-bool rollout_decode_client_selection(const struct jdoc *parent, struct rollout_selection *out);
-void rollout_encode_client_selection(struct jsonw *w, const struct rollout_selection *s);
+bool rollout_decode_client_selection_json(const struct jdoc *parent, struct rollout_selection *out);
+void rollout_encode_client_selection_json(struct jsonw *w, const struct rollout_selection *s);
 
 /* ---- waves.c ---- */
 
@@ -98,13 +98,13 @@ int64_t rollout_select_next_wave_clients(const struct rollout_plan *p, struct ro
 /* Returns the hash value at which the current wave must pause for observation, or ROLLOUT_BOUND_ALL
  * for no pause. This keeps an environment from skipping a wave. For example, if it had no clients
  * during the 10% wave, the 50% wave pauses once 10% of its clients have the new values. */
-int64_t rollout_wave_size_at_next_observation_pause(const struct rollout_plan *p,
-                                                    const struct rollout_state *s,
-                                                    const struct rollout_census *c);
+int64_t rollout_next_pause_bucket_threshold(const struct rollout_plan *p,
+                                            const struct rollout_state *s,
+                                            const struct rollout_census *c);
 /* A wave gives the new values to the clients whose label hash is below a threshold. Returns the
  * highest threshold for the current wave that does not restart too many instances of one
  * application at once. */
-int64_t rollout_max_wave_size_without_mass_restarts(const struct rollout_plan *p,
+int64_t rollout_cap_wave_size_to_limit_app_restarts(const struct rollout_plan *p,
                                                     const struct rollout_state *s,
                                                     const struct rollout_census *c,
                                                     struct arena *arena);

@@ -88,7 +88,7 @@ TEST(rollout_percentages_are_counted)
     for (int units = 1; units < 60; units++) {
         setup("\"waves\":[{\"percent\":10},{}]", units);
         step(1);
-        EXPECT(rollout_count_client_groups(&r.state, &census).in == (units + 9) / 10);
+        EXPECT(rollout_count_client_groups_by_status(&r.state, &census).in == (units + 9) / 10);
     }
 }
 
@@ -170,7 +170,8 @@ TEST(rollout_a_refill_obeys_the_limit_on_restarts)
     census.clients[8].flags = ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE | ROLLOUT_LEFT;
     for (int i = 0; i < 3 && !(census.clients[0].flags & ROLLOUT_DELIVERED); i++)
         step(ROLLOUT_RECONNECT_MS);
-    EXPECT(r.state.n_waves == 1 && rollout_count_client_groups(&r.state, &census).in == 2);
+    EXPECT(r.state.n_waves == 1 &&
+           rollout_count_client_groups_by_status(&r.state, &census).in == 2);
     for (int i = 0; i < 20 && r.state.phase != ROLLOUT_DONE; i++)
         step(r.plan.bake_s * 1000);
     EXPECT(r.state.phase == ROLLOUT_DONE);
@@ -450,11 +451,12 @@ TEST(rollout_a_wave_of_departed_pollers_grows_unless_they_read_the_values)
         census.clients[0].flags |= ROLLOUT_IS_SILENT | read * ROLLOUT_HAS_READ;
         census.clients[1].flags |= ROLLOUT_IS_SILENT;
         census.silent = SPAN("n2");
-        EXPECT(step(1) == ROLLOUT_HELD && rollout_count_client_groups(&r.state, &census).in == 1);
+        EXPECT(step(1) == ROLLOUT_HELD &&
+               rollout_count_client_groups_by_status(&r.state, &census).in == 1);
         census.silent = SPAN_NONE;
         EXPECT(step(1) == (read ? ROLLOUT_HELD : ROLLOUT_GOING));
         EXPECT(r.state.n_waves == 1 &&
-               rollout_count_client_groups(&r.state, &census).in == (read ? 1 : 2));
+               rollout_count_client_groups_by_status(&r.state, &census).in == (read ? 1 : 2));
     }
 }
 

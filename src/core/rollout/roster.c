@@ -74,9 +74,9 @@ void rollout_encode_client_crash_tracking(struct jsonw *w,
     jsonw_put_number_if_set(w, "restarts", r->restarts);
     jsonw_put_number_if_set(w, "disconnects", r->disconnects);
     jsonw_put_number_if_set(w, "rebakes", r->rebakes);
-    rollout_write_field_if_true(w, "partial", r->partial);
-    rollout_write_field_if_true(w, "populated", r->populated);
-    rollout_write_field_if_true(w, "vacated", r->vacated);
+    rollout_write_json_field_if_true(w, "partial", r->partial);
+    rollout_write_json_field_if_true(w, "populated", r->populated);
+    rollout_write_json_field_if_true(w, "vacated", r->vacated);
     jsonw_put_array(w, "processes");
     for (size_t i = 0; i < r->n; i++) {
         const struct rollout_process *p = &r->items[i];

@@ -23,7 +23,7 @@ static bool read_pair(const struct jdoc *pair, int64_t max, int64_t *wave, int64
            rollout_parse_int_in_range(&pair->items[1], 0, max, value);
 }
 
-bool rollout_decode_client_selection(const struct jdoc *parent, struct rollout_selection *out)
+bool rollout_decode_client_selection_json(const struct jdoc *parent, struct rollout_selection *out)
 {
     const struct jdoc *limits = rollout_get_json_list_field(parent, "limits");
     const struct jdoc *picks = rollout_get_json_list_field(parent, "picks");
@@ -51,7 +51,7 @@ static void write_pair(struct jsonw *w, int64_t wave, int64_t value)
     jsonw_array_end(w);
 }
 
-void rollout_encode_client_selection(struct jsonw *w, const struct rollout_selection *s)
+void rollout_encode_client_selection_json(struct jsonw *w, const struct rollout_selection *s)
 {
     if (!s->limited)
         return;

@@ -58,7 +58,7 @@ bool rollout_state_decode(struct span text, struct arena *arena, struct rollout_
            out->final_goal <= ROLLOUT_BOUND_ALL &&
            (!out->final_goal || rollout_get_json_list_field(o, "bounds")->n) &&
            out->units <= INT32_MAX && out->others <= INT32_MAX && read_lists(o, out) &&
-           rollout_decode_client_selection(o, &out->selection);
+           rollout_decode_client_selection_json(o, &out->selection);
 }
 
 struct span rollout_state_encode(const struct rollout_state *s, struct arena *arena)
@@ -74,7 +74,7 @@ struct span rollout_state_encode(const struct rollout_state *s, struct arena *ar
     for (size_t i = 0; i < s->n_waves; i++)
         jsonw_number(&w, s->bounds[i]);
     jsonw_array_end(&w);
-    rollout_encode_client_selection(&w, &s->selection);
+    rollout_encode_client_selection_json(&w, &s->selection);
     jsonw_put_number_if_set(&w, "goal", s->goal);
     jsonw_put_number_if_set(&w, "final_goal", s->final_goal);
     jsonw_put_number_if_set(&w, "units", s->units);
@@ -82,7 +82,7 @@ struct span rollout_state_encode(const struct rollout_state *s, struct arena *ar
     jsonw_put_number_if_set(&w, "since_ms", s->since_ms);
     jsonw_put_text_if_set(&w, "why", s->why);
     jsonw_put_text_if_set(&w, "gate", s->gate);
-    rollout_write_field_if_true(&w, "skip", s->skip);
+    rollout_write_json_field_if_true(&w, "skip", s->skip);
     jsonw_put_array(&w, "approvals");
     for (size_t i = 0; i < s->n_approvals; i++)
         jsonw_text(&w, s->approvals[i]);

@@ -142,7 +142,8 @@ const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id)
     return NULL;
 }
 
-const struct rollout *rollout_that_changes_key(const struct rollout_set *s, struct span key)
+const struct rollout *rollout_find_active_by_changed_key(const struct rollout_set *s,
+                                                         struct span key)
 {
     for (size_t i = 0; i < s->n; i++)
         if (!s->items[i]->overtaken.len && rollout_plan_find_change(&s->items[i]->plan, key))
@@ -276,7 +277,7 @@ void rollout_index_apply_changes(struct rollout_index *index, const struct kv *k
     }
 }
 
-const struct rollout_set *rollout_active_set(const struct rollout_index *index)
+const struct rollout_set *rollout_get_active_rollouts(const struct rollout_index *index)
 {
     return index->now;
 }

@@ -209,7 +209,7 @@ struct rollout_version_info rollout_get_served_version_info(const struct rollout
     }
     struct span path = path_of(m.key, &m.id);
     if (!m.id) {
-        const struct rollout *r = rollout_that_changes_key(v->set, m.key);
+        const struct rollout *r = rollout_find_active_by_changed_key(v->set, m.key);
         m.id = r ? r->id : 0;
         return m;
     }
@@ -238,7 +238,7 @@ void rollout_parse_key_environment_and_name(struct span key, struct span *enviro
  * hashed, and matches only waves that have no percentage. */
 static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w, struct buf *out)
 {
-    long long share = rollout_wave_target_share_of_audience(w);
+    long long share = rollout_wave_target_fraction_of_users(w);
     buf_text(out, "{\"and\":[true");
     for (uint32_t i = 0; w->where && i < w->where->n; i++) {
         const struct jdoc *want = &w->where->items[i];

@@ -217,9 +217,9 @@ static int64_t bound_to_reach(const struct rollout_state *s, const struct rollou
     return ROLLOUT_BOUND_ALL;
 }
 
-int64_t rollout_wave_size_at_next_observation_pause(const struct rollout_plan *p,
-                                                    const struct rollout_state *s,
-                                                    const struct rollout_census *c)
+int64_t rollout_next_pause_bucket_threshold(const struct rollout_plan *p,
+                                            const struct rollout_state *s,
+                                            const struct rollout_census *c)
 {
     int64_t lowest = ROLLOUT_BOUND_ALL;
     for (struct rollout_census one = *c; next_environment(&one);)
@@ -264,7 +264,7 @@ static void count_once(int64_t *count, int64_t *last, const struct rollout_clien
     *last = (int64_t)x->place.bucket + 1;
 }
 
-int64_t rollout_max_wave_size_without_mass_restarts(const struct rollout_plan *p,
+int64_t rollout_cap_wave_size_to_limit_app_restarts(const struct rollout_plan *p,
                                                     const struct rollout_state *s,
                                                     const struct rollout_census *c,
                                                     struct arena *arena)
@@ -453,7 +453,7 @@ static bool hosts_are_inseparable(const struct wave_builder *b,
 static const char *add_for_configs(struct wave_builder *x)
 {
     bool federated = x->regions.n > 1;
-    struct rollout_counts k = rollout_count_client_groups(&not_begun, x->census);
+    struct rollout_counts k = rollout_count_client_groups_by_status(&not_begun, x->census);
     if (!k.units && !federated)
         return no_clients_message(x, k.unnamed);
     find_zones(x);
@@ -484,7 +484,7 @@ static void replace_first_wave(struct wave_builder *x, int64_t next_share)
 {
     if (!x->asked->guarded || !x->asked->n_waves)
         return;
-    int64_t share = rollout_wave_target_share_of_audience(x->asked->waves);
+    int64_t share = rollout_wave_target_fraction_of_users(x->asked->waves);
     if (share > ROLLOUT_SHARE_SCALE / 100)
         share = ROLLOUT_SHARE_SCALE / 100;
     if (share < next_share)
@@ -506,7 +506,7 @@ static const char *add_for_flags(struct wave_builder *x)
         if (rollout_wave_targets_all_clients(w) || w->each.len || (first && w->where))
             continue;
         if (i && x->n == first)
-            replace_first_wave(x, rollout_wave_target_share_of_audience(w));
+            replace_first_wave(x, rollout_wave_target_fraction_of_users(w));
         add_wave(x, *w);
     }
     bool at_once = x->asked->n_waves && rollout_wave_targets_all_clients(x->asked->waves);
@@ -521,14 +521,15 @@ static const char *add_for_flags(struct wave_builder *x)
     return NULL;
 }
 
-enum err rollout_expand_requested_waves(struct rollout_plan *p, const struct rollout_census *c,
-                                        struct rollout_regions regions, struct arena *arena,
-                                        const char **why)
+enum err rollout_plan_build_waves_from_request(struct rollout_plan *p,
+                                               const struct rollout_census *c,
+                                               struct rollout_regions regions, struct arena *arena,
+                                               const char **why)
 {
     struct wave_builder x = {
         .asked = p, .census = c, .arena = arena, .regions = regions, .end = ROLLOUT_WAVES_MAX
     };
-    *why = rollout_plan_changes_flags_or_configs(p, false) ? add_for_configs(&x) : NULL;
+    *why = rollout_plan_changes_any_key_of_kind(p, false) ? add_for_configs(&x) : NULL;
     if (*why)
         return ERR_ROLLOUT_REACHES_NOBODY;
     if (p->guarded && (hosts_are_inseparable(&x, c->clients, c->n) ||
@@ -538,7 +539,7 @@ enum err rollout_expand_requested_waves(struct rollout_plan *p, const struct rol
             "on all clients, so all hosts would change at once";
         return ERR_GUARD_ROLLOUT;
     }
-    *why = rollout_plan_changes_flags_or_configs(p, true) ? add_for_flags(&x) : NULL;
+    *why = rollout_plan_changes_any_key_of_kind(p, true) ? add_for_flags(&x) : NULL;
     if (x.over)
         *why = "these come to more than 20 waves, with the last one for everybody";
     if (*why)

@@ -74,7 +74,7 @@ uint64_t keyring_key_fingerprint(const struct secret_key *k)
     return siphash(key, k->material, SPAN_NONE);
 }
 
-bool keyring_tombstone_covers_key_fingerprint(struct span marker, uint64_t fingerprint)
+bool keyring_tombstone_lists_key_fingerprint(struct span marker, uint64_t fingerprint)
 {
     uint64_t listed;
     while (span_u64(&marker, &listed))
@@ -86,8 +86,8 @@ bool keyring_tombstone_covers_key_fingerprint(struct span marker, uint64_t finge
 bool keyring_tombstone_covers_any_key_version(struct span marker, const struct secret_keys *keys)
 {
     for (size_t i = 0; i < keys->n; i++)
-        if (keyring_tombstone_covers_key_fingerprint(marker,
-                                                     keyring_key_fingerprint(&keys->items[i])))
+        if (keyring_tombstone_lists_key_fingerprint(marker,
+                                                    keyring_key_fingerprint(&keys->items[i])))
             return true;
     return false;
 }

@@ -111,7 +111,7 @@ static void add_change(struct page_builder *f, const struct kv_version *v, bool 
         !kv_get_creation_time_and_author(f->kv, v, &c.created_ms, &creator) || c.created_ms < 0)
         c.created_ms = c.updated_ms;
     if (!alone)
-        c.reason = change_log_get_message(f->kv, v);
+        c.reason = change_log_get_message_for_key_version(f->kv, v);
     feed_write_change(&c, f->out);
     f->page.n++;
 }

@@ -181,8 +181,8 @@ void watch_matcher_match_change(struct watch_matcher *m, const struct kv_change 
     index_find(m->index, kv_key(change->now), on_group_matched, m);
 }
 
-void watch_matcher_match_historical_change(struct watch_matcher *m, const struct kv *kv,
-                                           const struct kv_version *v)
+void watch_matcher_find_watchers_of_past_change(struct watch_matcher *m, const struct kv *kv,
+                                                const struct kv_version *v)
 {
     m->change = NULL;
     m->kv = kv;

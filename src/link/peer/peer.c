@@ -101,7 +101,7 @@ static void take_entries(struct decoder *r, struct raft_message *m)
         struct raft_entry *e = &entries[i];
         e->index = m->index + 1 + i;
         e->term = decoder_read_varint(r);
-        e->type = (enum raft_entry_type)decoder_read_byte(r, RAFT_MEMBERS);
+        e->type = (enum raft_entry_type)decoder_read_bounded_u8(r, RAFT_MEMBERS);
         e->data = decoder_read_length_prefixed(r, PEER_FRAME_MAX);
         r->bad = r->bad || e->type < RAFT_EMPTY;
     }
@@ -110,9 +110,9 @@ static void take_entries(struct decoder *r, struct raft_message *m)
 
 static void take_message(struct decoder *r, struct raft_message *m)
 {
-    *m = (struct raft_message){ .type = (enum raft_message_type)decoder_read_byte(
+    *m = (struct raft_message){ .type = (enum raft_message_type)decoder_read_bounded_u8(
                                     r, RAFT_MESSAGE_TYPES - 1) };
-    uint8_t flags = decoder_read_byte(r, MESSAGE_FLAGS);
+    uint8_t flags = decoder_read_bounded_u8(r, MESSAGE_FLAGS);
     m->granted = flags & MESSAGE_GRANTED;
     m->transfer = flags & MESSAGE_TRANSFER;
     m->to = decoder_read_u64(r);
@@ -127,8 +127,8 @@ static void take_message(struct decoder *r, struct raft_message *m)
     take_entries(r, m);
 }
 
-#define U8(x) out->x = decoder_read_byte(r, UINT8_MAX);
-#define FLAG(x) out->x = decoder_read_byte(r, 1);
+#define U8(x) out->x = decoder_read_bounded_u8(r, UINT8_MAX);
+#define FLAG(x) out->x = decoder_read_bounded_u8(r, 1);
 #define ID(x) out->x = decoder_read_u64(r);
 #define NUMBER(x) out->x = decoder_read_varint(r);
 #define SIGNED(x) out->x = (int64_t)decoder_read_u64(r);
@@ -331,7 +331,7 @@ void peer_info_encode(const struct peer_info *info, struct buf *out)
 enum err peer_info_decode(struct span data, struct peer_info *out)
 {
     struct decoder r = { data, NULL, false };
-    uint8_t format = decoder_read_byte(&r, UINT8_MAX);
+    uint8_t format = decoder_read_bounded_u8(&r, UINT8_MAX);
     if (!r.bad && format != INFO_FORMAT)
         return format > INFO_FORMAT ? ERR_FORMAT : ERR_CORRUPT;
     out->name = decoder_read_length_prefixed(&r, PEER_NAME_MAX);

@@ -32,8 +32,8 @@
 
 /* ---- reading ---- */
 
-#define U8(x) out->x = decoder_read_byte(r, UINT8_MAX);
-#define FLAG(x) out->x = decoder_read_byte(r, 1);
+#define U8(x) out->x = decoder_read_bounded_u8(r, UINT8_MAX);
+#define FLAG(x) out->x = decoder_read_bounded_u8(r, 1);
 #define ID(x) out->x = decoder_read_u64(r);
 #define NUMBER(x) out->x = decoder_read_varint(r);
 #define SIGNED(x) out->x = (int64_t)decoder_read_u64(r);
@@ -70,7 +70,7 @@ void region_frame_encode(const struct region_frame *f, struct buf *out)
 enum err region_frame_decode(struct span bytes, struct region_frame *out)
 {
     struct decoder r = { .rest = bytes };
-    uint8_t type = decoder_read_byte(&r, UINT8_MAX);
+    uint8_t type = decoder_read_bounded_u8(&r, UINT8_MAX);
     if (r.bad || !type)
         return ERR_CORRUPT;
     if (type >= REGION_FRAME_TYPES)

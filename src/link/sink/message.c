@@ -50,7 +50,7 @@ static void add_value(const struct feed_change *c, struct buf *out)
     add_text(out, SPAN(",\"type\":"), span_text(sink_value_type_name(c->type)));
 }
 
-void sink_encode_message(const struct feed_change *c, struct buf *out)
+void sink_encode_change_as_json(const struct feed_change *c, struct buf *out)
 {
     buf_span(out, c->flag ? SPAN("{\"kind\":\"flag\"") : SPAN("{\"kind\":\"config\""));
     add_text(out, SPAN(",\"key\":"), c->key);

@@ -263,7 +263,7 @@ static void mark_duplicates(const struct feed_change *changes, size_t n, bool *n
         newest[i] = !e;
         reused[i] = e && e->present && e->version <= changes[i].version;
         if (!e || (!reused[i] && !changes[i].deleted))
-            (void)sink_entries_record_latest_version(&later, &changes[i]);
+            (void)sink_entries_upsert_from_change(&later, &changes[i]);
     }
     sink_entries_close(&later);
 }

@@ -52,8 +52,9 @@ static void store(struct writer *w, const struct feed_change *c, struct span inf
     }
 }
 
-size_t sink_redis_write_commands(const struct sink_settings *s, const struct feed_change *changes,
-                                 size_t n, bool publish, struct buf *out)
+size_t sink_redis_encode_commands_for_changes(const struct sink_settings *s,
+                                              const struct feed_change *changes, size_t n,
+                                              bool publish, struct buf *out)
 {
     char ttl[24] = "";
     if (s->ttl_s)
@@ -68,7 +69,7 @@ size_t sink_redis_write_commands(const struct sink_settings *s, const struct fee
         const struct feed_change *c = &changes[i];
         buf_reset(&w.message);
         buf_reset(&w.number);
-        sink_encode_message(c, &w.message);
+        sink_encode_change_as_json(c, &w.message);
         jsonw_number(&(struct jsonw){ .out = &w.number }, c->version);
         store(&w, c, SPAN_NONE, buf_all(&w.message));
         store(&w, c, SPAN("version:"), buf_all(&w.number));

@@ -30,8 +30,8 @@ struct sink_entry *sink_entries_find(const struct sink_entries *s, const struct 
     return e;
 }
 
-struct sink_entry *sink_entries_record_latest_version(struct sink_entries *s,
-                                                      const struct feed_change *c)
+struct sink_entry *sink_entries_upsert_from_change(struct sink_entries *s,
+                                                   const struct feed_change *c)
 {
     struct sink_entry *e = sink_entries_find(s, c);
     if (!e) {

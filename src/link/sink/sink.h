@@ -62,7 +62,8 @@ void sink_schedule_next_task_run(struct sink_schedule *s, int64_t start_ms, int6
 /* Infers the type of an untyped value from an etcd client: text is a string, and a flag is JSON. */
 void sink_infer_value_type(struct feed_change *c, struct arena *arena);
 const char *sink_value_type_name(uint8_t type);
-void sink_encode_message(const struct feed_change *c, struct buf *out); /* appends a JSON object */
+void sink_encode_change_as_json(const struct feed_change *c,
+                                struct buf *out); /* appends a JSON object */
 /* Extracts the version and timestamp from a message. They are 0 if the text is not a message. */
 void sink_parse_message_version(struct span text, struct feed_change *out);
 /* Hashes a message's name, value, type and timestamp, to compare it with another one. */
@@ -96,8 +97,8 @@ void sink_entries_close(struct sink_entries *s);
 struct sink_entry *sink_entries_find(const struct sink_entries *s, const struct feed_change *c);
 /* Records the change in the set, as the newest version of its config or flag. Returns the set's
  * entry for that config or flag. */
-struct sink_entry *sink_entries_record_latest_version(struct sink_entries *s,
-                                                      const struct feed_change *c);
+struct sink_entry *sink_entries_upsert_from_change(struct sink_entries *s,
+                                                   const struct feed_change *c);
 
 /* ---- PostgreSQL ---- */
 
@@ -125,7 +126,8 @@ uint64_t sink_postgres_expected_row_digest(const struct feed_change *c,
 /* Appends the Redis commands that store and publish the changes, and returns the number of
  * commands. If `publish` is false, nothing is published, and keys that already exist only get a new
  * expiry time. */
-size_t sink_redis_write_commands(const struct sink_settings *s, const struct feed_change *changes,
-                                 size_t n, bool publish, struct buf *out);
+size_t sink_redis_encode_commands_for_changes(const struct sink_settings *s,
+                                              const struct feed_change *changes, size_t n,
+                                              bool publish, struct buf *out);
 /* Parses a Redis key without its key prefix. Returns false if the key does not hold a value. */
 bool sink_redis_parse_key(struct span key, struct arena *arena, struct feed_change *out);

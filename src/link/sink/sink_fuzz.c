@@ -21,13 +21,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     if (feed_decode_page(in, &arena, &page)) {
         for (size_t i = 0; i < page.n; i++) {
             sink_infer_value_type(&page.changes[i], &arena);
-            sink_encode_message(&page.changes[i], &out);
+            sink_encode_change_as_json(&page.changes[i], &out);
             sink_parse_message_version(buf_all(&out), &c);
             (void)sink_postgres_expected_row_digest(&page.changes[i], true, &arena);
             CHECK(c.version == page.changes[i].version);
         }
         (void)sink_postgres_build_statements(page.changes, page.n, true, &arena, statements);
-        (void)sink_redis_write_commands(&settings, page.changes, page.n, true, &out);
+        (void)sink_redis_encode_commands_for_changes(&settings, page.changes, page.n, true, &out);
     }
     if (!sink_settings_parse_json(&settings, in, &arena))
         (void)sink_settings_parse_url_and_validate(&settings, &arena);

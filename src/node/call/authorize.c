@@ -35,7 +35,7 @@ struct request call_acl_resource_to_kv_request(struct call_resource item)
     }
 }
 
-enum err call_authorize_item(const struct call_request *request, struct call_resource item)
+enum err call_authorize_list_item(const struct call_request *request, struct call_resource item)
 {
     const struct machine *m = &request->call->node->machine;
     if (!auth_enabled(m->auth))
@@ -49,7 +49,7 @@ enum err call_authorize_item(const struct call_request *request, struct call_res
 
 bool call_may_access_list_item(const struct call_request *request, struct call_resource item)
 {
-    return call_authorize_item(request, item) == ERR_OK;
+    return call_authorize_list_item(request, item) == ERR_OK;
 }
 
 enum err call_authorize_kv_request(struct call *call, struct request *r)

@@ -86,7 +86,7 @@ static void unmark_long_lived(struct call *call)
 inline void call_cleanup(struct call *call)
 {
     struct node *n = call->node;
-    call_pop_all_work_items(call);
+    call_unwind_work_stack_after_end(call);
     if (call->standing_place)
         unmark_long_lived(call);
     login_on_call_end(call);
@@ -118,7 +118,7 @@ void call_on_disconnect(struct call *call)
         call->conn->call = NULL;
     if (call->method && !call->ended)
         call_record_end_metrics(call, 1);
-    slow_log_end(call, err_grpc(ERR_REQUEST_CANCELED));
+    slow_log_record_call_if_slow(call, err_grpc(ERR_REQUEST_CANCELED));
     call_cleanup(call);
     admit_release_call(call);
     call->conn = NULL;
@@ -218,7 +218,7 @@ void call_finish(struct call *call, int code, const char *text)
     }
     n->metrics.requests_refused += code != 0;
     call_record_end_metrics(call, code);
-    slow_log_end(call, code);
+    slow_log_record_call_if_slow(call, code);
     if (code && chunked_range_response_started(call)) {
         /* A status cannot follow half a message. Clients report CANCEL after their deadline as
          * DeadlineExceeded (gRPC over HTTP2, "Errors"). */
@@ -385,7 +385,7 @@ void call_answer_http(struct call *call, const struct http_answer *a)
         call_native_grpc_respond(call, a);
         return;
     }
-    slow_log_end(call, a->status);
+    slow_log_record_call_if_slow(call, a->status);
     if (c->relay) {
         call_send_http_response_to_forwarding_region(call, a);
         return;
@@ -445,7 +445,7 @@ void call_send_text(struct call *call, struct span text)
         return;
     }
     if (call->node->machine.regions && !c->net.websocket)
-        text = call_send_sse_id_region_prefix(call, text);
+        text = call_send_region_name_as_sse_id_prefix(call, text);
     call_write_text(call, text);
 }
 
@@ -766,7 +766,7 @@ static void on_read_index(struct waiter *t, enum err e)
     struct call_request *request = call_running_request(call);
     if (request && request->stage == CALL_AT_BARRIER && !call->abandoned_reads)
         loop_timer_clear(call->node->loop, &request->timer);
-    call_postpone(call, resume_postponed_read, e);
+    call_postpone_behind_other_calls_on_conn(call, resume_postponed_read, e);
 }
 
 static void on_lease_renewed(struct waiter *t, int64_t lease, enum err e, int64_t ttl_s)
@@ -928,7 +928,8 @@ enum err call_begin_grpc_method(struct call *call, const struct http_request *he
         call_native_grpc_on_headers(call, head);
     if (call_lacks_leader(call))
         e = ERR_NO_LEADER;
-    if (transfer_is_loading_snapshot(n) && call_method_needs_loaded_state(call->method))
+    if (transfer_is_loading_snapshot(n) &&
+        call_method_is_refused_during_snapshot_load(call->method))
         e = ERR_UNHEALTHY;
     if (e != ERR_OK)
         return e;

@@ -311,7 +311,7 @@ void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, 
                       void *context);
 int64_t conn_count(const struct node *n);
 /* true if any bytes were sent in this loop iteration */
-bool conn_any_bytes_sent_this_iteration(const struct node *n);
+bool conn_any_bytes_sent_this_loop_iteration(const struct node *n);
 void conn_close_all(struct node *n); /* discards unsent output */
 void listen_close(struct node *n);   /* stops accepting connections */
 /* Returns the expiry time of a client certificate, or 0 if --client-crl-file revokes it. */
@@ -321,4 +321,5 @@ int64_t conn_get_client_cert_expiry_ms(struct node *n, struct span der);
 void listen_set_mesh_ca_roots(struct node *n, struct span roots);
 /* Sets the expiry gauges for all certificates, including those for peer connections. */
 void listen_measure_certificates(const struct node *n, struct gauges *g);
-bool listen_has_port(const struct node *n, uint16_t port); /* true if a client listener uses port */
+bool listen_any_client_listener_uses_port(const struct node *n,
+                                          uint16_t port); /* true if a client listener uses port */

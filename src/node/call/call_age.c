@@ -63,7 +63,7 @@ bool call_watch_resume_token_is_from_other_region(const struct call *call, struc
            !span_equal(token_region, regions_local_name(call->node->machine.regions));
 }
 
-struct span call_send_sse_id_region_prefix(struct call *call, struct span event)
+struct span call_send_region_name_as_sse_id_prefix(struct call *call, struct span event)
 {
     struct span id = SPAN("id: "), self = regions_local_name(call->node->machine.regions);
     char head[sizeof("id: :") + REGION_NAME_MAX];

@@ -116,7 +116,7 @@ void call_flagd_respond(struct call *call)
     struct node *n = call->node;
     struct buf out;
     const char *text;
-    if (bulk_flag_eval_try_begin(call))
+    if (bulk_flag_eval_start_if_large_request(call))
         return;
     buf_open(&out, &n->mem.pool.alloc);
     int code = flagd_answer(call_flagd(call), flagset_of_call(call), loop_wall_ms(n->loop),

@@ -371,7 +371,7 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     /* A sink would delete what is missing here from its target. This is checked last, because the
      * region may have been removed during the wait for the read index. */
     enum err no_copy = call->rest->route == ROUTE_SINK_FEED && reply->err == ERR_OK
-                           ? region_require_complete_config_replica(n->machine.region)
+                           ? region_check_has_complete_copy_of_configs(n->machine.region)
                            : ERR_OK;
     if (no_copy != ERR_OK) {
         call_end(call, no_copy);
@@ -379,7 +379,7 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     }
     if (call_retry_if_stale(call, reply) ||
         (reply->err == ERR_OK &&
-         (bulk_flag_eval_try_begin(call) || export_stream_try_begin(call, reply))))
+         (bulk_flag_eval_start_if_large_request(call) || export_stream_try_begin(call, reply))))
         return;
     n->metrics.requests_refused += reply->err != ERR_OK;
     call_count_refusal(n, reply->err);
@@ -493,7 +493,7 @@ static bool validates_on_old_state(const struct call *call)
     const struct rest_call *rest = call->rest;
     const struct node *n = call->node;
     bool dry_run = rest->dry_run || call->waiter.dry_run || (rest->change && rest->change->dry_run);
-    return !replica_cluster(n)->alone && !call->current && handler_of(call)->catches_up &&
+    return !replica_members(n)->alone && !call->current && handler_of(call)->catches_up &&
            (dry_run || !read_barrier_is_unnecessary(n)) && cluster_can_serve_reads(n) &&
            rest_request_modifies_state(rest, &call->http) &&
            (dry_run || !rest_is_raw_kv_request(rest) ||

@@ -193,13 +193,15 @@ void conn_stop_all(struct node *n); /* stops accepting new requests */
 bool call_must_yield_to_event_loop(struct call *call);
 /* Queues the call behind its connection's other postponed calls. When it is the call's turn, calls
  * resume(call, e), unless the call has ended by then. */
-void call_postpone(struct call *call, void (*resume)(struct call *call, enum err e), enum err e);
+void call_postpone_behind_other_calls_on_conn(struct call *call,
+                                              void (*resume)(struct call *call, enum err e),
+                                              enum err e);
 /* Call this from a timer's callback. If this event loop iteration has used up its time for timers,
  * it sets the timer to fire again in 1 ms and returns true. */
 bool call_postpone_timer_if_loop_is_busy(struct node *n, struct loop_timer *expired_timer);
 /* Calls call_route_http_request, now or after the call has been postponed. */
 void call_route_or_postpone(struct call *call, const struct http_request *r);
-bool call_resume_some_postponed_calls(struct node *n); /* returns true if more work is ready */
+bool call_resume_postponed_calls_step(struct node *n); /* returns true if more work is ready */
 void call_reset_event_loop_budget(struct node *n);     /* called at the end of each iteration */
 /* Empties the connection's queue of postponed calls, which must already be disconnected. */
 void conn_drop_postponed_calls(struct conn *c);
@@ -209,7 +211,7 @@ void conn_drop_postponed_calls(struct conn *c);
 /* Sets the connection's user from the certificate that net_events.secured reports. Returns false if
  * it claims to be a mesh certificate but is not valid. */
 bool conn_authenticate_cert(struct conn *c, bool mesh, struct span peer);
-void conn_recheck_mesh_certs(
+void conn_close_all_with_invalid_mesh_certs(
     struct node *n); /* drops connections with an invalid mesh certificate */
 
 /* ---- call_grpc.c: HTTP/2 stream events ---- */
@@ -285,7 +287,7 @@ void call_filter_list_by_permission(struct call *call, const struct request *r, 
 /* True if this member can handle an unseal request. Unsealing needs no permission, so it does not
  * wait for the users and roles to catch up after a crash. Waiting could deadlock: catching up needs
  * a leader, which a sealed member with an expired certificate cannot reach. */
-bool call_member_is_ready_for_unseal_request(const struct node *n);
+bool member_can_handle_unseal_request(const struct node *n);
 /* Retries a write whose compare failed. By now this member has applied the conflicting write, so
  * the retry is planned from newer state. The first retry usually succeeds, so it runs at once.
  * Later ones wait in a retry queue. */
@@ -386,7 +388,7 @@ void call_refuse_http10_stream(struct call *call); /* responds with 426: streams
 
 /* ---- call_loading.c: calls while a checkpoint replaces the state ---- */
 
-bool call_method_needs_loaded_state(const struct grpc_method *method);
+bool call_method_is_refused_during_snapshot_load(const struct grpc_method *method);
 /* Answers an HTTP request with "unavailable" if a checkpoint is being loaded. True if it did. */
 bool call_refuse_if_loading_checkpoint(struct call *call, const struct http_request *r);
 /* Ends every open call that could still read the state. */
@@ -407,7 +409,7 @@ size_t call_build_consistency_headers(struct call *call, struct http_header *out
 void call_save_revision_and_consistency_headers(struct call *call);
 /* If this cluster is a region, the ID of a server-sent event starts with the region's name. Sends
  * that prefix and returns the rest of the event. */
-struct span call_send_sse_id_region_prefix(struct call *call, struct span event);
+struct span call_send_region_name_as_sse_id_prefix(struct call *call, struct span event);
 /* Reads the consistency level and the cross-region session token from a gRPC call's metadata. */
 enum err call_parse_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
 /* Returns the age of this member's state in ms, as text that is valid for this iteration. */
@@ -478,11 +480,11 @@ const struct http_answer *call_wrap_as_mcp_result(struct call *call,
 /* These two start timing a call once its request line or its method is known. */
 void slow_log_begin_http(struct call *call, const struct http_request *r);
 void slow_log_begin_grpc(struct call *call);
-void slow_log_set_key(struct call *call, const struct request *r);
+void slow_log_record_request_key(struct call *call, const struct request *r);
 /* Logs the call if it was slow. `status` is a gRPC code or an HTTP status. Calling it again for the
  * same call has no effect. */
-void slow_log_end(struct call *call, int status);
-void slow_log_report_and_reset_omitted_count(struct node *n);
+void slow_log_record_call_if_slow(struct call *call, int status);
+void slow_log_flush_suppressed_request_count(struct node *n);
 
 /* ---- dry_run.c ---- */
 

@@ -114,9 +114,9 @@ static void members_of(const struct call *call, struct reply *reply)
 {
     struct node *n = call->node;
     struct member_info *items =
-        ARENA_ARRAY(&n->turn, struct member_info, replica_cluster(n)->n + 1);
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
-        const struct member *m = &replica_cluster(n)->members[i];
+        ARENA_ARRAY(&n->turn, struct member_info, replica_members(n)->n + 1);
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
+        const struct member *m = &replica_members(n)->members[i];
         items[i] = (struct member_info){ .id = m->id,
                                          .name = m->info.name,
                                          .peer_url = call->method ? as_url(n, m->info.peer_url)
@@ -133,7 +133,7 @@ static void members_of(const struct call *call, struct reply *reply)
         items[i].heard_ms_ago = loop_lasting_ms() - p.heard_ms;
     }
     reply->members.items = items;
-    reply->members.n = replica_cluster(n)->n;
+    reply->members.n = replica_members(n)->n;
     reply->members.cluster = n->header.cluster_id;
     reply->members.self = n->header.member_id;
     reply->members.leader = replica_leader_id(n);

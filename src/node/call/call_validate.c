@@ -35,7 +35,7 @@ static bool withholds_secret(struct call *call)
 {
     struct node *n = call->node;
     struct serve *s = n->state.serve;
-    bool withholds = s->answering == call && !call->current && !replica_cluster(n)->alone &&
+    bool withholds = s->answering == call && !call->current && !replica_members(n)->alone &&
                      auth_enabled(n->machine.auth);
     s->secret_withheld |= withholds;
     return withholds;
@@ -247,7 +247,7 @@ static enum err check_raw_guards(struct call *call, const struct request *r,
     enum guard_raw_verdict verdict = GUARD_RAW_ALLOWED;
     if (guards_must_check_raw_kv_write(world.links, n->machine.kv, r))
         verdict = guard_check_raw_write(&world, n->machine.kv, r, &fence, &scratch);
-    flag_write_require_env_inheritance_unchanged(&world, n->machine.kv, r, &fence, &scratch);
+    flag_write_add_env_parents_unchanged_compare(&world, n->machine.kv, r, &fence, &scratch);
     if (fence.condition.n_compares && n->machine.level >= MACHINE_LEVEL_RAW_FENCE)
         *out = copy_fence(fence, &n->turn);
     arena_close(&scratch);
@@ -269,7 +269,7 @@ static enum err authorize_raw_write(struct call *call, const struct request *r)
     struct config_callbacks world = { .permits = permits, .context = call };
     enum err e = machine_authorize_raw_request(&n->machine, r);
     return e == ERR_OK
-               ? flag_prerequisites_authorize_raw_kv_write(&world, n->machine.kv, r, &n->alloc)
+               ? flag_authorize_prerequisites_in_raw_kv_write(&world, n->machine.kv, r, &n->alloc)
                : e;
 }
 

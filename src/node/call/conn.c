@@ -212,7 +212,7 @@ void conn_mark_sensitive(struct conn *c)
 void conn_tick(struct node *n)
 {
     pause_accept(n, false);
-    conn_recheck_mesh_certs(n);
+    conn_close_all_with_invalid_mesh_certs(n);
     admit_check_unread_responses(n);
     admit_check_unread_streams(n);
     net_tick(n->state.serve->net);

@@ -72,7 +72,7 @@ int64_t conn_get_client_cert_expiry_ms(struct node *n, struct span der)
     return tls_certificate_ends_s(n->state.serve->tls, der) * 1000;
 }
 
-void conn_recheck_mesh_certs(struct node *n)
+void conn_close_all_with_invalid_mesh_certs(struct node *n)
 {
     for (struct conn *c = n->state.serve->conns; c; c = c->next) {
         if (c->from.must_reconnect)

@@ -138,7 +138,7 @@ static bool retry_after_catching_up(struct call *call, const struct request *r, 
 {
     static const struct call_ops ops = { .run = run_denied_messages, .gone = free_held_messages };
     struct node *n = call->node;
-    if (call->rest || call_flagd(call) || !r->auth_revision || replica_cluster(n)->alone ||
+    if (call->rest || call_flagd(call) || !r->auth_revision || replica_members(n)->alone ||
         read_barrier_is_unnecessary(n))
         return false;
     struct held_messages *held = find_held_messages(call, &ops);
@@ -194,7 +194,7 @@ static bool store_is_ready(const struct call *call, const struct request *r)
     /* Detect an unseal request. It has no request type of its own, but no other action on the seal
      * route uses REQUEST_AUTH_STATUS. */
     if (r->type == REQUEST_AUTH_STATUS && call->rest && call->rest->route == ROUTE_SEAL_ACTION)
-        return call_member_is_ready_for_unseal_request(n);
+        return member_can_handle_unseal_request(n);
     if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
         return true;
     if (cluster_is_catching_up_after_join(n))
@@ -231,7 +231,7 @@ static enum err store_authorize(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     bool later = request_writes(r)
-                     ? !replica_cluster(n)->alone && !(r->plain && machine_trusts_door(r))
+                     ? !replica_members(n)->alone && !(r->plain && machine_trusts_door(r))
                      : reads_state(r);
     bool keys = r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
                 r->type == REQUEST_TXN;
@@ -379,14 +379,14 @@ static void answer_renewal_of_lease_zero(struct call *call, enum err e)
 void call_renew_lease(struct call *call, int64_t lease)
 {
     struct node *n = call->node;
-    if (replica_cluster(n)->alone && replica_is_caught_up_leader(n))
+    if (replica_members(n)->alone && replica_is_caught_up_leader(n))
         leasing_renew_lease(n, &call->waiter, lease);
     else if (call_lacks_leader(call))
         call_end(call, ERR_NO_LEADER);
     /* Answer a renewal of lease ID 0 here, because forward_await_read_index would mistake it for a
      * read. */
     else if (lease == 0)
-        call_postpone(call, answer_renewal_of_lease_zero, ERR_OK);
+        call_postpone_behind_other_calls_on_conn(call, answer_renewal_of_lease_zero, ERR_OK);
     else
         forward_await_read_index(n, &call->waiter, lease);
 }
@@ -452,7 +452,7 @@ static void dispatch(struct call *call, struct request *r, struct span message, 
     struct node *n = call->node;
     if (r->type == REQUEST_NONE)
         return;
-    slow_log_set_key(call, r);
+    slow_log_record_request_key(call, r);
     call->writes |= is_etcd_write(call, r);
     enum err e = call_apply_read_consistency_level(call, r);
     if (e == ERR_OK)

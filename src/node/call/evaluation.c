@@ -131,7 +131,7 @@ static size_t find_step_end(const struct flagset *set, size_t from, size_t max)
     return end;
 }
 
-bool bulk_flag_eval_try_begin(struct call *call)
+bool bulk_flag_eval_start_if_large_request(struct call *call)
 {
     struct node *n = call->node;
     struct span environment;

@@ -22,5 +22,5 @@ enum {
 
 /* Returns true if the call is a bulk evaluation that this module will answer. The call must already
  * be authorized. */
-bool bulk_flag_eval_try_begin(struct call *call);
+bool bulk_flag_eval_start_if_large_request(struct call *call);
 bool bulk_flag_eval_step(struct node *n); /* returns true if more work is ready */

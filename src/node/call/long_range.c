@@ -412,7 +412,7 @@ bool chunked_range_read_step(struct node *n)
     return any;
 }
 
-void chunked_range_stop_all(struct node *n)
+void chunked_range_abort_all_reads(struct node *n)
 {
     while (n->state.serve->readings.n)
         call_fail(n->state.serve->readings.items[0]->call, ERR_LEADER_FAILED);

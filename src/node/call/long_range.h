@@ -38,4 +38,4 @@ void chunked_range_begin(struct call *call, struct span message);
 bool chunked_range_response_started(const struct call *call);
 /* Continues the reads. Returns true if more work is ready. */
 bool chunked_range_read_step(struct node *n);
-void chunked_range_stop_all(struct node *n);
+void chunked_range_abort_all_reads(struct node *n);

@@ -74,7 +74,7 @@ static enum err identify(struct call_request *request, struct request *who)
     return ERR_OK;
 }
 
-bool call_member_is_ready_for_unseal_request(const struct node *n)
+bool member_can_handle_unseal_request(const struct node *n)
 {
     return cluster_can_serve_reads(n) ||
            (!transfer_is_loading_snapshot(n) && !cluster_lacks_required_auth(n) &&
@@ -85,7 +85,7 @@ static enum err authenticate(struct call_request *request)
 {
     struct call *call = request->call;
     struct request who = { .type = REQUEST_TXN };
-    if (!(request->unseals ? call_member_is_ready_for_unseal_request(call->node)
+    if (!(request->unseals ? member_can_handle_unseal_request(call->node)
                            : cluster_can_serve_reads(call->node)))
         return ERR_UNHEALTHY;
     enum err e = request->credential_error ? request->credential_error : identify(request, &who);
@@ -123,7 +123,7 @@ static void route(struct call_request *request)
 
 static bool is_cut_off(const struct node *n)
 {
-    int64_t since_ms = replica_cluster(n)->leaderless_ms;
+    int64_t since_ms = replica_members(n)->leaderless_ms;
     return since_ms && loop_now_ms(n->loop) - since_ms >= LEADERLESS_MS;
 }
 
@@ -178,7 +178,7 @@ static enum err authorize(struct call_request *request)
 {
     enum err e = request->ops->describe ? request->ops->describe(request) : ERR_OK;
     for (size_t i = 0; e == ERR_OK && i < request->n_resources; i++)
-        e = call_authorize_item(request, request->resources[i]);
+        e = call_authorize_list_item(request, request->resources[i]);
     return e;
 }
 
@@ -219,8 +219,8 @@ enum err call_apply_rate_limits(struct call_request *request)
     return e;
 }
 
-enum err call_rate_limit_write(struct call_request *request, const struct request *counted,
-                               const struct request *r)
+enum err call_charge_write_to_rate_limits(struct call_request *request,
+                                          const struct request *counted, const struct request *r)
 {
     return request->conflicts ? ERR_OK : admit_more_keys(request->call, counted, r);
 }

@@ -237,10 +237,11 @@ enum err call_apply_rate_limits(struct call_request *request) MUST_CHECK;
  * whose keys were not yet known when the pipeline admitted the request. `counted` is the request
  * that was charged at admission, or NULL; limits that were charged then are not charged again.
  * Fails with ERR_RATE_LIMITED. */
-enum err call_rate_limit_write(struct call_request *request, const struct request *counted,
-                               const struct request *r) MUST_CHECK;
-/* Like call_rate_limit_write, but takes a list of keys, for a write that spans many transactions.
- * The keys must already be authorized. */
+enum err call_charge_write_to_rate_limits(struct call_request *request,
+                                          const struct request *counted,
+                                          const struct request *r) MUST_CHECK;
+/* Like call_charge_write_to_rate_limits, but takes a list of keys, for a write that spans many
+ * transactions. The keys must already be authorized. */
 enum err call_rate_limit_keys(struct call *call, const struct request *counted,
                               const struct span *keys, size_t n_keys) MUST_CHECK;
 /* Sets the request's user to the one that was passed to login_set_identity. This is for protocols
@@ -281,8 +282,8 @@ bool call_event_loop_budget_is_spent(struct node *n);
 bool call_may_access_list_item(const struct call_request *request, struct call_resource item);
 /* Like call_may_access_list_item, but returns the reason for a denial: ERR_PERMISSION_DENIED, or
  * ERR_USER_EMPTY for an anonymous caller. */
-enum err call_authorize_item(const struct call_request *request,
-                             struct call_resource item) MUST_CHECK;
+enum err call_authorize_list_item(const struct call_request *request,
+                                  struct call_resource item) MUST_CHECK;
 /* Authenticates the call and authorizes one resource, for code that has no call_request at hand. */
 enum err call_authorize(struct call *call, struct call_resource resource) MUST_CHECK;
 /* Authenticates the call and authorizes a request to the key-value store. Sets r->author to the

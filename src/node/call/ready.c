@@ -7,7 +7,7 @@
 static bool is_published(const struct node *n)
 {
     const struct member *m = cluster_find_member(n, n->header.member_id);
-    return replica_cluster(n)->foreign || /* a newer build's member data blocks publishing */
+    return replica_members(n)->foreign || /* a newer build's member data blocks publishing */
            (m && span_is(m->info.name, n->params.name) &&
             span_is(m->info.client_url, replica_client_url(n)));
 }

@@ -4,7 +4,7 @@
 #include <unistd.h>
 #include "node/replica/replica.h"
 
-bool conn_any_bytes_sent_this_iteration(const struct node *n)
+bool conn_any_bytes_sent_this_loop_iteration(const struct node *n)
 {
     return net_did_last_flush_send_data(n->state.serve->net);
 }
@@ -14,7 +14,7 @@ int64_t conn_count(const struct node *n)
     return n->state.serve->conn_count;
 }
 
-bool listen_has_port(const struct node *n, uint16_t port)
+bool listen_any_client_listener_uses_port(const struct node *n, uint16_t port)
 {
     const struct serve *s = n->state.serve;
     for (size_t i = 0; i < s->listeners.n; i++)
@@ -43,7 +43,7 @@ static bool calls_run(struct node *n)
      * none. */
     if (n->state.serve->standing.n)
         call_notify_health_watchers(n);
-    bool more = call_resume_some_postponed_calls(n);
+    bool more = call_resume_postponed_calls_step(n);
     more = chunked_range_read_step(n) || more;
     return bulk_flag_eval_step(n) || more;
 }
@@ -51,7 +51,7 @@ static bool calls_run(struct node *n)
 static void calls_dropped(struct node *n)
 {
     hashing_stop_all(n);
-    chunked_range_stop_all(n);
+    chunked_range_abort_all_reads(n);
     call_abort_all(n);
 }
 
@@ -61,7 +61,7 @@ static void calls_tick(struct node *n)
         call_end_leaderless(n);
     if (replica_is_stalled(n))
         call_end_strict_blocking_queries(n);
-    slow_log_report_and_reset_omitted_count(n);
+    slow_log_flush_suppressed_request_count(n);
 }
 
 static void calls_measure(struct node *n, struct gauges *g)
@@ -185,7 +185,7 @@ static void connections_end(struct node *n)
 static bool connections_run(struct node *n)
 {
     bool more = net_flush(n->state.serve->net);
-    n->state.room = n->state.room || conn_any_bytes_sent_this_iteration(n);
+    n->state.room = n->state.room || conn_any_bytes_sent_this_loop_iteration(n);
     call_free_ended(n);
     call_reset_event_loop_budget(n);
     return more;

@@ -64,7 +64,9 @@ static void join_turns(struct share *s, struct conn *c)
     s->last = c;
 }
 
-void call_postpone(struct call *call, void (*resume)(struct call *call, enum err e), enum err e)
+void call_postpone_behind_other_calls_on_conn(struct call *call,
+                                              void (*resume)(struct call *call, enum err e),
+                                              enum err e)
 {
     struct node *n = call->node;
     struct conn *c = call->conn;
@@ -102,7 +104,7 @@ static struct postponed pop_postponed(struct conn *c)
     return p;
 }
 
-bool call_resume_some_postponed_calls(struct node *n)
+bool call_resume_postponed_calls_step(struct node *n)
 {
     struct share *s = &n->state.serve->share;
     if (!s->first)
@@ -159,5 +161,5 @@ void call_route_or_postpone(struct call *call, const struct http_request *r)
     }
     call->http = *r;
     call_push_work_item(call, ARENA_NEW(&call->arena, struct work), &unrouted);
-    call_postpone(call, route_http, ERR_OK);
+    call_postpone_behind_other_calls_on_conn(call, route_http, ERR_OK);
 }

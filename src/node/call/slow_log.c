@@ -56,7 +56,7 @@ static struct span first_key_of_txn(const struct kv_txn *t)
     return op && op->type == KV_OP_RANGE ? op->range.key : SPAN_NONE;
 }
 
-void slow_log_set_key(struct call *call, const struct request *r)
+void slow_log_record_request_key(struct call *call, const struct request *r)
 {
     if (!call->method || call->slow.len)
         return;
@@ -113,7 +113,7 @@ __attribute__((cold, noinline)) static void write_line(struct call *call, int64_
          slog_quote(call->from->peer), SPAN_ARG(id));
 }
 
-inline void slow_log_end(struct call *call, int status)
+inline void slow_log_record_call_if_slow(struct call *call, int status)
 {
     struct node *n = call->node;
     int64_t began_us = call->slow.began_us;
@@ -128,7 +128,7 @@ inline void slow_log_end(struct call *call, int status)
         write_line(call, took_us, status);
 }
 
-void slow_log_report_and_reset_omitted_count(struct node *n)
+void slow_log_flush_suppressed_request_count(struct node *n)
 {
     int64_t omitted = n->state.serve->slow_requests - SLOW_LOG_LINES_MAX;
     if (omitted > 0)

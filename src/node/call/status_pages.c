@@ -123,10 +123,10 @@ static void ready(struct node *n, struct arena *arena, struct http_answer *out)
     buf_format(&b, ok ? "ok\n" : "not ready: %s\n", why);
     buf_format(&b, "leader: %llx\nmember: %llx\nmembers: %zu, connected to %zu\nlag: %llu\n",
                (unsigned long long)replica_leader_id(n), (unsigned long long)n->header.member_id,
-               replica_cluster(n)->n, peers_connected_count(n),
+               replica_members(n)->n, peers_connected_count(n),
                (unsigned long long)replica_count_unapplied_entries(n));
     buf_format(&b, "cluster: %016llx\n", (unsigned long long)n->header.cluster_id);
-    subsystems_write_readiness_lines(n, &b);
+    subsystems_write_readiness_check_response(n, &b);
     set_response(out, ok ? 200 : 503, "text/plain; charset=utf-8", arena_take(arena, &b));
 }
 

@@ -26,7 +26,7 @@ static bool has_provider(void *context, struct span name)
     return a->node->subsystems.hooks->provides(a->node, name);
 }
 
-struct config_callbacks config_make_author_validation_callbacks(struct change_author *author)
+struct config_callbacks config_make_callbacks_to_validate_as_author(struct change_author *author)
 {
     struct config_callbacks world = { .permits = authorize_request_as_change_author,
                                       .permits_user = authorize_request_as_user,
@@ -42,6 +42,6 @@ const struct config_callbacks *config_make_user_callbacks(struct node *n, struct
     struct change_author *a = ARENA_NEW(arena, struct change_author);
     struct config_callbacks *world = ARENA_NEW(arena, struct config_callbacks);
     *a = (struct change_author){ .node = n, .author = user };
-    *world = config_make_author_validation_callbacks(a);
+    *world = config_make_callbacks_to_validate_as_author(a);
     return world;
 }

@@ -126,7 +126,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
                              struct request *r)
 {
     struct change_author requester = { n, kv_author(n->machine.kv, b->head) };
-    struct config_callbacks world = config_make_author_validation_callbacks(&requester);
+    struct config_callbacks world = config_make_callbacks_to_validate_as_author(&requester);
     struct config_write_options consent = {
         .batch_step = true, .confirmed = true, .forced = true, .now = !b->without_now
     };
@@ -207,7 +207,7 @@ static bool is_transient(enum err e)
 static void stop_batch(struct node *n, int64_t id, const char *why)
 {
     struct batch b;
-    if (batch_find(n->machine.kv, id, &n->turn, &b) && b.state == BATCH_RUNNING)
+    if (batch_load_metadata_by_id(n->machine.kv, id, &n->turn, &b) && b.state == BATCH_RUNNING)
         put_state(n, &b, BATCH_STOPPED, why);
 }
 
@@ -239,7 +239,7 @@ static const struct waiter_ops flight_ops = { .replied = on_step_reply };
 static bool verify_and_end(struct node *n, struct running *r, const struct batch *b)
 {
     struct change_author author = { n, kv_author(n->machine.kv, b->head) };
-    struct config_callbacks world = config_make_author_validation_callbacks(&author);
+    struct config_callbacks world = config_make_callbacks_to_validate_as_author(&author);
     const char *why;
     if (batch_verification_continue(&r->verification, &world, b, n->machine.kv, &n->turn, &why))
         return true;
@@ -255,7 +255,7 @@ static bool propose_step(struct node *n, struct running *r, struct flight *f)
     struct batch b;
     struct request request;
     if (((r->fenced || r->step_failed) && r->flying) || loop_now_ms(n->loop) < r->again_ms ||
-        !batch_find(n->machine.kv, r->id, &n->turn, &b) || b.state != BATCH_RUNNING)
+        !batch_load_metadata_by_id(n->machine.kv, r->id, &n->turn, &b) || b.state != BATCH_RUNNING)
         return false;
     if (r->step_failed)
         buf_reset(&r->from);
@@ -375,7 +375,7 @@ static void on_tick(struct node *n)
         if (all[i].state == BATCH_STORING ? age_ms < STORING_MS
                                           : all[i].state == BATCH_RUNNING || ended <= BATCHES_KEPT)
             continue;
-        batch_build_txn_to_delete_its_records(&all[i], &n->turn, &r.txn);
+        batch_build_txn_to_delete_batch(&all[i], &n->turn, &r.txn);
         if (replica_propose(n, &r, NULL, 0) == ERR_OK)
             audit_log_internal_write(n, &r, "retention");
         return;

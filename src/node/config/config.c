@@ -7,7 +7,7 @@
 static const struct kv_version *serve_flag(const void *index, const struct kv *kv, struct span key,
                                            const struct kv_version *stored)
 {
-    struct rollout_view view = { .set = rollout_active_set(index), .kv = kv };
+    struct rollout_view view = { .set = rollout_get_active_rollouts(index), .kv = kv };
     return stored ? rollout_select_key_version_for_client(&view, key, stored)
                   : rollout_find_local_flag_override(&view, key);
 }
@@ -110,7 +110,7 @@ static void measure(struct node *n, struct gauges *g)
     const struct config *c = n->state.config;
     struct schemas_stats schemas;
     schemas_stats(c->schemas, &schemas);
-    g->flag_overrides = (double)rollout_active_set(c->rollouts)->n_overrides;
+    g->flag_overrides = (double)rollout_get_active_rollouts(c->rollouts)->n_overrides;
     g->flag_sets = (double)flagsets_count(c->flags);
     g->flag_cache_bytes = (double)c->flag_alloc.used;
     g->schemas_compiled = (double)schemas.n;

@@ -94,7 +94,7 @@ struct change_author {
 enum err authorize_request_as_change_author(void *context, struct request *r);
 enum err authorize_request_as_user(void *context, struct span user, struct request *r);
 /* Returns the callbacks that validate a write on the author's behalf. They point to `author`. */
-struct config_callbacks config_make_author_validation_callbacks(struct change_author *author);
+struct config_callbacks config_make_callbacks_to_validate_as_author(struct change_author *author);
 
 /* ---- audit.c ---- */
 

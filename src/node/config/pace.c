@@ -19,7 +19,7 @@ bool throttle_should_pause_bulk_write(struct node *n)
     if (others > p->others)
         p->busy_ms = loop_now_ms(n->loop) + BUSY_MS;
     p->others = others;
-    return !replica_cluster(n)->alone || loop_now_ms(n->loop) < p->busy_ms;
+    return !replica_members(n)->alone || loop_now_ms(n->loop) < p->busy_ms;
 }
 
 void throttle_exclude_request_from_client_load(struct node *n)

@@ -71,7 +71,7 @@ static void prepare_failure(struct node *n, const struct kv_version *due, const 
 static bool propose_draft(struct node *n, const struct kv_version *due)
 {
     struct change_author asker = { .node = n };
-    struct config_callbacks world = config_make_author_validation_callbacks(&asker);
+    struct config_callbacks world = config_make_callbacks_to_validate_as_author(&asker);
     struct config_write_options consent = { 0 };
     struct change_set c = { .world = &world, .consent = &consent, .now_ms = loop_wall_ms(n->loop) };
     struct request r;

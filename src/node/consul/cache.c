@@ -51,7 +51,7 @@ static void respond(struct consul_query *q, struct span body, bool zipped, bool 
     if (zipped)
         http_answer_add_header(&a, "content-encoding", SPAN("gzip"));
     if (q->call.kind == CONSUL_LOCAL)
-        consul_add_read_permissions_header(q, &a);
+        consul_add_readable_instances_header(q, &a);
     else
         consul_add_meta_headers(q, consul_keep_index_monotonic(index, q->call.index), &a);
     consul_respond(q->owner, &a);
@@ -91,7 +91,7 @@ static void close_list_encoder(struct encoder *e)
     struct list_encoder *x = (struct list_encoder *)e;
     CHECK(x->api->encoding);
     x->api->encoding = false;
-    worker_response_close(x->response);
+    response_cache_free_worker_response(x->response);
 }
 
 static void store_list(struct node *n, void *context, const struct encoded *result)
@@ -132,7 +132,7 @@ static void start_worker(struct consul_query *q, const struct catalog *c, struct
                                 .response = ARENA_NEW(arena, struct worker_response),
                                 .answer = ARENA_NEW(arena, struct http_answer),
                                 .key = arena_copy(arena, key),
-                                .index = consul_clamp_remote_catalog_index(q, c, index) };
+                                .index = consul_clamp_index_for_remote_region_read(q, c, index) };
     CHECK(!x->api->encoding);
     x->api->encoding = true;
     x->api->encoding_is_outdated = false;
@@ -219,7 +219,7 @@ void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c
         struct http_answer a;
         if (!encode_on_core_thread(q, c, &s->body, &a)) {
             response_cache_abandon_entry(all, s);
-            begin_large_list(q, consul_clamp_remote_catalog_index(q, c, state[0]));
+            begin_large_list(q, consul_clamp_index_for_remote_region_read(q, c, state[0]));
             return;
         }
         if (a.status != 200) {
@@ -228,7 +228,7 @@ void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c
             return;
         }
     }
-    bool zipped = response_cache_finish_and_gzip_entry(all, s, wants_gzip(q));
+    bool zipped = response_cache_finalize_entry_and_maybe_gzip(all, s, wants_gzip(q));
     respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped, !miss,
-            consul_clamp_remote_catalog_index(q, c, state[0]));
+            consul_clamp_index_for_remote_region_read(q, c, state[0]));
 }

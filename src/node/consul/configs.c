@@ -249,7 +249,7 @@ static bool parse_key(struct consul_query *q, struct config_query *c)
            (!c->is_document || document_parse_format(format, &c->format));
 }
 
-bool consul_try_read_configs_through_kv_api(struct consul_query *q)
+bool consul_try_serve_kv_get_from_configs(struct consul_query *q)
 {
     const struct consul_call *asked = &q->call;
     if (asked->op != CONSUL_KV || !span_is(q->owner->http.method, "GET") ||
@@ -259,8 +259,9 @@ bool consul_try_read_configs_through_kv_api(struct consul_query *q)
     c->poll.accepts_stale = asked->consistency == CONSUL_STALE;
     c->poll.request.consistency = c->poll.accepts_stale ? CALL_LOCAL : CALL_STRICT;
     c->poll.without_secrets = true;
-    c->poll.wait_ms =
-        asked->blocks ? consul_limit_wait_after_checkpoint(q->owner->node, asked->wait_ms) : 0;
+    c->poll.wait_ms = asked->blocks ? consul_cap_blocking_wait_after_checkpoint_load(q->owner->node,
+                                                                                     asked->wait_ms)
+                                    : 0;
     c->poll.respond = respond;
     if (parse_key(q, c))
         config_poll_submit_request(q->owner, &c->poll);

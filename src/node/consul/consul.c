@@ -31,7 +31,7 @@ void consul_respond(struct call *call, const struct http_answer *a)
         add_agent_headers(call, &complete);
     if (consul_of(call)->call.pretty && a->body.len &&
         span_is(a->headers[0].value, "application/json"))
-        consul_respond_indented(call, &complete);
+        consul_respond_with_pretty_json(call, &complete);
     else
         call_answer_http(call, &complete);
 }
@@ -130,8 +130,8 @@ const struct catalog *consul_get_catalog_for_query(const struct consul_query *q)
 static size_t members_of(struct node *n, struct consul_member *out, size_t *self)
 {
     size_t count = 0;
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
-        const struct member *m = &replica_cluster(n)->members[i];
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
+        const struct member *m = &replica_members(n)->members[i];
         struct consul_member *to = &out[count];
         if (!registry_member_to_catalog_node(n, i, &n->turn, &to->place))
             continue;
@@ -202,8 +202,8 @@ void consul_add_meta_headers(struct consul_query *q, uint64_t index, struct http
                                span_text(words[is_remote(q) ? CONSUL_STALE : mode]));
 }
 
-uint64_t consul_clamp_remote_catalog_index(const struct consul_query *q, const struct catalog *c,
-                                           uint64_t index)
+uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
+                                                   const struct catalog *c, uint64_t index)
 {
     const struct node *n = q->owner->node;
     if (c == registry_catalog(n))
@@ -219,7 +219,7 @@ uint64_t consul_clamp_remote_catalog_index(const struct consul_query *q, const s
 static uint64_t index_for_client(const struct consul_query *q, const struct catalog *c)
 {
     uint64_t index =
-        consul_clamp_remote_catalog_index(q, c, consul_compute_response_index(&q->call, c));
+        consul_clamp_index_for_remote_region_read(q, c, consul_compute_response_index(&q->call, c));
     return consul_keep_index_monotonic(index, q->call.index);
 }
 
@@ -257,7 +257,7 @@ static void read_catalog(struct consul_query *q, const struct catalog *c)
         q->call.wait_ms + q->call.wait_ms / 16 *
                               (int64_t)(prng_below(&q->owner->node->state.consul->prng, 256)) / 256;
     if (behind)
-        wait_ms = consul_remaining_catch_up_wait_ms(q);
+        wait_ms = consul_remaining_wait_for_client_index_ms(q);
     if (!q->call.blocks || q->request.timed_out || (behind ? wait_ms <= 0 : index != q->call.index))
         consul_respond_from_catalog(q, c);
     else
@@ -314,7 +314,7 @@ static struct span select_readable(struct consul_query *q, struct span list)
     return arena_take(arena, &b);
 }
 
-void consul_add_read_permissions_header(struct consul_query *q, struct http_answer *a)
+void consul_add_readable_instances_header(struct consul_query *q, struct http_answer *a)
 {
     struct span list;
     if (q->agent_node.len && http_header_find(&q->owner->http, CONSUL_READABLE_HEADER, &list))
@@ -327,7 +327,7 @@ static void read_agent(struct consul_query *q, const struct catalog *c)
     struct buf body;
     buf_open(&body, &q->owner->node->alloc);
     consul_encode_catalog_response(q, c, &body, &a);
-    consul_add_read_permissions_header(q, &a);
+    consul_add_readable_instances_header(q, &a);
     struct span hash = header_of(&a, "x-consul-contenthash");
     if (hash.len && span_equal(hash, q->call.hash) && !q->request.timed_out)
         wait_for_change(q, consul_remaining_blocking_wait_ms(q));
@@ -425,7 +425,7 @@ static void run(struct call_request *request)
     else if (q->call.kind == CONSUL_WRITE)
         consul_handle_agent_write(q->owner);
     else if (q->call.kind == CONSUL_KEYS)
-        consul_keys_handle_request(q);
+        consul_handle_kv_session_or_event_request(q);
     else if (q->call.kind == CONSUL_PREPARED && q->call.op != CONSUL_QUERY_EXECUTE)
         consul_handle_prepared_query(q);
     else
@@ -590,7 +590,7 @@ static void submit(struct consul_query *q)
     /* `writes` was guessed from the HTTP method before the request was decoded. Reset it;
      * call_submit sets it again if the request really is a write. */
     q->owner->writes = false;
-    if (consul_try_read_configs_through_kv_api(q))
+    if (consul_try_serve_kv_get_from_configs(q))
         return;
     q->request = (struct call_request){ .ops = &query_ops,
                                         .context = q,
@@ -598,7 +598,7 @@ static void submit(struct consul_query *q)
                                         .n_resources = 1,
                                         .consistency = consistency_of(&q->call) };
     if (q->call.kind == CONSUL_KEYS)
-        consul_keys_set_acl_resources(q);
+        consul_kv_set_resources_to_authorize(q);
     else if (q->call.kind == CONSUL_WRITE)
         describe_registration(q);
     else if (q->call.kind == CONSUL_PREPARED)
@@ -842,7 +842,7 @@ static void changed(struct node *n, const struct machine_done *d)
 {
     consul_wake_queries_on_kv_changes(n, d);
     consul_queue_cleanup_of_ended_sessions(n, d);
-    consul_session_checks_apply_kv_changes(n, d);
+    consul_session_checks_update_on_kv_changes(n, d);
 }
 
 static bool turn(struct node *n)
@@ -855,7 +855,7 @@ static bool turn(struct node *n)
 static void installed(struct node *n)
 {
     n->state.consul->waits.installed_ms = loop_now_ms(n->loop);
-    consul_session_checks_rebuild(n);
+    consul_session_checks_rebuild_index(n);
     consul_wake_all_queries(n);
 }
 
@@ -863,7 +863,7 @@ static void tick(struct node *n)
 {
     consul_session_checks_tick(n);
     consul_wake_queries_on_acl_change(n);
-    consul_wake_queries_on_remote_reload(n);
+    consul_wake_queries_on_remote_catalog_reload(n);
     consul_cache_clear(n);
 }
 

@@ -125,7 +125,7 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
 int64_t consul_remaining_blocking_wait_ms(struct consul_query *q);
 /* Returns how much longer the query may wait for this member to reach the client's index. A query
  * uses either this function or consul_remaining_blocking_wait_ms, never both. */
-int64_t consul_remaining_catch_up_wait_ms(struct consul_query *q);
+int64_t consul_remaining_wait_for_client_index_ms(struct consul_query *q);
 /* Forgets which keys have changed recently; call it after loading a checkpoint. Blocking queries
  * then assume that any key may have changed up to the checkpoint's revision. This is necessary
  * because a checkpoint does not show which keys were deleted, or which writes a restore has
@@ -137,7 +137,7 @@ void consul_reset_key_change_tracking(struct node *n);
 bool consul_key_may_have_been_deleted_since(struct node *n, enum consul_topic_kind kind,
                                             struct span key, int64_t since);
 /* Returns an upper bound on the revision of the last change to any Consul key. */
-int64_t consul_newest_key_revision(struct node *n);
+int64_t consul_last_kv_change_revision(struct node *n);
 void consul_unregister_blocking_query(struct consul_query *q);
 void consul_blocking_queries_open(struct node *n, struct consul_blocking_queries *queries);
 void consul_blocking_queries_close(struct node *n, struct consul_blocking_queries *queries);
@@ -154,8 +154,8 @@ void consul_wake_affected_queries(struct node *n, const struct catalog *c);
  * For the list of services, the result is also at least the index of the revision at which the copy
  * was loaded. A service may have been deleted at any earlier revision, and a blocking query must
  * not miss that either. */
-uint64_t consul_clamp_remote_catalog_index(const struct consul_query *q, const struct catalog *c,
-                                           uint64_t index);
+uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
+                                                   const struct catalog *c, uint64_t index);
 /* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_get_catalog_for_query(const struct consul_query *q);
 /* Shortens a blocking query's wait after this member has installed a checkpoint. The wait is
@@ -165,13 +165,13 @@ const struct catalog *consul_get_catalog_for_query(const struct consul_query *q)
  * blocking queries, and the clients retry. But X-Consul-Index does not reflect permissions, so a
  * retried query looks up to date and blocks. The short wait makes it return the current result
  * soon. Each further wait is about twice as long, until the limit has no effect. */
-int64_t consul_limit_wait_after_checkpoint(struct node *n, int64_t wait_ms);
+int64_t consul_cap_blocking_wait_after_checkpoint_load(struct node *n, int64_t wait_ms);
 /* Wakes the blocking queries of users whose permissions have changed. Results are filtered by
  * permission, so they may differ now even though the data has not changed. */
 void consul_wake_queries_on_acl_change(struct node *n);
 /* Checks all waiting queries again once the other regions' catalogs have been reloaded, as after a
  * region was added. A change during the reload has not woken them. */
-void consul_wake_queries_on_remote_reload(struct node *n);
+void consul_wake_queries_on_remote_catalog_reload(struct node *n);
 /* Makes all blocked queries respond, a few in each loop iteration. */
 void consul_wake_all_queries(struct node *n);
 bool consul_resume_blocking_queries_step(struct node *n);
@@ -188,7 +188,7 @@ void consul_cache_clear_on_state_machine_dropped(struct node *n);
 
 /* If a request from `confman agent` lists instances in CONSUL_READABLE_HEADER, adds that header to
  * the response, with the instances that the caller may read. */
-void consul_add_read_permissions_header(struct consul_query *q, struct http_answer *a);
+void consul_add_readable_instances_header(struct consul_query *q, struct http_answer *a);
 /* Responds with an error and returns true if the request's region or this one has been removed. */
 bool consul_refuse_if_datacenter_is_gone(struct consul_query *q) MUST_CHECK;
 struct consul_sessions {
@@ -237,7 +237,7 @@ void consul_encode_catalog_response(struct consul_query *q, const struct catalog
 enum err consul_reserve_memory(void *query, size_t bytes) MUST_CHECK;
 void consul_respond(struct call *call, const struct http_answer *a);
 /* Sends a JSON response indented, at once or later. Only consul_respond calls this (pretty.c). */
-void consul_respond_indented(struct call *call, const struct http_answer *a);
+void consul_respond_with_pretty_json(struct call *call, const struct http_answer *a);
 /* True if the result differs from what the client already has. */
 bool consul_query_result_has_changed(const struct consul_query *q, const struct catalog *c);
 
@@ -257,8 +257,8 @@ void consul_handle_catalog_write(struct call *call); /* handles catalog/register
 /* True if one of the request's operations can change a key. */
 bool consul_kv_request_has_write(const struct consul_call *c);
 /* Sets the resources and consistency in q->request. */
-void consul_keys_set_acl_resources(struct consul_query *q);
-void consul_keys_handle_request(struct consul_query *q);
+void consul_kv_set_resources_to_authorize(struct consul_query *q);
+void consul_handle_kv_session_or_event_request(struct consul_query *q);
 /* At most `limit` keys may exist below `prefix`. Returns true if the caller has used up its fair
  * share of them, which means that it has written at least as many keys as can still be created. */
 bool consul_caller_reached_key_quota(const struct consul_query *q, struct span prefix,
@@ -280,7 +280,7 @@ void consul_propose(struct consul_query *q, struct request *r,
 /* Validates --consul-config-prefix, and logs the reason if it is invalid. */
 bool consul_validate_config_prefix_option(const struct node *n);
 /* If the query reads keys under --consul-config-prefix, submits or answers it and returns true. */
-bool consul_try_read_configs_through_kv_api(struct consul_query *q);
+bool consul_try_serve_kv_get_from_configs(struct consul_query *q);
 /* True if the write or transaction has an operation on a key under --consul-config-prefix. */
 bool consul_kv_write_touches_config_prefix(const struct consul_query *q);
 
@@ -307,8 +307,8 @@ void consul_sessions_close(struct node *n, struct consul_sessions *s);
 
 void consul_session_checks_open(struct node *n, struct consul_session_checks *checks);
 void consul_session_checks_close(struct node *n);
-void consul_session_checks_rebuild(struct node *n);
-void consul_session_checks_apply_kv_changes(struct node *n, const struct machine_done *d);
+void consul_session_checks_rebuild_index(struct node *n);
+void consul_session_checks_update_on_kv_changes(struct node *n, const struct machine_done *d);
 bool consul_evaluate_session_health_checks_step(struct node *n);
 void consul_session_checks_tick(struct node *n);
 /* Finds the instance on Consul node `a` that has the health check `check_id`, on which a session
@@ -318,4 +318,4 @@ consul_find_instance_by_session_check_id(struct node *n, const struct catalog_ag
                                          struct span check_id, size_t *check_index,
                                          struct arena *arena);
 /* Returns the lease of some session of the node, or 0 if it has none. */
-int64_t consul_find_node_session_lease(struct node *n, struct span agent);
+int64_t consul_find_lease_of_any_session_on_node(struct node *n, struct span agent);

@@ -417,7 +417,7 @@ static void end_next_session(struct consul_query *q, const struct reply *reply)
     struct catalog_address ip;
     (void)reply;
     if (catalog_parse_address(q->entering->agent, &ip))
-        r.lease.id = consul_find_node_session_lease(q->owner->node, q->entering->agent);
+        r.lease.id = consul_find_lease_of_any_session_on_node(q->owner->node, q->entering->agent);
     if (!r.lease.id || r.lease.id == q->entering->revoked) {
         remove_next(q->owner, ERR_OK);
     } else if (!may_write_node(q->owner)) {
@@ -504,7 +504,7 @@ static bool may_put(struct call *call, struct span id, const struct catalog_reco
         return true;
     w.record = record;
     struct catalog_key_parts p =
-        catalog_key_parts_for_write(registry_catalog(call->node), &w, turn);
+        catalog_get_store_key_parts_for_write(registry_catalog(call->node), &w, turn);
     return call_may_access_list_item(
         request,
         call_acl_resource_for_key(

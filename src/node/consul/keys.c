@@ -75,7 +75,7 @@ static struct span parent_folder_of(const struct consul_query *q)
  * prefix. */
 static bool any_key_is_newer(const struct consul_query *q)
 {
-    return q->call.index < (uint64_t)consul_newest_key_revision(q->owner->node);
+    return q->call.index < (uint64_t)consul_last_kv_change_revision(q->owner->node);
 }
 
 bool consul_query_keys_may_have_changed(const struct consul_query *q)
@@ -237,7 +237,7 @@ static void respond_to_read(struct consul_query *q)
     struct http_answer a;
     struct call_resource all = q->resource;
     all.verb = CALL_READ;
-    enum err allowed = call_authorize_item(&q->request, all);
+    enum err allowed = call_authorize_list_item(&q->request, all);
     /* If the caller may not read the whole range, filter the result key by key. An anonymous caller
      * (ERR_USER_EMPTY) may read no key, so the range is not read at all. */
     bool filtered = allowed != ERR_OK;
@@ -276,7 +276,7 @@ static void read_keys(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
-    int64_t wait_ms = ahead ? consul_remaining_catch_up_wait_ms(q) : q->call.wait_ms;
+    int64_t wait_ms = ahead ? consul_remaining_wait_for_client_index_ms(q) : q->call.wait_ms;
     if (!q->call.blocks || q->request.timed_out ||
         (ahead ? wait_ms <= 0 : consul_query_keys_may_have_changed(q)) || is_stale_miss(q))
         respond_to_read(q);
@@ -649,7 +649,7 @@ static void describe_ops(struct consul_query *q)
         q->request.consistency = CALL_LOCAL;
 }
 
-void consul_keys_set_acl_resources(struct consul_query *q)
+void consul_kv_set_resources_to_authorize(struct consul_query *q)
 {
     struct arena *arena = &q->owner->arena;
     enum consul_op op = q->call.op;
@@ -670,7 +670,7 @@ void consul_keys_set_acl_resources(struct consul_query *q)
     }
 }
 
-void consul_keys_handle_request(struct consul_query *q)
+void consul_handle_kv_session_or_event_request(struct consul_query *q)
 {
     enum consul_op op = q->call.op;
     if (op == CONSUL_EVENT_LIST)

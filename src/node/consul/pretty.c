@@ -31,7 +31,7 @@ static void on_indented(struct call *call, void *context, const struct encoded *
         call_end(call, result->err);
 }
 
-void consul_respond_indented(struct call *call, const struct http_answer *a)
+void consul_respond_with_pretty_json(struct call *call, const struct http_answer *a)
 {
     if (a->body.len > PRETTY_BYTES_MAX) {
         struct http_answer refusal;

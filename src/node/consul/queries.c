@@ -17,7 +17,7 @@ void consul_prepared_query_set_acl_resources(struct consul_query *q)
 
 static enum err authorize(struct consul_query *q, enum call_verb verb, struct span name)
 {
-    return call_authorize_item(
+    return call_authorize_list_item(
         &q->request,
         call_acl_resource_for_key(verb, prepared_query_key(name, &q->owner->node->turn)));
 }
@@ -143,7 +143,7 @@ static void read_one(struct consul_query *q)
     }
     buf_open(&b, &n->alloc);
     buf_text(&b, explains ? "{\"Query\":" : "[");
-    consul_write_prepared_query(&found, &b);
+    consul_write_prepared_query_json(&found, &b);
     buf_text(&b, explains ? "}" : "]");
     respond_with_json(q, &b);
 }
@@ -165,7 +165,7 @@ static void read_all(struct consul_query *q)
         if (!prepared_query_decode(all.items[i], &scratch, &one))
             continue;
         buf_text(&b, b.len > 1 ? "," : "");
-        consul_write_prepared_query(&one, &b);
+        consul_write_prepared_query_json(&one, &b);
     }
     buf_u8(&b, ']');
     arena_close(&scratch);

@@ -119,7 +119,7 @@ static void clear(struct node *n)
     x->due.n = x->failed.n = 0;
 }
 
-void consul_session_checks_rebuild(struct node *n)
+void consul_session_checks_rebuild_index(struct node *n)
 {
     struct consul_session_checks *x = index_of(n);
     clear(n);
@@ -181,7 +181,7 @@ static void instance_changed(struct node *n, const struct kv_change *change)
     set_due(n, key_of(p.agent, SPAN_NONE));
 }
 
-void consul_session_checks_apply_kv_changes(struct node *n, const struct machine_done *d)
+void consul_session_checks_update_on_kv_changes(struct node *n, const struct machine_done *d)
 {
     for (size_t i = 0; i < d->n_own; i++) {
         const struct kv_change *change = &d->own[i];
@@ -231,7 +231,7 @@ static bool has_failed(struct node *n, const struct session_check *c)
     return catalog_get_check_status(i, at) == CATALOG_CRITICAL;
 }
 
-int64_t consul_find_node_session_lease(struct node *n, struct span agent)
+int64_t consul_find_lease_of_any_session_on_node(struct node *n, struct span agent)
 {
     while (index_of(n)->cursor.len)
         rebuild_step(n);

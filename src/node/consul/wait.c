@@ -82,7 +82,7 @@ static struct span truncate_prefix(struct span key)
     return span_of(key.data, key.len < CONSUL_TREE_MAX ? key.len : CONSUL_TREE_MAX);
 }
 
-int64_t consul_limit_wait_after_checkpoint(struct node *n, int64_t wait_ms)
+int64_t consul_cap_blocking_wait_after_checkpoint_load(struct node *n, int64_t wait_ms)
 {
     if (!waits_of(n)->installed_ms || !cluster_can_serve_reads(n) || !auth_enabled(n->machine.auth))
         return wait_ms;
@@ -112,7 +112,8 @@ void consul_suspend_blocking_query(struct consul_query *q, enum consul_topic_kin
      * quorum. */
     if (q->call.kind != CONSUL_KEYS && q->request.consistency == CALL_STRICT)
         call->current = false;
-    call_suspend(&q->request, wait_ms > 0 ? consul_limit_wait_after_checkpoint(n, wait_ms) : 1);
+    call_suspend(&q->request,
+                 wait_ms > 0 ? consul_cap_blocking_wait_after_checkpoint_load(n, wait_ms) : 1);
 }
 
 static int64_t remaining_ms(struct consul_query *q, int64_t total_ms)
@@ -128,7 +129,7 @@ int64_t consul_remaining_blocking_wait_ms(struct consul_query *q)
     return remaining_ms(q, q->call.wait_ms);
 }
 
-int64_t consul_remaining_catch_up_wait_ms(struct consul_query *q)
+int64_t consul_remaining_wait_for_client_index_ms(struct consul_query *q)
 {
     return remaining_ms(q, CONSUL_CATCH_UP_MS);
 }
@@ -177,7 +178,7 @@ bool consul_key_may_have_been_deleted_since(struct node *n, enum consul_topic_ki
     return since < w->gone_since;
 }
 
-int64_t consul_newest_key_revision(struct node *n)
+int64_t consul_last_kv_change_revision(struct node *n)
 {
     return waits_of(n)->newest_key;
 }
@@ -274,7 +275,7 @@ void consul_wake_all_queries(struct node *n)
     }
 }
 
-void consul_wake_queries_on_remote_reload(struct node *n)
+void consul_wake_queries_on_remote_catalog_reload(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
     const struct catalog_regions *remote = registry_remote_catalogs(n);

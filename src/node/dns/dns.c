@@ -43,8 +43,8 @@ void dns_server_record_response_metrics(struct dns_server *d,
     m->dns_errors += outcome->code != DNS_OK && outcome->code != DNS_NXDOMAIN;
 }
 
-size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, struct span message,
-                         uint8_t *out, size_t out_size)
+size_t dns_server_answer_query(struct dns_server *d, const struct dns_client *client,
+                               struct span message, uint8_t *out, size_t out_size)
 {
     struct node *n = d->node;
     bool udp = client->udp != NULL;
@@ -112,7 +112,7 @@ static void on_datagrams(void *context, int fd, int events)
         struct dns_client client = { .from = items[k].from, .udp = d->udp[i], .index = k };
         if (dns_server_is_client_allowed(d, client.from))
             items[k].out_len =
-                dns_server_answer(d, &client, items[k].in, items[k].out, UDP_OUT_BYTES);
+                dns_server_answer_query(d, &client, items[k].in, items[k].out, UDP_OUT_BYTES);
     }
     d->node->metrics.dns_unsent += udp_send_responses(d->udp[i]);
 }

@@ -70,8 +70,8 @@ struct dns_server {
 };
 
 /* Writes the response to `out` and returns its length, or 0 if there is none to send now. */
-size_t dns_server_answer(struct dns_server *d, const struct dns_client *client, struct span message,
-                         uint8_t *out, size_t out_size);
+size_t dns_server_answer_query(struct dns_server *d, const struct dns_client *client,
+                               struct span message, uint8_t *out, size_t out_size);
 void dns_server_record_response_metrics(struct dns_server *d,
                                         const struct dns_zone_outcome *outcome);
 /* True if the address may send queries. Counts the query as dropped otherwise. */

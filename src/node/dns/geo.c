@@ -79,14 +79,14 @@ static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
     size_t line;
     if (!read_file(g, p->geo_map, bytes))
         return false;
-    if (text_normalize_file(buf_all(bytes), room, &text, &why, &line) != ERR_OK) {
+    if (text_normalize_to_utf8_and_lf(buf_all(bytes), room, &text, &why, &line) != ERR_OK) {
         snprintf(g->why, sizeof(g->why), "line %zu: %s", line, why);
         return false;
     }
     struct geo *map = g->next->map = geo_routing_map_open(&g->next->heap, text, g->why);
     if (!map || (p->geo_database[0] && !read_file(g, p->geo_database, bytes)))
         return false;
-    if (!geo_client_rtts_add_to_map(&g->learner, map, &g->next->heap))
+    if (!geo_add_client_rtts_to_routing_map(&g->learner, map, &g->next->heap))
         return fail(g, "there are too many measured networks");
     if (!p->geo_database[0] && geo_needs_geoip_database(map))
         return fail(g, "countries and continents need geo-database");

@@ -136,8 +136,8 @@ static void gather(struct node *n, struct buf *out)
     }
 }
 
-bool geo_client_rtts_add_to_map(const struct geo_client_rtts *rtts, struct geo *geo_map,
-                                struct alloc *alloc)
+bool geo_add_client_rtts_to_routing_map(const struct geo_client_rtts *rtts, struct geo *geo_map,
+                                        struct alloc *alloc)
 {
     VEC(struct sighting) all = { 0 };
     struct span in = buf_all(&rtts->published), value, network;

@@ -23,5 +23,5 @@ void geo_client_rtts_close(struct geo_client_rtts *rtts);
 bool geo_client_rtts_sample_and_publish(struct geo_client_rtts *rtts);
 /* Adds the measurements to the map. May run on any thread, but not concurrently with
  * geo_client_rtts_sample_and_publish. Returns false if the map is full. */
-bool geo_client_rtts_add_to_map(const struct geo_client_rtts *rtts, struct geo *geo_map,
-                                struct alloc *alloc);
+bool geo_add_client_rtts_to_routing_map(const struct geo_client_rtts *rtts, struct geo *geo_map,
+                                        struct alloc *alloc);

@@ -65,8 +65,8 @@ static bool answer_queries(struct dns_stream *s)
         s->paused = count++ == QUERIES_AT_ONCE;
         if (s->paused)
             break;
-        size_t n = dns_server_answer(s->server, &client, span_of(s->in + at + 2, len),
-                                     s->server->room + 2, DNS_TCP_BYTES);
+        size_t n = dns_server_answer_query(s->server, &client, span_of(s->in + at + 2, len),
+                                           s->server->room + 2, DNS_TCP_BYTES);
         if (!s->waiter && (!n || !respond(s, n)))
             return false;
         at += 2 + len;

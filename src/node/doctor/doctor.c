@@ -244,8 +244,8 @@ static void ask_members(struct survey *s)
     s->asked_wall_ms = loop_wall_now_ms();
     s->timer = (struct loop_timer){ .callback = finish_waiting, .context = s };
     VEC_PUSH(&d->surveys, &n->alloc, s);
-    for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        add_member(s, &replica_cluster(n)->members[i]);
+    for (size_t i = 0; i < replica_members(n)->n; i++)
+        add_member(s, &replica_members(n)->members[i]);
     /* Add the local member if the membership does not list it. That happens if it has been removed
      * from the cluster but is still running. */
     if (!s->cluster.self)
@@ -338,8 +338,9 @@ static struct span find_missing_key(struct node *n)
         if (kv_count(kv, rings[i], kv_prefix_end(rings[i], &n->turn)) &&
             !kv_get(kv, SPAN(SECRET_SEAL), 0))
             return SPAN(SECRET_SEAL);
-    if (enroll_ca_key_is_lost(n) || (kv_get(kv, keys_prefix(KEYS_MESH_ROOT), 0) &&
-                                     !kv_get(kv, ca_ring, 0) && !key_archive_read(n, ca_ring).n))
+    if (enroll_ca_key_is_lost(n) ||
+        (kv_get(kv, keys_prefix(KEYS_MESH_ROOT), 0) && !kv_get(kv, ca_ring, 0) &&
+         !key_archive_read_keyrings(n, ca_ring).n))
         return ca_ring;
     return secrets_find_missing_keyring(n);
 }
@@ -380,7 +381,7 @@ static void respond(struct survey *s)
     c->leader = replica_leader_id(n);
     c->self_refuses_writes = replica_refuses_writes_for_lack_of_space(n);
     c->quorum_confirmed = read_barrier_has_passed(n, s->barrier);
-    c->change_pending = reconfigure_is_pending(n);
+    c->change_pending = reconfigure_has_uncommitted_member_change(n);
     c->managed_ttl_s = doctor_auto_renewed_cert_lifetime_s(n);
     c->version = n->machine.level;
     c->clock = replica_clock_state(n);
@@ -394,7 +395,7 @@ static void respond(struct survey *s)
     add_ca_and_root_key(c, n);
     doctor_run_diagnostics(c, &n->turn, &report);
     struct jsonw *w = http_begin_json_response(&call->arena);
-    doctor_write_report(&report, w);
+    doctor_write_report_json(&report, w);
     http_finish_json_response(w, 200, &call->arena, &answer);
     call_detach_request_without_response(&s->request);
     call_answer_http(call, &answer);

@@ -75,7 +75,7 @@ static void write_finding(const struct doctor_finding *f, struct jsonw *w)
     jsonw_object_end(w);
 }
 
-void doctor_write_report(const struct doctor_report *r, struct jsonw *w)
+void doctor_write_report_json(const struct doctor_report *r, struct jsonw *w)
 {
     unsigned passed = (1u << DOCTOR_CHECKS) - 1;
     const char *without_problems = r->gaps ? "incomplete" : "healthy";

@@ -169,7 +169,7 @@ void doctor_run_diagnostics(const struct doctor_cluster *c, struct arena *arena,
 /* ---- report.c ---- */
 
 /* Writes the JSON fields of the report that `confman doctor` requests. */
-void doctor_write_report(const struct doctor_report *r, struct jsonw *w);
+void doctor_write_report_json(const struct doctor_report *r, struct jsonw *w);
 /* True if a certificate that expires at end_s is close enough to expiry for a warning. `f` holds
  * the facts of the member that uses the certificate. */
 bool doctor_certificate_expires_soon(const struct peer_facts *f, int64_t end_s, int64_t now_s,

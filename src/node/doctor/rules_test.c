@@ -68,7 +68,7 @@ static bool says(const char *text)
     jsonw_open(&w, &out);
     doctor_run_diagnostics(&c, &arena, &report);
     jsonw_object(&w);
-    doctor_write_report(&report, &w);
+    doctor_write_report_json(&report, &w);
     jsonw_object_end(&w);
     size_t len = out.len < sizeof(json) ? out.len : sizeof(json) - 1;
     memcpy(json, out.data, len);

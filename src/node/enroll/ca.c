@@ -219,8 +219,8 @@ static void write_ca(struct enroll_call *c, const char *name, struct span certif
  * with this fingerprint, or NULL if there is none. */
 static const char *find_outdated_machine(struct node *n, struct span fingerprint)
 {
-    const struct cluster *cluster = replica_cluster(n);
-    struct kv_range_result pending_joins = enroll_list_records(n, KEYS_CLUSTER_JOIN);
+    const struct cluster *cluster = replica_members(n);
+    struct kv_range_result pending_joins = enroll_list_kv_entries_with_prefix(n, KEYS_CLUSTER_JOIN);
     struct enroll_certificate has;
     struct enroll_pending_join a;
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++)
@@ -239,9 +239,9 @@ static const char *find_outdated_machine(struct node *n, struct span fingerprint
     return NULL;
 }
 
-enum err enroll_get_status(struct enroll_call *c)
+enum err enroll_write_cert_status_json(struct enroll_call *c)
 {
-    const struct cluster *cluster = replica_cluster(c->node);
+    const struct cluster *cluster = replica_members(c->node);
     struct enroll_ca ca;
     enum err e = enroll_read_ca(c->node, &ca);
     if (e != ERR_OK)
@@ -283,9 +283,9 @@ struct new_ca {
  * --managed-tls-hosts of other members, or addresses that are not in the region table. */
 static char *list_known_hosts(struct node *n, struct arena *arena)
 {
-    const struct cluster *cluster = replica_cluster(n);
+    const struct cluster *cluster = replica_members(n);
     const struct region_table *t = regions_current_table(n->machine.regions);
-    struct kv_range_result pending_joins = enroll_list_records(n, KEYS_CLUSTER_JOIN);
+    struct kv_range_result pending_joins = enroll_list_kv_entries_with_prefix(n, KEYS_CLUSTER_JOIN);
     struct enroll_pending_join a;
     struct buf b;
     buf_open(&b, arena->alloc);
@@ -589,7 +589,7 @@ void enroll_announce_signing_ca_to_regions(struct node *n)
         node_request_loop_iteration(n);
 }
 
-enum err enroll_finish_rotation(struct enroll_call *c)
+enum err enroll_finish_ca_rotation(struct enroll_call *c)
 {
     struct enroll_ca ca;
     enum err e = enroll_read_ca(c->node, &ca);

@@ -29,7 +29,8 @@ int64_t enroll_member_cert_expiry_s(struct node *n, uint64_t member)
     return v && enroll_decode_certificate(kv_value(v), &reported) ? reported.until_s : 0;
 }
 
-struct kv_range_result enroll_list_records(struct node *n, enum keys_prefix_id prefix)
+struct kv_range_result enroll_list_kv_entries_with_prefix(struct node *n,
+                                                          enum keys_prefix_id prefix)
 {
     struct kv_range range = { .key = keys_prefix(prefix), .range_end = keys_prefix_end(prefix) };
     struct kv_range_result found;

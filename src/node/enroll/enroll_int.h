@@ -78,7 +78,8 @@ struct enroll_call {
 int64_t enroll_now_s(const struct node *n);
 struct span enroll_build_store_key(struct node *n, enum keys_prefix_id prefix, struct span name);
 struct span enroll_member_store_key(struct node *n, uint64_t id);
-struct kv_range_result enroll_list_records(struct node *n, enum keys_prefix_id prefix);
+struct kv_range_result enroll_list_kv_entries_with_prefix(struct node *n,
+                                                          enum keys_prefix_id prefix);
 /* The path of a file in --managed-tls-dir. */
 const char *enroll_tls_file_path(struct node *n, const char *file);
 /* Reads a file. The result is empty if it cannot be read. */
@@ -113,19 +114,20 @@ enum err enroll_check_ca_permits_host(struct enroll_call *c, const struct enroll
 /* Tells the other regions which CA has signed this region's certificates, if that has changed. */
 void enroll_announce_signing_ca_to_regions(struct node *n);
 enum err enroll_get_trust_bundle(struct enroll_call *c);
-enum err enroll_get_status(struct enroll_call *c);
+enum err enroll_write_cert_status_json(struct enroll_call *c);
 enum err enroll_create_ca(struct enroll_call *c);
 enum err enroll_rotate_ca(struct enroll_call *c);
-enum err enroll_finish_rotation(struct enroll_call *c);
+enum err enroll_finish_ca_rotation(struct enroll_call *c);
 
 /* ---- token.c ---- */
 
-enum err enroll_list_tokens(struct enroll_call *c);
-enum err enroll_create_token(struct enroll_call *c);
-enum err enroll_revoke_token(struct enroll_call *c);
+enum err enroll_list_join_tokens(struct enroll_call *c);
+enum err enroll_create_join_token(struct enroll_call *c);
+enum err enroll_revoke_join_token(struct enroll_call *c);
 /* Finds the record of the request's join token, and sets c->token_id. Does not check whether the
  * token has any uses left. */
-enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *out) MUST_CHECK;
+enum err enroll_verify_join_token(struct enroll_call *c,
+                                  struct enroll_stored_token *out) MUST_CHECK;
 
 /* ---- join.c ---- */
 
@@ -142,11 +144,11 @@ const char *enroll_admit_member(struct node *n, struct span peer_url);
 /* ---- region.c ---- */
 
 /* Validates the names in a request to create a join token for a new region. */
-enum err enroll_check_region_token(struct enroll_call *c) MUST_CHECK;
+enum err enroll_validate_region_join_token_request(struct enroll_call *c) MUST_CHECK;
 /* Fails if a region with this name and address cannot be added to the region table. The address may
  * be empty. */
-enum err enroll_check_new_region(struct enroll_call *c, struct span name,
-                                 struct span peer) MUST_CHECK;
+enum err enroll_check_region_can_be_added(struct enroll_call *c, struct span name,
+                                          struct span peer) MUST_CHECK;
 /* Decodes a stored pending join, even an expired one. Returns false if it is malformed, or is for a
  * new member of this cluster rather than for a new region. */
 bool enroll_decode_pending_region_join(const struct kv_version *v, struct enroll_pending_join *out);

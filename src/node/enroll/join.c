@@ -36,7 +36,7 @@ static bool has_address(const struct member *m, struct span peer)
 
 static enum err find_replaced(struct enroll_call *c, uint64_t *out)
 {
-    const struct cluster *cluster = replica_cluster(c->node);
+    const struct cluster *cluster = replica_members(c->node);
     struct span wanted = c->args->replace;
     uint64_t id = 0;
     size_t matches = 0;
@@ -66,7 +66,7 @@ static enum err find_replaced(struct enroll_call *c, uint64_t *out)
  * up. A member that is still joining counts as running, because machines may join in parallel. */
 static enum err check_quorum(struct enroll_call *c, uint64_t replaced)
 {
-    const struct cluster *cluster = replica_cluster(c->node);
+    const struct cluster *cluster = replica_members(c->node);
     const struct member *down = NULL;
     size_t voters = 1, up = 0; /* the new member is a voter that is not up yet */
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
@@ -89,7 +89,7 @@ static enum err check_quorum(struct enroll_call *c, uint64_t replaced)
 
 static enum err check_members(struct enroll_call *c, struct span peer, uint64_t replaced)
 {
-    const struct cluster *cluster = replica_cluster(c->node);
+    const struct cluster *cluster = replica_members(c->node);
     bool reachable = false;
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
         bool same_address = has_address(m, peer);
@@ -113,7 +113,7 @@ static enum err check_members(struct enroll_call *c, struct span peer, uint64_t 
 
 static enum err check_region(struct enroll_call *c, struct span region, struct span peer)
 {
-    const struct cluster *cluster = replica_cluster(c->node);
+    const struct cluster *cluster = replica_members(c->node);
     if (c->args->replace.len)
         return enroll_refuse(c, ERR_JOIN_CONFLICT,
                              "the token starts the region %.*s, so it cannot replace a member",
@@ -123,7 +123,7 @@ static enum err check_region(struct enroll_call *c, struct span region, struct s
             return enroll_refuse(c, ERR_JOIN_CONFLICT,
                                  "member %.*s already has the address %.*s; choose another",
                                  SPAN_ARG(m->info.name), SPAN_ARG(peer));
-    return enroll_check_new_region(c, region, peer);
+    return enroll_check_region_can_be_added(c, region, peer);
 }
 
 /* Checks that the join request does not conflict with another machine that has joined but not yet
@@ -133,7 +133,7 @@ static enum err check_region(struct enroll_call *c, struct span region, struct s
 static enum err check_pending_joins(struct enroll_call *c, const struct enroll_pending_join *own,
                                     struct span key, struct txn *t, bool *repeated)
 {
-    struct kv_range_result found = enroll_list_records(c->node, KEYS_CLUSTER_JOIN);
+    struct kv_range_result found = enroll_list_kv_entries_with_prefix(c->node, KEYS_CLUSTER_JOIN);
     struct enroll_pending_join a;
     for (size_t i = 0; i < found.n; i++) {
         if (!enroll_decode_unexpired_pending_join(c->node, found.items[i], &a))
@@ -192,7 +192,7 @@ static enum err write_seal(struct enroll_call *c)
 
 static void write_members(struct enroll_call *c, uint64_t replaced)
 {
-    const struct cluster *cluster = replica_cluster(c->node);
+    const struct cluster *cluster = replica_members(c->node);
     if (node_is_copy(c->node))
         jsonw_put_bool(&c->w, "copy", true);
     jsonw_put_string(
@@ -259,7 +259,7 @@ enum err enroll_handle_join(struct enroll_call *c)
     bool repeated = false, v6 = memchr(r->host.data, ':', r->host.len) != NULL;
     if (!c->request.call->from || !c->request.call->from->tls)
         return enroll_refuse(c, ERR_BAD_REQUEST, "a machine can join only over TLS");
-    enum err e = enroll_verify_token(c, &token);
+    enum err e = enroll_verify_join_token(c, &token);
     if (e != ERR_OK)
         return e;
     cipher_hash(r->csr, hash);
@@ -301,7 +301,7 @@ enum err enroll_handle_join(struct enroll_call *c)
     txn_require_unchanged(&t, n->machine.kv, keys_prefix(KEYS_CLUSTER_CA));
     txn_require_unchanged(&t, n->machine.kv, token_key);
     buf_open(&b, &n->alloc);
-    enroll_encode_stored_token(&token, &b);
+    enroll_encode_stored_join_token(&token, &b);
     txn_put(&t, token_key, &b);
     buf_open(&b, &n->alloc);
     enroll_encode_pending_join(&pending_join, &b);
@@ -374,7 +374,7 @@ static const char *refer_to_leader(struct node *n)
 const char *enroll_admit_member(struct node *n, struct span peer_url)
 {
     struct enroll *s = n->state.enroll;
-    const struct cluster *cluster = replica_cluster(n);
+    const struct cluster *cluster = replica_members(n);
     struct request r = { .author = SPAN("join"), .auth_revision = REQUEST_BY_NODE };
     struct enroll_pending_join a;
     if (n->state.stopping || transfer_is_loading_snapshot(n) ||

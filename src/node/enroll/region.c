@@ -19,7 +19,7 @@ static bool lists_address(const struct region_info *region, struct span peer)
     return span_list_contains(region->urls, region->n_urls, peer);
 }
 
-enum err enroll_check_new_region(struct enroll_call *c, struct span name, struct span peer)
+enum err enroll_check_region_can_be_added(struct enroll_call *c, struct span name, struct span peer)
 {
     const struct regions *regions = c->node->machine.regions;
     const struct region_table *t = regions_current_table(regions);
@@ -44,7 +44,7 @@ enum err enroll_check_new_region(struct enroll_call *c, struct span name, struct
     return ERR_OK;
 }
 
-enum err enroll_check_region_token(struct enroll_call *c)
+enum err enroll_validate_region_join_token_request(struct enroll_call *c)
 {
     const struct enroll_request *r = c->args;
     struct span own = regions_local_name(c->node->machine.regions);
@@ -60,7 +60,7 @@ enum err enroll_check_region_token(struct enroll_call *c)
         return enroll_refuse(c, ERR_JOIN_CONFLICT,
                              "this cluster is already the region %.*s; leave out --this-region",
                              SPAN_ARG(own));
-    return enroll_check_new_region(c, r->region, SPAN_NONE);
+    return enroll_check_region_can_be_added(c, r->region, SPAN_NONE);
 }
 
 /* ---- changing the table ---- */
@@ -103,7 +103,7 @@ bool enroll_is_region_add_pending(const struct node *n, struct span peer_address
 {
     const struct region_table *t = regions_current_table(n->machine.regions);
     const struct region_table *next = regions_proposed_table(n->machine.regions);
-    if (!t || !next || !regions_get_missing_acks_for_proposed_table(n->machine.regions))
+    if (!t || !next || !regions_get_bitmask_of_missing_table_acks(n->machine.regions))
         return false;
     for (const struct region_info *x = next->regions; x < next->regions + next->n_regions; x++)
         if (lists_address(x, peer_address) && region_find_index_by_name(t, x->name) < 0)
@@ -148,11 +148,11 @@ static void advance_pending_join(struct node *n, const struct kv_version *v,
     if (s->task || loop_now_ms(n->loop) < s->retry_ms)
         return;
     if (next && region_find_index_by_name(next, a->region) >= 0 &&
-        regions_get_missing_acks_for_proposed_table(n->machine.regions))
+        regions_get_bitmask_of_missing_table_acks(n->machine.regions))
         start_change(n, (struct region_change){ REGION_CHANGE_WITHDRAW, .name = a->region });
     else if (answers && !t)
         start_change(n, (struct region_change){ REGION_CHANGE_FOUND, .name = a->founder });
-    else if (answers && !next && !registry_initial_export_is_running(n))
+    else if (answers && !next && !registry_is_publishing_services_for_first_time(n))
         start_change(n, (struct region_change){ REGION_CHANGE_ADD, .name = a->region, .urls = &peer,
                                                 .n_urls = 1 });
 }
@@ -185,7 +185,7 @@ static void abandon_pending_join(struct node *n, const struct kv_version *v,
  * that a region that keeps failing does not block the others. */
 static void add_admitted_regions(struct node *n)
 {
-    struct kv_range_result found = enroll_list_records(n, KEYS_CLUSTER_JOIN);
+    struct kv_range_result found = enroll_list_kv_entries_with_prefix(n, KEYS_CLUSTER_JOIN);
     size_t first = n->state.enroll->regions.attempts;
     struct enroll_pending_join a;
     for (size_t i = 0; i < found.n; i++) {
@@ -217,7 +217,7 @@ static bool all_regions_are_connected(struct node *n)
  * proxy. */
 static void update_addresses(struct node *n, const struct region_table *t)
 {
-    const struct cluster *cluster = replica_cluster(n);
+    const struct cluster *cluster = replica_members(n);
     struct span urls[REGION_URLS_MAX];
     struct region_change c = { REGION_CHANGE_URLS, .name = regions_local_name(n->machine.regions),
                                .urls = urls };

@@ -86,7 +86,7 @@ static bool expires_soon(struct renewal *r, const struct x509_cert_info *certifi
 static bool lasts_too_long(struct node *n, const struct x509_cert_info *certificate)
 {
     size_t other_voters = 0;
-    const struct cluster *cluster = replica_cluster(n);
+    const struct cluster *cluster = replica_members(n);
     for (size_t i = 0; i < cluster->n; i++)
         other_voters += cluster->members[i].votes && cluster->members[i].id != n->header.member_id;
     return n->state.enroll->current && other_voters && replica_clock_is_trusted(n) &&
@@ -125,7 +125,7 @@ static bool renew(struct renewal *r, const char *hosts, bool replaces)
  * cluster. */
 static void delete_stale_reports(struct node *n, struct txn *t)
 {
-    struct kv_range_result found = enroll_list_records(n, KEYS_CLUSTER_MEMBER);
+    struct kv_range_result found = enroll_list_kv_entries_with_prefix(n, KEYS_CLUSTER_MEMBER);
     for (size_t i = 0; i < found.n && t->n_ops < TXN_MAX; i++) {
         struct span key = kv_key(found.items[i]);
         uint64_t id;

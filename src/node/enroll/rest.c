@@ -8,13 +8,13 @@ static const struct {
     bool writes;
 } verbs[] = {
     [ENROLL_GET_TRUST] = { enroll_get_trust_bundle, CALL_ANYONE, false },
-    [ENROLL_GET_STATUS] = { enroll_get_status, CALL_USER, false },
+    [ENROLL_GET_STATUS] = { enroll_write_cert_status_json, CALL_USER, false },
     [ENROLL_CREATE_CA] = { enroll_create_ca, CALL_ADMIN, true },
     [ENROLL_ROTATE_CA] = { enroll_rotate_ca, CALL_ADMIN, true },
-    [ENROLL_FINISH_ROTATION] = { enroll_finish_rotation, CALL_ADMIN, true },
-    [ENROLL_LIST_TOKENS] = { enroll_list_tokens, CALL_ADMIN, false },
-    [ENROLL_CREATE_TOKEN] = { enroll_create_token, CALL_ADMIN, true },
-    [ENROLL_REVOKE_TOKEN] = { enroll_revoke_token, CALL_ADMIN, true },
+    [ENROLL_FINISH_ROTATION] = { enroll_finish_ca_rotation, CALL_ADMIN, true },
+    [ENROLL_LIST_TOKENS] = { enroll_list_join_tokens, CALL_ADMIN, false },
+    [ENROLL_CREATE_TOKEN] = { enroll_create_join_token, CALL_ADMIN, true },
+    [ENROLL_REVOKE_TOKEN] = { enroll_revoke_join_token, CALL_ADMIN, true },
     [ENROLL_JOIN] = { enroll_handle_join, CALL_ANYONE, true },
 };
 
@@ -80,7 +80,7 @@ static void run(struct call_request *request)
         c->detail = "this region was removed, so it no longer has the cluster CA; run the command "
                     "in another region, or confman region rejoin here";
     else if (e == ERR_CLUSTER_CA_NONE &&
-             region_require_complete_config_replica(c->node->machine.region) != ERR_OK)
+             region_check_has_complete_copy_of_configs(c->node->machine.region) != ERR_OK)
         c->detail = "this region is joining; if the others have a cluster CA, it has not arrived "
                     "yet, so try again";
     if (!c->waits && !request->call->ended)

@@ -41,17 +41,17 @@ static bool is_revoked(const struct node *n, struct trusted_cas cas,
     return !trusted || t->cluster != n->header.cluster_id;
 }
 
-enum err enroll_verify_token(struct enroll_call *c, struct enroll_stored_token *out)
+enum err enroll_verify_join_token(struct enroll_call *c, struct enroll_stored_token *out)
 {
     struct node *n = c->node;
     struct enroll_token token;
     uint8_t hash[CIPHER_HASH];
-    if (!enroll_parse_token(c->args->token, &c->arena, &token))
+    if (!enroll_parse_join_token(c->args->token, &c->arena, &token))
         return enroll_refuse(c, ERR_JOIN_TOKEN, "the join token is mistyped or incomplete");
     c->token_id = hash_secret(token.secret, hash, &c->arena);
     const struct kv_version *v =
         kv_get(n->machine.kv, enroll_build_store_key(n, KEYS_CLUSTER_TOKEN, c->token_id), 0);
-    if (!v || !enroll_decode_stored_token(kv_value(v), out) || out->kind > ENROLL_REGION ||
+    if (!v || !enroll_decode_stored_join_token(kv_value(v), out) || out->kind > ENROLL_REGION ||
         !span_equal(out->hash, span_of(hash, sizeof(hash))))
         return enroll_refuse(c, ERR_JOIN_TOKEN,
                              "the join token is unknown or was revoked; get a new one with "
@@ -83,15 +83,15 @@ static void write_token(struct enroll_call *c, struct span id, const struct enro
     jsonw_put_text_if_set(&c->w, "created_by", t->creator);
 }
 
-enum err enroll_list_tokens(struct enroll_call *c)
+enum err enroll_list_join_tokens(struct enroll_call *c)
 {
-    struct kv_range_result found = enroll_list_records(c->node, KEYS_CLUSTER_TOKEN);
+    struct kv_range_result found = enroll_list_kv_entries_with_prefix(c->node, KEYS_CLUSTER_TOKEN);
     struct trusted_cas cas = read_trusted_cas(c);
     struct enroll_stored_token t;
     struct enroll_pending_join a;
     jsonw_put_array(&c->w, "tokens");
     for (size_t i = 0; i < found.n; i++) {
-        if (!enroll_decode_stored_token(kv_value(found.items[i]), &t))
+        if (!enroll_decode_stored_join_token(kv_value(found.items[i]), &t))
             continue;
         jsonw_object(&c->w);
         write_token(c, span_from(kv_key(found.items[i]), keys_prefix(KEYS_CLUSTER_TOKEN).len), &t,
@@ -99,7 +99,7 @@ enum err enroll_list_tokens(struct enroll_call *c)
         jsonw_object_end(&c->w);
     }
     jsonw_array_end(&c->w);
-    found = enroll_list_records(c->node, KEYS_CLUSTER_JOIN);
+    found = enroll_list_kv_entries_with_prefix(c->node, KEYS_CLUSTER_JOIN);
     jsonw_put_array(&c->w, "unstarted");
     for (size_t i = 0; i < found.n; i++) {
         if (!enroll_decode_unexpired_pending_join(c->node, found.items[i], &a))
@@ -131,7 +131,7 @@ static void add_endpoint(struct buf *list, size_t *count, struct span urls)
 /* Returns the client URLs of this member, followed by those of the members that it can reach. */
 static struct span list_endpoints(struct node *n, struct arena *arena)
 {
-    const struct cluster *cluster = replica_cluster(n);
+    const struct cluster *cluster = replica_members(n);
     struct buf list;
     size_t count = 0;
     buf_open(&list, arena->alloc);
@@ -153,14 +153,14 @@ static void delete_if_unchanged(struct txn *t, const struct kv_version *v)
  * a token is created, so no background cleanup is needed. */
 static size_t delete_old_records(struct node *n, struct txn *t)
 {
-    struct kv_range_result tokens = enroll_list_records(n, KEYS_CLUSTER_TOKEN);
-    struct kv_range_result pending_joins = enroll_list_records(n, KEYS_CLUSTER_JOIN);
+    struct kv_range_result tokens = enroll_list_kv_entries_with_prefix(n, KEYS_CLUSTER_TOKEN);
+    struct kv_range_result pending_joins = enroll_list_kv_entries_with_prefix(n, KEYS_CLUSTER_JOIN);
     struct enroll_stored_token token;
     struct enroll_pending_join a;
     if (!replica_clock_is_trusted(n))
         return tokens.n;
     for (size_t i = 0; i < tokens.n && t->n_ops < TXN_MAX / 2; i++)
-        if (enroll_decode_stored_token(kv_value(tokens.items[i]), &token) &&
+        if (enroll_decode_stored_join_token(kv_value(tokens.items[i]), &token) &&
             enroll_now_s(n) > token.until_s + ENROLL_PENDING_JOIN_TTL_S)
             delete_if_unchanged(t, tokens.items[i]);
     size_t remaining = tokens.n - t->n_ops;
@@ -171,7 +171,7 @@ static size_t delete_old_records(struct node *n, struct txn *t)
     return remaining;
 }
 
-enum err enroll_create_token(struct enroll_call *c)
+enum err enroll_create_join_token(struct enroll_call *c)
 {
     struct node *n = c->node;
     struct txn t = { .arena = &n->turn };
@@ -181,7 +181,7 @@ enum err enroll_create_token(struct enroll_call *c)
     uint8_t pin[ENROLL_PIN_BYTES], hash[CIPHER_HASH];
     enum err e = enroll_read_ca(n, &ca);
     if (e == ERR_OK && c->args->region.len)
-        e = enroll_check_region_token(c);
+        e = enroll_validate_region_join_token_request(c);
     if (e != ERR_OK)
         return e;
     struct span fingerprint = x509_fingerprint(ca.certificate, &c->arena);
@@ -211,10 +211,10 @@ enum err enroll_create_token(struct enroll_call *c)
         .until_s = enroll_now_s(n) + (c->args->ttl_s ? c->args->ttl_s : ENROLL_TOKEN_TTL_S),
     };
     buf_open(&b, &n->alloc);
-    enroll_encode_stored_token(&stored, &b);
+    enroll_encode_stored_join_token(&stored, &b);
     txn_require_mod_revision(&t, key, 0);
     txn_put(&t, key, &b);
-    jsonw_put_text(&c->w, "token", enroll_format_token(&token, &c->arena));
+    jsonw_put_text(&c->w, "token", enroll_format_join_token(&token, &c->arena));
     write_token(c, id, &stored, false);
     return enroll_commit_and_respond(c, &t);
 }
@@ -238,13 +238,13 @@ static void revoke_pending_join(struct node *n, struct txn *t, const struct kv_v
 
 /* Revokes a join token. Machines that have used it but not yet started can no longer become
  * members. */
-enum err enroll_revoke_token(struct enroll_call *c)
+enum err enroll_revoke_join_token(struct enroll_call *c)
 {
     _Static_assert((int)ENROLL_USES_MAX < (int)TXN_MAX,
                    "a token and its admissions fit a transaction");
     struct node *n = c->node;
     struct txn t = { .arena = &n->turn };
-    struct kv_range_result pending_joins = enroll_list_records(n, KEYS_CLUSTER_JOIN);
+    struct kv_range_result pending_joins = enroll_list_kv_entries_with_prefix(n, KEYS_CLUSTER_JOIN);
     struct enroll_pending_join a;
     const struct kv_version *v =
         kv_get(n->machine.kv, enroll_build_store_key(n, KEYS_CLUSTER_TOKEN, c->args->token_id), 0);

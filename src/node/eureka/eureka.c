@@ -131,8 +131,8 @@ static void freeze_list_revision(struct node *n, int64_t began_us)
 
 static void commit_and_respond(struct eureka_query *q, struct response_cache_entry *s)
 {
-    bool zipped =
-        response_cache_finish_and_gzip_entry(&q->owner->node->state.eureka->shares, s, q->zips);
+    bool zipped = response_cache_finalize_entry_and_maybe_gzip(
+        &q->owner->node->state.eureka->shares, s, q->zips);
     if (s->body.len)
         respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped);
     else
@@ -174,7 +174,7 @@ static void close_list_encoder(struct encoder *e)
     struct list_encoder *x = (struct list_encoder *)e;
     CHECK(x->api->encoding == x);
     x->api->encoding = NULL;
-    worker_response_close(x->response);
+    response_cache_free_worker_response(x->response);
 }
 
 static void store_list(struct node *n, void *context, const struct encoded *result)
@@ -386,7 +386,7 @@ static void tick(struct node *n)
     int64_t now = loop_now_ms(n->loop);
     if (!registry_catalog(n) || (d->n_marks && now - d->marks[0].at_ms < EUREKA_MARK_MS))
         return;
-    registry_expire_recent_uncommitted_values(n, EUREKA_MARKS);
+    registry_forget_old_provisional_values(n, EUREKA_MARKS);
     if (d->n_marks < EUREKA_MARKS)
         d->n_marks++;
     memmove(d->marks + 1, d->marks, (EUREKA_MARKS - 1) * sizeof(d->marks[0]));

@@ -140,7 +140,7 @@ static void build_key(struct can_i_evaluation *x, struct span key, bool raw)
         add_resource(x, call_acl_resource_for_key(CALL_DELETE, key))->plain = raw;
 }
 
-enum err can_i_translate_query_to_action(struct can_i_evaluation *evaluation, const char **detail)
+enum err can_i_resolve_action_to_authorize(struct can_i_evaluation *evaluation, const char **detail)
 {
     const struct can_i_query *q = evaluation->query;
     CHECK(q->kind != CAN_I_VAULT);

@@ -26,7 +26,7 @@ static void explain_account(struct can_i_evaluation *x)
 static enum err explain_action(struct can_i_evaluation *x, const char **detail)
 {
     const struct can_i_query *q = x->query;
-    enum err e = can_i_translate_query_to_action(x, detail);
+    enum err e = can_i_resolve_action_to_authorize(x, detail);
     if (e != ERR_OK)
         return e;
     if (auth_enabled(x->node->machine.auth))
@@ -36,7 +36,7 @@ static enum err explain_action(struct can_i_evaluation *x, const char **detail)
                                            .decided_by = "authentication",
                                            .reason = "authentication is disabled" };
     if (x->result.allowed)
-        can_i_check_whether_guards_allow_action(x);
+        can_i_evaluate_guards_for_action(x);
     if (x->result.allowed && q->kind == CAN_I_CONFIG && span_is(q->verb, "admin"))
         x->result.reason = arena_format(
             x->arena,
@@ -108,7 +108,7 @@ static void run(struct call_request *request)
     enum err e =
         span_equal(q.user, request->user)
             ? ERR_OK
-            : call_authorize_item(request, call_acl_resource_for_key(CALL_ADMIN, SPAN_NONE));
+            : call_authorize_list_item(request, call_acl_resource_for_key(CALL_ADMIN, SPAN_NONE));
     if (e == ERR_OK)
         e = explain(&x, &detail);
     if (e != ERR_OK) {

@@ -32,10 +32,10 @@ struct can_i_evaluation {
 
 /* action.c: fills in evaluation->action. Fails with the error of the real request if a name is
  * invalid. */
-enum err can_i_translate_query_to_action(struct can_i_evaluation *evaluation,
-                                         const char **detail) MUST_CHECK;
+enum err can_i_resolve_action_to_authorize(struct can_i_evaluation *evaluation,
+                                           const char **detail) MUST_CHECK;
 /* roles.c: sets evaluation->result from the user's roles. Authentication must be enabled. */
 void can_i_evaluate_roles(struct can_i_evaluation *evaluation);
 /* guards.c: for an action that the roles allow, updates evaluation->result if a guard refuses the
  * action or the user would override a guard. */
-void can_i_check_whether_guards_allow_action(struct can_i_evaluation *evaluation);
+void can_i_evaluate_guards_for_action(struct can_i_evaluation *evaluation);

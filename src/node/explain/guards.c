@@ -30,7 +30,7 @@ static void refuse(struct can_i_evaluation *x, enum err e, const struct span *na
         .n_names = name != NULL,
         .reason = arena_format(x->arena, "%s, but %s%s refuses it: %s", r->reason,
                                name ? "guard " : "a guard",
-                               can_i_join_quoted_names(names, name != NULL, x->arena), why),
+                               can_i_format_quoted_name_list(names, name != NULL, x->arena), why),
         .remedy = remedy_for(e),
     };
 }
@@ -124,7 +124,7 @@ static void check_schema(struct can_i_evaluation *x, struct span key)
     x->result.remedy = "as root, grant admin in that environment";
 }
 
-void can_i_check_whether_guards_allow_action(struct can_i_evaluation *evaluation)
+void can_i_evaluate_guards_for_action(struct can_i_evaluation *evaluation)
 {
     const struct explain_action *a = &evaluation->action;
     struct arena scratch;

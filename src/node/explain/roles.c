@@ -30,7 +30,7 @@ static bool is_allowed(const struct can_i_evaluation *x, const struct machine *m
         .links = world.links, .guards_11 = world.guards_11, .permits = permits, .context = &subject
     };
     arena_open(&scratch, x->arena->alloc);
-    enum err e = draft_authorize_key(&world, m->kv, a->draft, a->key, &scratch);
+    enum err e = draft_authorize_action_on_key(&world, m->kv, a->draft, a->key, &scratch);
     arena_close(&scratch);
     return e == ERR_OK;
 }
@@ -85,9 +85,10 @@ static void explain_denial(struct can_i_evaluation *x, const struct auth_names *
     const struct can_i_query *q = x->query;
     struct can_i_result *r = &x->result;
     r->decided_by = "default";
-    r->reason = roles->n ? arena_format(x->arena, "none of the user's roles (%s) allows it",
-                                        can_i_join_quoted_names(roles->items, roles->n, x->arena))
-                         : "the user has no role";
+    r->reason = roles->n
+                    ? arena_format(x->arena, "none of the user's roles (%s) allows it",
+                                   can_i_format_quoted_name_list(roles->items, roles->n, x->arena))
+                    : "the user has no role";
     if (!span_equal(x->action.scope, q->scope))
         r->reason = arena_format(x->arena, "the value is inherited from environment %.*s, and %s",
                                  SPAN_ARG(x->action.scope), r->reason);
@@ -121,7 +122,7 @@ void can_i_evaluate_roles(struct can_i_evaluation *evaluation)
     r->decided_by = roles.n ? "role" : "default";
     r->names = n ? names : roles.items;
     r->n_names = n ? n : roles.n;
-    const char *list = can_i_join_quoted_names(r->names, r->n_names, evaluation->arena);
+    const char *list = can_i_format_quoted_name_list(r->names, r->n_names, evaluation->arena);
     if (!roles.n)
         r->reason = "every user is allowed to do this";
     else if (n == 1)

@@ -27,7 +27,7 @@ static bool may_keep_house(const struct node *n)
 
 static void tick(struct node *n)
 {
-    heartbeat_request_last_seen_from_peers(n);
+    heartbeat_request_ttl_check_ages_from_peers(n);
     registry_sync_consul_indexes_across_members(n);
     if (may_keep_house(n))
         registry_purge_expired_instances_step(n);

@@ -47,7 +47,7 @@ void heartbeat_init_ttl_tracking(struct node *n);
 void heartbeat_free_ttl_tracking(struct node *n);
 void heartbeat_restart_ttl_tracking(struct node *n); /* called when the catalog is rebuilt */
 bool heartbeat_expire_ttl_checks_step(struct node *n);
-void heartbeat_request_last_seen_from_peers(struct node *n);
+void heartbeat_request_ttl_check_ages_from_peers(struct node *n);
 bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 /* Handles the result of probing the port of an instance whose TTL has expired. t is NULL if
  * the check no longer exists. */
@@ -61,7 +61,7 @@ enum { PROBES_MAX = 1000 }; /* concurrent probes */
 struct probe;
 struct tls_context;
 /* Starts the check at index `check_index` of an instance. With port_only, only tests whether the
- * instance's port accepts connections. probers_report_result_if_needed receives the outcome,
+ * instance's port accepts connections. health_probe_report_result_if_needed receives the outcome,
  * possibly before this returns. Must not be called while PROBES_MAX probes are running. Returns
  * false, with no outcome, while the first DNS lookup of the target's host name is running;
  * port_only needs no lookup. */
@@ -94,7 +94,7 @@ void probers_open(struct node *n);
 void probers_close(struct node *n);
 bool probers_run_due_checks_step(struct node *n);
 bool probers_receive_results_from_peer(struct node *n, uint64_t from, const struct peer_frame *f);
-void probers_report_result_if_needed(struct node *n, struct catalog_probe_report *report);
+void health_probe_report_result_if_needed(struct node *n, struct catalog_probe_report *report);
 
 /* ---- the subsystem's state ---- */
 

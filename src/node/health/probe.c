@@ -157,7 +157,7 @@ void probe_finish(struct probe *p, enum catalog_status status, bool silent, stru
     p->found.silent = silent && status == CATALOG_CRITICAL;
     p->found.output = buf_all(&b);
     (void)follow_registration(p);
-    probers_report_result_if_needed(n, &p->found);
+    health_probe_report_result_if_needed(n, &p->found);
     buf_close(&b);
     close_probe(p);
 }
@@ -318,7 +318,7 @@ static bool start(struct probe *p, const struct catalog_instance *i)
     if (!read_target(p, i))
         why = "this is no target that can be asked";
     else if (p->target.kind == PROBE_SCRIPT)
-        why = probe_start_script(p, i);
+        why = probe_start_health_check_script(p, i);
     else if (p->target.kind != PROBE_ALIAS)
         why = probe_resolve_target(p);
     if (p->resolving) {

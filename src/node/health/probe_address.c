@@ -59,12 +59,13 @@ static bool is_member_port(struct node *n, const struct catalog_address *a, uint
     char text[CATALOG_ADDRESS_TEXT];
     const struct catalog_agent *agent = catalog_find_agent(
         n->state.health->catalog, SPAN(CATALOG_NS), span_of(text, catalog_format_address(a, text)));
-    if (agent && agent->member && (listen_has_port(n, port) || agent->member->port == port))
+    if (agent && agent->member &&
+        (listen_any_client_listener_uses_port(n, port) || agent->member->port == port))
         return true;
-    if (means_this_host(a) && listen_has_port(n, port))
+    if (means_this_host(a) && listen_any_client_listener_uses_port(n, port))
         return true;
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
-        const struct peer_info *info = &replica_cluster(n)->members[i].info;
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
+        const struct peer_info *info = &replica_members(n)->members[i].info;
         if (lists_endpoint(n, info->peer_url, a, port) ||
             lists_endpoint(n, info->client_url, a, port))
             return true;

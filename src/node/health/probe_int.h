@@ -68,5 +68,5 @@ bool probe_target_belongs_to_instance(const struct probe_owner *owner, struct sp
                                       struct catalog_address *a);
 
 /* Starts the check's script. Returns NULL, or the reason why it cannot run. */
-const char *probe_start_script(struct probe *p, const struct catalog_instance *i);
+const char *probe_start_health_check_script(struct probe *p, const struct catalog_instance *i);
 void probe_kill_script(struct probe *p); /* kills the script and frees its state */

@@ -86,7 +86,7 @@ static void on_ended(void *context, int fd, int events)
                  false, says);
 }
 
-const char *probe_start_script(struct probe *p, const struct catalog_instance *i)
+const char *probe_start_health_check_script(struct probe *p, const struct catalog_instance *i)
 {
     static char path[4096], why[PROCESS_WHY_MAX], words[SCRIPT_ENV_VARS][SCRIPT_ENV_BYTES];
     char *environment[SCRIPT_ENV_VARS + 1] = { NULL };

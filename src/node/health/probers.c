@@ -110,7 +110,7 @@ static void adopt_instance(void *context, const struct catalog_instance *i)
 {
     struct catalog *c = context;
     if (i->ttl && catalog_probe_was_reassigned_to_self(c, i))
-        catalog_schedule_reassigned_probes(c, i);
+        catalog_schedule_probes_after_takeover(c, i);
 }
 
 static bool adopt_assignment(struct node *n)
@@ -140,8 +140,8 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
         return 0;
     if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
         return c->second;
-    if (catalog_admit_unconfirmed_failure(d->guard, i, registry_clock_excluding_stalls_ms(n),
-                                          loop_wall_ms(n->loop)))
+    if (catalog_admit_failure_seen_by_single_prober(
+            d->guard, i, registry_clock_excluding_stalls_ms(n), loop_wall_ms(n->loop)))
         return 0;
     n->metrics.probes_unconfirmed++;
     return catalog_pick_prober_to_confirm_timeout(d->catalog, i, from);
@@ -168,7 +168,7 @@ static void record_result(struct node *n, uint64_t from, const struct catalog_pr
                                           .status = f->status,
                                           .output = f->output,
                                           .second = second_opinion(n, from, i, check, f),
-                                          .damps = catalog_may_delay_flapping_recovery(i),
+                                          .damps = catalog_may_keep_flapping_instance_unhealthy(i),
                                           .assignment = SPAN(CATALOG_PROBERS),
                                           .assigned = p->revision };
     enum err e = catalog_build_probe_result_txn(&x, &found, &t);
@@ -194,7 +194,7 @@ static void flush_results(struct node *n)
     buf_shrink(&d->probers.found, PROBERS_BYTES);
 }
 
-void probers_report_result_if_needed(struct node *n, struct catalog_probe_report *report)
+void health_probe_report_result_if_needed(struct node *n, struct catalog_probe_report *report)
 {
     struct health_checks *d = n->state.health;
     struct catalog_key_parts place;
@@ -213,7 +213,7 @@ void probers_report_result_if_needed(struct node *n, struct catalog_probe_report
         return;
     /* The result is outdated if the check or its instance's address changed during the probe. */
     bool outdated = catalog_instance_mod_revision(i) != report->revision;
-    if (!outdated && registry_try_handle_probe_result_locally(n, i, report))
+    if (!outdated && registry_try_handle_probe_result_provisionally(n, i, report))
         return;
     bool needed =
         outdated || catalog_probe_result_changes_check_state(i, report->at, report->status);
@@ -326,7 +326,7 @@ static bool is_vacated(struct node *n, const struct catalog_address *a)
 {
     struct catalog_member m;
     struct catalog_address other;
-    for (size_t i = 0; i < replica_cluster(n)->n; i++)
+    for (size_t i = 0; i < replica_members(n)->n; i++)
         if (registry_member_to_catalog_node(n, i, &n->turn, &m) &&
             catalog_parse_address(m.address, &other) && other.host == a->host &&
             memcmp(other.bytes, a->bytes, sizeof(a->bytes)) == 0)
@@ -346,7 +346,7 @@ static struct catalog_address address_of(struct node *n, size_t i)
     struct catalog_member m;
     char text[CATALOG_ADDRESS_TEXT];
     for (size_t k = 0; k < p->n; k++)
-        if (p->items[k].id == replica_cluster(n)->members[i].id)
+        if (p->items[k].id == replica_members(n)->members[i].id)
             was = p->items[k].address;
     if (!registry_member_to_catalog_node(n, i, &n->turn, &m) ||
         !catalog_parse_address(m.address, &now))
@@ -367,8 +367,8 @@ static void update_assignment(struct node *n)
     struct catalog_probers now = { .n = 0 };
     struct buf value, is;
     struct txn t = { .arena = &n->turn };
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
-        uint64_t id = replica_cluster(n)->members[i].id;
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
+        uint64_t id = replica_members(n)->members[i].id;
         now.items[now.n++] = (struct catalog_prober){ .id = id,
                                                       .asks = should_probe(n, id),
                                                       .address = address_of(n, i) };
@@ -398,7 +398,7 @@ bool probers_run_due_checks_step(struct node *n)
     struct health_checks *d = n->state.health;
     int64_t now = loop_now_ms(n->loop);
     CHECK(registry_catalog(n));
-    catalog_set_member_id(d->catalog, n->header.member_id);
+    catalog_set_local_member_id(d->catalog, n->header.member_id);
     catalog_set_wall_clock(d->catalog, loop_wall_ms(n->loop));
     if (is_ready_leader(n) && now - d->probers.looked_ms >= PROBERS_LIVENESS_MS) {
         d->probers.looked_ms = now;

@@ -58,8 +58,8 @@ static bool supports_heartbeats(const struct node *n, uint64_t id)
 static void note_connected_members(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
-        uint64_t id = replica_cluster(n)->members[i].id;
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
+        uint64_t id = replica_members(n)->members[i].id;
         if (id != n->header.member_id && peers_connected(n, id))
             member_of(h, id)->seen_ms = registry_clock_excluding_stalls_ms(n);
     }
@@ -124,8 +124,8 @@ static void request_ages(struct node *n, uint64_t id)
 static void request_all_ages(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
-        uint64_t id = replica_cluster(n)->members[i].id;
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
+        uint64_t id = replica_members(n)->members[i].id;
         if (id != n->header.member_id && supports_heartbeats(n, id) &&
             member_of(h, id)->asked != h->term)
             request_ages(n, id);
@@ -136,8 +136,8 @@ static bool all_answered(struct node *n)
 {
     struct heartbeats *h = &n->state.health->heartbeats;
     bool all = true;
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
-        uint64_t id = replica_cluster(n)->members[i].id;
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
+        uint64_t id = replica_members(n)->members[i].id;
         if (id != n->header.member_id && supports_heartbeats(n, id))
             all = all && member_of(h, id)->answered;
     }
@@ -157,7 +157,7 @@ static void receive_heartbeats(struct node *n, uint64_t from, struct span heartb
         if (i)
             catalog_on_heartbeat(d->catalog, i, at, ms_ago, via);
         if (i && !ms_ago)
-            registry_record_heartbeat_for_no_quorum_writes(n, i);
+            registry_record_provisional_heartbeat(n, i);
     }
 }
 
@@ -241,8 +241,8 @@ static bool may_expire_now(struct node *n, const struct catalog_check_timer *t)
     bool alone = i->service && i->service->instances.n == 1;
     return receiver_is_reachable(n, t) &&
            (alone ||
-            catalog_admit_unconfirmed_failure(d->guard, i, registry_clock_excluding_stalls_ms(n),
-                                              loop_wall_ms(n->loop)));
+            catalog_admit_failure_seen_by_single_prober(
+                d->guard, i, registry_clock_excluding_stalls_ms(n), loop_wall_ms(n->loop)));
 }
 
 /* Returns how long the check's expiry has been postponed, or 0 if it is not postponed. The start
@@ -389,7 +389,7 @@ static bool run_as_leader(struct node *n)
             registry_clock_excluding_stalls_ms(n) - h->since_ms < HEARTBEAT_COLLECT_MS)
             /* Keep waiting. This runs again when a member replies, or at the next tick. */
             return false;
-        catalog_set_assumed_heartbeat_time(n->state.health->catalog, h->known_ms);
+        catalog_set_default_last_heartbeat_time(n->state.health->catalog, h->known_ms);
         h->phase = HEARTBEAT_EXPIRING;
     }
     return handle_all_overdue(n);
@@ -409,7 +409,7 @@ bool heartbeat_expire_ttl_checks_step(struct node *n)
     return run_as_leader(n) || more;
 }
 
-void heartbeat_request_last_seen_from_peers(struct node *n)
+void heartbeat_request_ttl_check_ages_from_peers(struct node *n)
 {
     registry_advance_clock_excluding_stalls(n);
     note_connected_members(n);

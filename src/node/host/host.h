@@ -139,11 +139,11 @@ void subsystems_on_keys_changed(struct node *n, const struct machine_done *d);
 void subsystems_on_auth_command_applied(struct node *n, const struct reply *reply);
 void subsystems_on_catalog_changed(struct node *n, const struct catalog *c);
 void subsystems_recheck_permissions(struct node *n);
-bool subsystems_try_unpin_kv_versions(
+bool subsystems_try_release_mvcc_version_refs(
     struct node *n); /* true if no subsystem pins a version any more */
 /* Saves the current gauge values, which are reported while a checkpoint is being loaded. */
 void subsystems_cache_gauges_before_checkpoint_load(struct node *n);
-void subsystems_on_state_machine_dropped(struct node *n);
+void subsystems_on_state_machine_unloaded(struct node *n);
 void subsystems_on_state_machine_installed(struct node *n);
 bool subsystems_run_background_step(struct node *n);
 bool subsystems_on_loop_iteration_end(struct node *n);
@@ -152,7 +152,7 @@ void subsystems_tick_during_shutdown(struct node *n);
 bool subsystems_on_peer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void subsystems_collect_gauges(struct node *n, struct gauges *g);
 void subsystems_write_metric_series(struct node *n, struct buf *out);
-void subsystems_write_readiness_lines(struct node *n, struct buf *out);
+void subsystems_write_readiness_check_response(struct node *n, struct buf *out);
 /* makes the next loop iteration run without waiting */
 void node_request_loop_iteration(struct node *n);
 
@@ -225,5 +225,5 @@ struct node {
  * own members, and the external key service that unseals it. */
 static inline bool node_is_copy(const struct node *n)
 {
-    return cluster_id_is_test_copy(n->header.cluster_id);
+    return cluster_id_marks_restored_test_cluster(n->header.cluster_id);
 }

@@ -82,7 +82,7 @@ void subsystems_recheck_permissions(struct node *n)
             n->subsystems.table[i]->reauthorize(n);
 }
 
-bool subsystems_try_unpin_kv_versions(struct node *n)
+bool subsystems_try_release_mvcc_version_refs(struct node *n)
 {
     bool all = true;
     for (size_t i = 0; i < n->subsystems.n; i++)
@@ -97,7 +97,7 @@ void subsystems_cache_gauges_before_checkpoint_load(struct node *n)
     subsystems_collect_gauges(n, &n->subsystems.before_load);
 }
 
-void subsystems_on_state_machine_dropped(struct node *n)
+void subsystems_on_state_machine_unloaded(struct node *n)
 {
     CHECK(!n->subsystems.ended);
     n->subsystems.loading = true;
@@ -187,7 +187,7 @@ void subsystems_on_catalog_changed(struct node *n, const struct catalog *c)
             n->subsystems.table[i]->catalog(n, c);
 }
 
-void subsystems_write_readiness_lines(struct node *n, struct buf *out)
+void subsystems_write_readiness_check_response(struct node *n, struct buf *out)
 {
     for (size_t i = 0; i < n->subsystems.n; i++)
         if (n->subsystems.table[i]->health && may_run(n, n->subsystems.table[i]))

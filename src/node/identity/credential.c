@@ -35,8 +35,8 @@ uint64_t credential_password_fingerprint(const struct node *n, struct span user)
 
 /* ---- recording ---- */
 
-struct bearer_origin credential_describe_password_login(struct node *n, struct span user,
-                                                        struct arena *arena)
+struct bearer_origin credential_build_password_login_origin(struct node *n, struct span user,
+                                                            struct arena *arena)
 {
     return (struct bearer_origin){ .kind = BEARER_ORIGIN_PASSWORD,
                                    .password = password_fingerprint(n, user, arena) };
@@ -46,7 +46,7 @@ static struct bearer_origin session_origin(struct call *call, struct span token)
 {
     struct node *n = call->node;
     struct bearer_origin o =
-        credential_describe_password_login(n, principal_name(call->caller.who), &call->arena);
+        credential_build_password_login_origin(n, principal_name(call->caller.who), &call->arena);
     uint8_t *hash = arena_alloc(&call->arena, TOKEN_HASH);
     struct span letters;
     uint64_t index;
@@ -73,7 +73,7 @@ static int64_t certificate_end_ms(struct node *n, const struct bearer_origin *o)
     return end_ms > 0 ? end_ms : BEARER_ENDED;
 }
 
-struct bearer_origin credential_describe_caller_login(struct call *call, struct span token)
+struct bearer_origin credential_get_caller_login_origin(struct call *call, struct span token)
 {
     struct node *n = call->node;
     const struct caller *c = &call->caller;
@@ -86,7 +86,7 @@ struct bearer_origin credential_describe_caller_login(struct call *call, struct 
         o.ends_ms = certificate_end_ms(n, &o);
         o.password = password_fingerprint(n, login_connection_user(call), &call->arena);
     } else if (c->basic) {
-        o = credential_describe_password_login(n, principal_name(c->who), &call->arena);
+        o = credential_build_password_login_origin(n, principal_name(c->who), &call->arena);
     } else if (span_starts(token, SPAN(BEARER_PREFIX))) {
         o.kind = BEARER_ORIGIN_TOKEN;
         o.id = arena_copy(&call->arena, client_token_to_store_key(n, token, &index));
@@ -210,7 +210,7 @@ struct span credential_encode_id_for_revocation_check(struct call *call)
         (!c->who && (call->from->relayed || call->from->child || !call->from->certificate.len)))
         return SPAN_NONE;
     struct bearer_token t = { .user = principal_name(c->who),
-                              .origin = credential_describe_caller_login(call, c->said) };
+                              .origin = credential_get_caller_login_origin(call, c->said) };
     if (!c->who)
         /* The caller used a client certificate. Do not tie the credential to the user's password,
          * because changing the password must not revoke it. */

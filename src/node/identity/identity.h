@@ -262,9 +262,9 @@ int64_t login_token_ttl_ms(const struct node *n); /* lifetime of a token that a 
 
 /* Returns a record of the credential that has just authenticated the call, allocated in the call's
  * arena. token is the string that the caller presented. */
-struct bearer_origin credential_describe_caller_login(struct call *call, struct span token);
-struct bearer_origin credential_describe_password_login(struct node *n, struct span user,
-                                                        struct arena *arena);
+struct bearer_origin credential_get_caller_login_origin(struct call *call, struct span token);
+struct bearer_origin credential_build_password_login_origin(struct node *n, struct span user,
+                                                            struct arena *arena);
 /* Returns the expiry time of the credential that was used to obtain the Vault token t, according to
  * the replicated state. The time is in Unix milliseconds and may be in the past; 0 means never. */
 int64_t credential_expiry_ms(struct node *n, const struct bearer_token *t);

@@ -62,7 +62,7 @@ static bool may_lag(const struct node *n)
 /* Makes the call wait, once, until this member has caught up with the leader. */
 static void catch_up(struct call *call, int64_t wait_ms)
 {
-    if (call->caller.fence || replica_cluster(call->node)->alone)
+    if (call->caller.fence || replica_members(call->node)->alone)
         return;
     call->caller.fence = read_barrier_begin(call->node);
     wait_at_most(call, wait_ms);
@@ -73,7 +73,7 @@ static void catch_up(struct call *call, int64_t wait_ms)
 static enum err reject_unknown_token(struct call *call, uint64_t index)
 {
     const struct node *n = call->node;
-    call->caller.index = index > n->machine.applied_index && !replica_cluster(n)->alone ? index : 0;
+    call->caller.index = index > n->machine.applied_index && !replica_members(n)->alone ? index : 0;
     return ERR_AUTH_TOKEN;
 }
 
@@ -357,7 +357,7 @@ static bool awaits_accounts(const struct node *n)
         return false;
     if (!regions_current_table(n->machine.regions))
         return cluster_awaits_region(n);
-    return region_require_complete_config_replica(n->machine.region) == ERR_REGION_JOINING;
+    return region_check_has_complete_copy_of_configs(n->machine.region) == ERR_REGION_JOINING;
 }
 
 /* An unknown service account key may have just been created on another member. */
@@ -456,7 +456,7 @@ void login_authenticate_from_headers(struct call *call, const struct http_reques
     struct span said;
     bool enabled = auth_enabled(n->machine.auth);
     bool unary = call->method && grpc_method_is_unary(call->method);
-    bool look = !enabled && !replica_cluster(n)->alone;
+    bool look = !enabled && !replica_members(n)->alone;
     c->certificate =
         !call_gateway(call); /* as in etcd, certificates do not count through the JSON gateway */
     if (!enabled && unary && !look)
@@ -577,8 +577,8 @@ static uint64_t revision_for(const struct call *call)
 enum err login_check_forwarded_author(struct node *n, const struct request *r)
 {
     bool revoked = r->auth_revision >= NEVER_OUT_OF_DATE &&
-                   password_is_known_changed_since(&n->state.identity->logins.ages, r->author,
-                                                   r->auth_revision - NEVER_OUT_OF_DATE);
+                   password_changed_after_auth_revision(&n->state.identity->logins.ages, r->author,
+                                                        r->auth_revision - NEVER_OUT_OF_DATE);
     return revoked ? ERR_AUTH_TOKEN : ERR_OK;
 }
 
@@ -675,7 +675,7 @@ static bool may_still_be_in_use(struct call *call, struct span token)
     if (!auth_enabled(n->machine.auth) || token_revocation_time_ms(n, hash) == BEARER_ENDED)
         return false;
     if (token_parse_simple(token, &letters, &index))
-        return !replica_cluster(n)->alone || regions_current_table(n->machine.regions) ||
+        return !replica_members(n)->alone || regions_current_table(n->machine.regions) ||
                index <= n->machine.applied_index;
     return has_own_signature(n, token, &parts) || oidc_has_valid_signature(call, token);
 }
@@ -901,7 +901,7 @@ static bool is_revocable(const struct call *call)
 
 bool login_needs_credential_recheck(const struct call *call)
 {
-    return !call->caller.confirmed && !replica_cluster(call->node)->alone && is_revocable(call);
+    return !call->caller.confirmed && !replica_members(call->node)->alone && is_revocable(call);
 }
 
 enum err login_recheck_credential(struct call *call)

@@ -106,7 +106,7 @@ static json_t *read_file(struct node *n, char *why)
     struct buf room;
     size_t line;
     buf_open(&room, &n->alloc);
-    if (f && feof(f) && text_normalize_file(text, &room, &text, &fault, &line) == ERR_OK)
+    if (f && feof(f) && text_normalize_to_utf8_and_lf(text, &room, &text, &fault, &line) == ERR_OK)
         fault = jsonr_read(text, &all, syntax) == ERR_OK && json_is_object(all) ? NULL : syntax;
     if (f)
         fclose(f);

@@ -30,7 +30,7 @@ static bool sign(struct node *n, struct span environment, struct span text, uint
 
 static void append_origin(struct call *call, struct buf *ticket)
 {
-    struct bearer_origin o = credential_describe_caller_login(call, call->caller.said);
+    struct bearer_origin o = credential_get_caller_login_origin(call, call->caller.said);
     struct buf bytes;
     /* A login session's expiry keeps advancing, which would keep changing the ticket and the ETag
      * of the response that carries it. The session is instead looked up when the ticket is used. */

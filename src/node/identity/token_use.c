@@ -46,8 +46,8 @@ void token_record_use(struct node *n, struct proof *p)
     p->shared_until_ms = p->until_ms;
     struct peer_frame f = { .type = PEER_TOKEN_USED };
     f.token_used.hash = span_of(p->hash, TOKEN_HASH);
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
-        uint64_t id = replica_cluster(n)->members[i].id;
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
+        uint64_t id = replica_members(n)->members[i].id;
         if (peers_protocol_version(n, id) >= peer_since(PEER_TOKEN_USED))
             peers_send(n, id, &f);
     }

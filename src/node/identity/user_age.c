@@ -29,8 +29,8 @@ void password_revisions_record_change(struct password_revisions *revisions, stru
     map_set(&revisions->changed, hash_bytes(user, 0), (void *)(uintptr_t)revision);
 }
 
-bool password_is_known_changed_since(const struct password_revisions *revisions, struct span user,
-                                     uint64_t auth_revision)
+bool password_changed_after_auth_revision(const struct password_revisions *revisions,
+                                          struct span user, uint64_t auth_revision)
 {
     return auth_revision < (uintptr_t)map_get(&revisions->changed, hash_bytes(user, 0));
 }
@@ -41,5 +41,5 @@ bool password_is_known_unchanged_since(const struct password_revisions *revision
                                        uint64_t auth_revision)
 {
     return auth_revision >= revisions->since &&
-           !password_is_known_changed_since(revisions, user, auth_revision);
+           !password_changed_after_auth_revision(revisions, user, auth_revision);
 }

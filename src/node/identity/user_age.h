@@ -35,5 +35,5 @@ bool password_is_known_unchanged_since(const struct password_revisions *revision
                                        uint64_t auth_revision);
 /* True if the user is known to have been deleted or given a new password after the given auth
  * revision. */
-bool password_is_known_changed_since(const struct password_revisions *revisions, struct span user,
-                                     uint64_t auth_revision);
+bool password_changed_after_auth_revision(const struct password_revisions *revisions,
+                                          struct span user, uint64_t auth_revision);

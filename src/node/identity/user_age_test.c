@@ -13,10 +13,10 @@ TEST(user_age_ends_tokens_of_whom_it_concerns)
     password_revisions_reset(&a, 5);
     EXPECT(password_is_known_unchanged_since(&a, SPAN("ann"), 5) &&
            !password_is_known_unchanged_since(&a, SPAN("ann"), 4));
-    EXPECT(!password_is_known_changed_since(&a, SPAN("ann"), 4));
+    EXPECT(!password_changed_after_auth_revision(&a, SPAN("ann"), 4));
     password_revisions_record_change(&a, SPAN("ann"), 8);
-    EXPECT(password_is_known_changed_since(&a, SPAN("ann"), 7) &&
-           !password_is_known_changed_since(&a, SPAN("ann"), 8));
+    EXPECT(password_changed_after_auth_revision(&a, SPAN("ann"), 7) &&
+           !password_changed_after_auth_revision(&a, SPAN("ann"), 8));
     EXPECT(!password_is_known_unchanged_since(&a, SPAN("ann"), 7) &&
            password_is_known_unchanged_since(&a, SPAN("ann"), 8));
     EXPECT(password_is_known_unchanged_since(&a, SPAN("bob"), 5));

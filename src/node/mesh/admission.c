@@ -106,7 +106,7 @@ enum err mesh_create_service_join_token(struct mesh_call *c)
     jsonw_put_text(&c->w, "user", a->role.role);
     jsonw_put_number(&c->w, "uses", join.uses);
     jsonw_put_time(&c->w, "expires_at", join.until_s * 1000);
-    mesh_commit_and_respond(c, &t);
+    mesh_commit_txn_and_respond(c, &t);
     return ERR_OK;
 }
 

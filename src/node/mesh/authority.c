@@ -156,7 +156,7 @@ static enum err commit(struct mesh_call *c, struct ca_change *x, enum err e)
         return e;
     jsonw_put_text(&c->w, "domain", x->authority.domain);
     jsonw_put_string(&c->w, "step", steps[x->authority.step]);
-    mesh_commit_and_respond(c, change_end(x));
+    mesh_commit_txn_and_respond(c, change_end(x));
     return ERR_OK;
 }
 
@@ -338,7 +338,7 @@ void mesh_write_ca_status(struct mesh_call *c)
             jsonw_text(w, span_from(kv_key(i->record), strlen(CATALOG_SERVICES)));
     }
     jsonw_array_end(w);
-    mesh_write_regional_ca_status(c);
+    mesh_write_regional_ca_status_json(c);
     jsonw_object_end(w);
 }
 

@@ -72,7 +72,7 @@ static enum err authorize_issue(struct mesh_call *c, struct txn *t)
     enum err anonymous = c->request.credential_error;
     if (anonymous == ERR_OK)
         anonymous =
-            call_authorize_item(&c->request, call_acl_resource_for_key(CALL_USER, SPAN_NONE));
+            call_authorize_list_item(&c->request, call_acl_resource_for_key(CALL_USER, SPAN_NONE));
     if (a->chain.len)
         c->detail = check_renewal(c);
     else if (a->token.len)
@@ -162,7 +162,7 @@ enum err mesh_issue_certificate(struct mesh_call *c)
     enum err e = authorize_issue(c, &t);
     /* A standby or removed cluster issues no certificates. The active regions may not trust its CA,
      * and its list of revocations is outdated. */
-    const char *inactive = region_explain_why_shared_keys_are_unusable(c->node);
+    const char *inactive = region_why_shared_crypto_keys_are_unusable(c->node);
     if (e == ERR_OK && inactive)
         e = http_refuse(&c->detail, ERR_REGION_JOINING,
                         arena_format(&c->arena,
@@ -172,6 +172,6 @@ enum err mesh_issue_certificate(struct mesh_call *c)
     if (e == ERR_OK)
         e = issue(c);
     if (e == ERR_OK && t.n_ops)
-        mesh_commit_and_respond(c, &t);
+        mesh_commit_txn_and_respond(c, &t);
     return e;
 }

@@ -74,7 +74,7 @@ bool mesh_is_service_registered(struct node *n, const struct mesh_name *name, st
 
 /* ---- changes ---- */
 
-struct span mesh_validate_stored_config(const struct kv_version *v, struct arena *arena)
+struct span mesh_stored_config_validation_error(const struct kv_version *v, struct arena *arena)
 {
     struct arena scratch;
     struct mesh_config_parser r = { .arena = &scratch };
@@ -89,7 +89,7 @@ static void config_changed(struct node *n, const struct kv_version *v)
 {
     struct mesh *m = n->state.mesh;
     struct span key = span_from(kv_key(v), strlen(MESH_CONFIGS));
-    struct span fault = v->tombstone ? SPAN_NONE : mesh_validate_stored_config(v, &n->turn);
+    struct span fault = v->tombstone ? SPAN_NONE : mesh_stored_config_validation_error(v, &n->turn);
     struct mesh_name name;
     enum mesh_kind kind = mesh_parse_config_key(key, &name);
     map_remove(&m->invalid, hash_bytes(key, 0));

@@ -67,7 +67,7 @@ static inline int64_t mesh_now_s(const struct node *n)
  * iteration. */
 void mesh_list_store_keys(struct node *n, struct span prefix, struct kv_range_result *out);
 /* Returns the first validation error of a stored config, or an empty span if it is valid. */
-struct span mesh_validate_stored_config(const struct kv_version *v, struct arena *arena);
+struct span mesh_stored_config_validation_error(const struct kv_version *v, struct arena *arena);
 /* True if the caller is allowed to read the service's instances. */
 bool mesh_may_read_service(const struct call_request *request, struct mesh_name name);
 bool mesh_may_read_config(const struct call_request *request, struct span config);
@@ -114,12 +114,12 @@ struct mesh_call {
 };
 
 void mesh_resume_request_or_refuse_on_error(struct call *call, enum err e);
-void mesh_commit_and_respond(struct mesh_call *c, const struct txn *t);
+void mesh_commit_txn_and_respond(struct mesh_call *c, const struct txn *t);
 
 /* ---- overview.c ---- */
 
 enum err mesh_write_overview_json(struct mesh_call *c);
-enum err mesh_explain_whether_caller_is_allowed(struct mesh_call *c);
+enum err mesh_explain_service_to_service_access(struct mesh_call *c);
 
 /* ---- authority.c ---- */
 
@@ -152,7 +152,7 @@ void mesh_ensure_regional_issuer(struct node *n);
 /* Returns the revocation lists of all trusted issuers. Private keys are decrypted into the arena
  * `wiped`. */
 struct span mesh_get_current_crls(struct node *n, struct arena *wiped);
-void mesh_write_regional_ca_status(struct mesh_call *c);
+void mesh_write_regional_ca_status_json(struct mesh_call *c);
 /* Handles `confman mesh revoke --local` and `confman mesh renew --local`. */
 enum err mesh_handle_regional_ca_revoke_or_renew(struct mesh_call *c);
 

@@ -39,7 +39,7 @@ static void write_config(struct mesh_call *c, const struct kv_version *v)
     enum mesh_kind kind = mesh_parse_config_key(key, &name);
     if (kind == MESH_IS_OTHER || !mesh_may_read_config(&c->request, key))
         return;
-    struct span fault = mesh_validate_stored_config(v, &c->arena);
+    struct span fault = mesh_stored_config_validation_error(v, &c->arena);
     jsonw_object(&c->w);
     jsonw_put_text(&c->w, "config", key);
     jsonw_put_text(&c->w, "service", mesh_format_name("", name, &c->arena));
@@ -71,7 +71,7 @@ enum err mesh_write_overview_json(struct mesh_call *c)
     return ERR_OK;
 }
 
-enum err mesh_explain_whether_caller_is_allowed(struct mesh_call *c)
+enum err mesh_explain_service_to_service_access(struct mesh_call *c)
 {
     const struct mesh_rest_request *a = c->ask;
     const struct kv *kv = c->node->machine.kv;
@@ -123,7 +123,7 @@ void mesh_append_service_settings_json(struct node *n, const struct mesh_name *o
     /* Omit the caller rules while this region lacks its copy of the configs. A missing config would
      * be read as allowing all callers. */
     if (include_caller_rules &&
-        region_require_complete_config_replica(n->machine.region) == ERR_OK) {
+        region_check_has_complete_copy_of_configs(n->machine.region) == ERR_OK) {
         xds_load_authorization_rules(n->machine.kv, *of, &n->turn, &callers, sources);
         source = sources[MESH_ALLOW];
         jsonw_put_text(&w, "callers",

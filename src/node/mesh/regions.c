@@ -268,7 +268,7 @@ enum err mesh_handle_regional_ca_revoke_or_renew(struct mesh_call *c)
         e = update_end(&u);
     jsonw_put_text(&c->w, "region", own->name);
     if (e == ERR_OK && u.txn.n_ops)
-        mesh_commit_and_respond(c, &u.txn);
+        mesh_commit_txn_and_respond(c, &u.txn);
     return e;
 }
 
@@ -287,7 +287,7 @@ static const char *issuer_state(const struct ca_state *a, const struct ca_region
     return own->from_s && now_s >= own->from_s ? "own" : "announced";
 }
 
-void mesh_write_regional_ca_status(struct mesh_call *c)
+void mesh_write_regional_ca_status_json(struct mesh_call *c)
 {
     const struct mesh *m = c->node->state.mesh;
     jsonw_put_array(&c->w, "regions");

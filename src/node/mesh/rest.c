@@ -42,14 +42,14 @@ static bool awaits_first_copy(const struct node *n)
 {
     if (!regions_current_table(n->machine.regions))
         return cluster_awaits_region(n);
-    return region_require_complete_config_replica(n->machine.region) == ERR_REGION_JOINING;
+    return region_check_has_complete_copy_of_configs(n->machine.region) == ERR_REGION_JOINING;
 }
 
 static void run(struct call_request *request)
 {
     static enum err (*const verbs[])(struct mesh_call *) = {
         [MESH_OVERVIEW] = mesh_write_overview_json,
-        [MESH_EXPLAIN] = mesh_explain_whether_caller_is_allowed,
+        [MESH_EXPLAIN] = mesh_explain_service_to_service_access,
         [MESH_TRUST] = mesh_get_trust_bundle,
         [MESH_CERTIFICATE] = mesh_issue_certificate,
         [MESH_INIT] = mesh_create_ca,
@@ -87,7 +87,7 @@ void mesh_resume_request_or_refuse_on_error(struct call *call, enum err e)
 
 /* The write runs with the server's own permissions, because a joining service has none yet. The
  * audit log still names the caller. */
-void mesh_commit_and_respond(struct mesh_call *c, const struct txn *t)
+void mesh_commit_txn_and_respond(struct mesh_call *c, const struct txn *t)
 {
     struct request r = txn_to_request(t, true);
     CHECK(!c->committing);

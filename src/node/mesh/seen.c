@@ -129,7 +129,7 @@ void mesh_store_summary_of_local_xds_clients(struct node *n)
     struct summary s;
     struct buf b;
     if (m->seen_version == xds_session_status_version(m->xds) ||
-        loop_now_ms(n->loop) < m->seen_ms || replica_cluster(n)->alone ||
+        loop_now_ms(n->loop) < m->seen_ms || replica_members(n)->alone ||
         !(replica_is_leader(n) || forward_can_reach_leader(n)))
         return;
     struct span key = key_of(n, n->header.member_id);
@@ -181,7 +181,7 @@ static void write_line(const struct call_request *request, const struct seen_lin
     jsonw_put_text(w, "service", service);
     for (uint32_t i = 0; i < object->n; i++) {
         jsonw_key(w, object->items[i].name);
-        config_write_parsed_json(w, &object->items[i]);
+        config_write_jdoc_as_json(w, &object->items[i]);
     }
     if (l->count)
         jsonw_put_number(w, "count", l->count);
@@ -191,7 +191,7 @@ static void write_line(const struct call_request *request, const struct seen_lin
 void mesh_write_xds_client_summary_json(const struct call_request *request, struct jsonw *w)
 {
     struct node *n = request->call->node;
-    const struct cluster *cluster = replica_cluster(n);
+    const struct cluster *cluster = replica_members(n);
     struct tree_path path;
     struct summary s;
     summarize_own(n, &s);

@@ -81,7 +81,7 @@ static enum xds_host find_host(void *node, struct span name, struct catalog_addr
  * Ending the streams is safe, because a proxy then keeps its last configuration. */
 static bool end_streams_without_configs(struct node *n)
 {
-    enum err e = region_require_complete_config_replica(n->machine.region);
+    enum err e = region_check_has_complete_copy_of_configs(n->machine.region);
     if (e == ERR_OK)
         return false;
     for (struct mesh_stream *s = n->state.mesh->streams, *next; s; s = next) {

@@ -48,7 +48,7 @@ void tls_handshake_open_thread_pool(struct net_loop *l)
     l->handshakers = thread_pool_open(l->alloc, l->loop, "confman-tls", THREAD_NORMAL, threads);
 }
 
-void tls_handshake_submit_input(struct transport *t, struct span in)
+void tls_handshake_pass_input_to_worker(struct transport *t, struct span in)
 {
     struct net_loop *l = t->on;
     CHECK(!t->handshake); /* two threads must not work on one TLS session */

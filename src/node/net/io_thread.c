@@ -12,7 +12,7 @@ void io_thread_open(struct io_thread *thread, struct runner *runner, struct loop
     thread->batches.like = &thread->heap;
     thread->on.options = &thread->net->options;
     thread->on.events = &io_thread_events;
-    thread->on.flushed = io_thread_report_sent_bytes_to_core;
+    thread->on.flushed = io_thread_report_sent_bytes_to_core_thread;
     thread->on.loop = loop;
     thread->on.alloc = &thread->heap;
     thread->on.pool = &thread->pool.alloc;

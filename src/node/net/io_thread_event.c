@@ -226,7 +226,7 @@ void io_thread_count_bytes_queued_on_stream(struct io_thread_stream *s, size_t b
     c->unreported = s;
 }
 
-void io_thread_report_sent_bytes_to_core(struct net_conn *c)
+void io_thread_report_sent_bytes_to_core_thread(struct net_conn *c)
 {
     for (struct io_thread_stream *s = ((struct io_thread_conn *)c)->unreported, *next; s;
          s = next) {

@@ -173,7 +173,7 @@ void transports_check_timeouts(struct net_loop *l);
 
 /* Passes the bytes and the TLS state to a handshake thread, which returns the result through
  * transport_on_tls_handshake_progress. */
-void tls_handshake_submit_input(struct transport *t, struct span in);
+void tls_handshake_pass_input_to_worker(struct transport *t, struct span in);
 void tls_handshake_abandon(struct transport *t); /* the TLS state is freed when the job returns */
 void tls_handshake_open_thread_pool(struct net_loop *l);
 void tls_handshake_stop_thread_pool(struct net_loop *l);

@@ -281,5 +281,5 @@ extern const struct net_events io_thread_events;
 void io_thread_open(struct io_thread *thread, struct runner *runner, struct loop *loop);
 enum runner_next io_thread_run_loop_iteration(struct io_thread *thread);
 void io_thread_count_bytes_queued_on_stream(struct io_thread_stream *s, size_t bytes);
-void io_thread_report_sent_bytes_to_core(
+void io_thread_report_sent_bytes_to_core_thread(
     struct net_conn *local); /* reports to the core how many bytes have been sent */

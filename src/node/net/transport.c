@@ -152,7 +152,7 @@ static void feed_tls(struct transport *t, struct span in)
     struct buf clear;
     bool ended;
     if (!t->secured) {
-        tls_handshake_submit_input(t, in);
+        tls_handshake_pass_input_to_worker(t, in);
         transport_mark_dirty(t);
         return;
     }

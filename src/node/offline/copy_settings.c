@@ -20,10 +20,11 @@ static void replace(struct params *p, const char *name, char *setting, const cha
                  name, value[0] ? "it is replaced by " : "it is not used", value);
 }
 
-bool test_cluster_disable_settings_after_join(struct params *p)
+bool test_cluster_disable_prod_settings_after_join(struct params *p)
 {
     char audit_log[PARAM_TEXT_MAX];
-    if (p->settings_for_copy || !cluster_id_is_test_copy(storage_read_cluster_id(p->data_dir)))
+    if (p->settings_for_copy ||
+        !cluster_id_marks_restored_test_cluster(storage_read_cluster_id(p->data_dir)))
         return false;
     snprintf(audit_log, sizeof(audit_log), "%.4000s/audit.log", p->data_dir);
     replace(p, "audit-log", p->audit_log, audit_log);
@@ -36,7 +37,7 @@ bool test_cluster_disable_settings_after_join(struct params *p)
 
 void test_cluster_disable_production_settings(struct params *p)
 {
-    if (!test_cluster_disable_settings_after_join(p))
+    if (!test_cluster_disable_prod_settings_after_join(p))
         return;
     if (strcmp(p->advertise_peer, p->listen_peers) != 0)
         replace(p, "advertise-peer", p->advertise_peer, "");

@@ -31,6 +31,6 @@ enum err database_load_etcd_file(struct database *d, struct machine *m, char *wh
 
 /* True if the state contains confman's reserved keys, which means that etcd's file format cannot
  * represent all of the state. */
-bool etcd_format_would_omit_data(const struct machine *m);
-/* Prints a warning to standard error if etcd_format_would_omit_data is true. */
+bool store_has_keys_that_etcd_file_would_omit(const struct machine *m);
+/* Prints a warning to standard error if store_has_keys_that_etcd_file_would_omit is true. */
 void etcd_format_warn_of_omitted_data(const char *path, const struct machine *m);

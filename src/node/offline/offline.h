@@ -15,4 +15,4 @@ void test_cluster_disable_production_settings(struct params *p);
 /* Like test_cluster_disable_production_settings, but keeps the peer addresses, because this member
  * has just used them to join a cluster. Returns false, and changes nothing, if that cluster is not
  * a test copy or --settings-for-copy is set. */
-bool test_cluster_disable_settings_after_join(struct params *p);
+bool test_cluster_disable_prod_settings_after_join(struct params *p);

@@ -219,7 +219,7 @@ static enum err convert_etcd_dir(struct takeover *t)
     enum err e = database_load_etcd_file(&d, &t->m, t->why);
     if (e != ERR_OK)
         return e == ERR_NOT_FOUND ? refuse(t, etcd_refusal) : e;
-    if (etcd_format_would_omit_data(&t->m))
+    if (store_has_keys_that_etcd_file_would_omit(&t->m))
         slog(SLOG_WARN, "confman's data is restored from etcd's format", "problem=%s",
              slog_quote("it " DATABASE_LACKS));
     slog(SLOG_INFO, "converting etcd's data directory", "revision=%lld",

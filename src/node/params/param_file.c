@@ -68,7 +68,7 @@ static enum err read_value(struct settings_file *f, const struct param *row,
                             row->name, row->type == PARAM_FLAG ? "true" : "VALUE");
     if (!is_null(value, row->type))
         return param_set_value(f->params, row, text_of(value), f->where, f->why);
-    param_apply_null_as_default(f->params, row, text_of(value), f->where);
+    param_reset_to_default_for_null_value(f->params, row, text_of(value), f->where);
     return ERR_OK;
 }
 

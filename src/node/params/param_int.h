@@ -42,8 +42,8 @@ void param_set_default(struct params *p, const struct param *param);
 /* Resets a parameter to its default, because its value `null_text` means "not set", as YAML's null
  * does. There is one exception: if the parameter is a path and a file named `null_text` exists,
  * that file is used (keep_literal_path). */
-void param_apply_null_as_default(struct params *p, const struct param *param, const char *null_text,
-                                 const char *source);
+void param_reset_to_default_for_null_value(struct params *p, const struct param *param,
+                                           const char *null_text, const char *source);
 
 /* ---- param_file.c ---- */
 

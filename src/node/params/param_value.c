@@ -158,7 +158,7 @@ static enum err set_text(struct params *p, const struct param *row, const char *
 {
     const char *home = "";
     if (is_path(row) && !row->value_text[0] && strcmp(value, "none") == 0) {
-        param_apply_null_as_default(p, row, value, where);
+        param_reset_to_default_for_null_value(p, row, value, where);
         return ERR_OK;
     }
     if (is_path(row) && strncmp(value, "~/", 2) == 0) {
@@ -203,8 +203,8 @@ void param_set_default(struct params *p, const struct param *param)
     CHECK(param_set_value(p, param, value, "param.def", why) == ERR_OK);
 }
 
-void param_apply_null_as_default(struct params *p, const struct param *param, const char *null_text,
-                                 const char *source)
+void param_reset_to_default_for_null_value(struct params *p, const struct param *param,
+                                           const char *null_text, const char *source)
 {
     if (!keep_literal_path(p, param, null_text, source))
         param_set_default(p, param);

@@ -57,8 +57,8 @@ static void resolve_forwarded_for(const struct node *n, const struct http_reques
 static struct span own_address(struct node *n)
 {
     struct catalog_member m;
-    for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        if (replica_cluster(n)->members[i].id == n->header.member_id &&
+    for (size_t i = 0; i < replica_members(n)->n; i++)
+        if (replica_members(n)->members[i].id == n->header.member_id &&
             registry_member_to_catalog_node(n, i, &n->turn, &m))
             return m.address;
     return SPAN("127.0.0.1");

@@ -23,15 +23,15 @@ void registry_advance_clock_excluding_stalls(struct node *n)
     catalog_set_monotonic_clock(d->catalog, d->clock_ms);
 }
 
-bool heartbeat_flush_to_members(struct node *n)
+bool heartbeat_broadcast_pending_to_members(struct node *n)
 {
     struct buf *pending = &n->state.registry->heartbeats;
     if (!pending->len)
         return false;
     struct peer_frame f = { .type = PEER_HEARTBEATS };
     f.heartbeats.heartbeats = buf_all(pending);
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
-        uint64_t id = replica_cluster(n)->members[i].id;
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
+        uint64_t id = replica_members(n)->members[i].id;
         if (id != n->header.member_id && peers_protocol_version(n, id) >= peer_since(f.type))
             peers_send(n, id, &f);
     }
@@ -45,10 +45,10 @@ void registry_record_client_heartbeat(struct node *n, const struct catalog_insta
     struct registry *d = n->state.registry;
     n->metrics.heartbeats++;
     catalog_on_heartbeat(d->catalog, i, check_index, 0, REGISTRY_VIA_SELF);
-    registry_record_heartbeat_for_no_quorum_writes(n, i);
-    if (replica_cluster(n)->alone)
+    registry_record_provisional_heartbeat(n, i);
+    if (replica_members(n)->alone)
         return;
     catalog_encode_heartbeat(i, check_index, 0, &d->heartbeats);
     if (d->heartbeats.len >= HEARTBEAT_BYTES)
-        heartbeat_flush_to_members(n);
+        heartbeat_broadcast_pending_to_members(n);
 }

@@ -37,7 +37,7 @@ void registry_propose_service_list_hash_updates(struct node *n)
         return;
     struct txn t = { .arena = &n->turn };
     d->lists_due = false;
-    catalog_add_service_list_hash_updates(d->catalog, &t);
+    catalog_add_changed_service_list_hashes_to_txn(d->catalog, &t);
     if (!t.n_ops)
         return;
     d->lists_again_ms = loop_now_ms(n->loop) + NODE_TICK_MS;
@@ -49,7 +49,7 @@ void registry_sync_consul_indexes_across_members(struct node *n)
     struct txn t = { .arena = &n->turn };
     if (!registry_catalog(n) || !replica_leader_id(n))
         return;
-    catalog_build_txn_to_sync_consul_indexes(n->state.registry->catalog, &t);
+    catalog_build_txn_to_align_x_consul_index(n->state.registry->catalog, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "cannot realign the indexes of queries", "count=%zu", t.n_ops);
 }
@@ -78,7 +78,7 @@ void registry_purge_expired_instances_step(struct node *n)
     /* Keep the tombstones of deregistered instances while any member may still hold provisional
      * writes, which it accepted without a quorum. Without the tombstone, merging an older
      * provisional registration would bring the instance back. */
-    bool keeps_tombstones = registry_any_member_may_hold_no_quorum_writes(n);
+    bool keeps_tombstones = registry_any_member_may_hold_provisional_writes(n);
     /* Keep the revocation records of expired tokens too, while writes that were accepted without a
      * quorum may still be merged. The merge uses these records to check whether a write's token was
      * revoked before it expired. */
@@ -86,7 +86,7 @@ void registry_purge_expired_instances_step(struct node *n)
     d->lists_due = true;
     if (!replica_clock_is_trusted(n))
         return;
-    r.contact_ms = registry_all_members_reachable_for_ms(n);
+    r.contact_ms = registry_ms_since_all_members_became_reachable(n);
     catalog_visit_instances(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
     if (keeps_tombstones)
         return;

@@ -69,7 +69,7 @@ static void load(struct node *n, struct span all)
     journal_of(n)->merges = UINT64_MAX;
 }
 
-bool registry_journal_read(struct node *n)
+bool registry_load_provisional_writes_from_disk(struct node *n)
 {
     struct buf *all = &journal_of(n)->batch;
     char path[PATH_BYTES];
@@ -143,7 +143,7 @@ static void link_wait(struct journal_wait **list, struct journal_wait *w)
     *list = w;
 }
 
-void registry_journal_cancel_wait(struct journal_wait *w)
+void registry_cancel_provisional_journal_wait(struct journal_wait *w)
 {
     if (!w->back)
         return;
@@ -162,7 +162,7 @@ static void done(struct job *job)
     for (struct journal_wait *w = j->waits, *next; w; w = next) {
         next = w->next;
         if (w->number <= j->newest) {
-            registry_journal_cancel_wait(w);
+            registry_cancel_provisional_journal_wait(w);
             link_wait(&due, w);
         }
     }
@@ -171,7 +171,7 @@ static void done(struct job *job)
              slog_quote(j->why));
     /* Do not iterate with a saved next pointer, because a callback may remove other entries. */
     for (struct journal_wait *w; (w = due) != NULL;) {
-        registry_journal_cancel_wait(w);
+        registry_cancel_provisional_journal_wait(w);
         w->stored(w, j->err);
     }
     j->size += j->batch.len;
@@ -180,7 +180,7 @@ static void done(struct job *job)
         j->merges = UINT64_MAX;
     j->busy = false;
     buf_shrink(&j->batch, BLOCK);
-    registry_journal_start_disk_write(j->node);
+    registry_start_provisional_journal_write(j->node);
 }
 
 static void make_batch(struct node *n, uint64_t after, struct buf *out)
@@ -198,7 +198,7 @@ static void make_batch(struct node *n, uint64_t after, struct buf *out)
     out->len = padded(end);
 }
 
-void registry_journal_start_disk_write(struct node *n)
+void registry_start_provisional_journal_write(struct node *n)
 {
     struct registry_journal *j = journal_of(n);
     const struct provisional_stats *s =
@@ -217,14 +217,14 @@ void registry_journal_start_disk_write(struct node *n)
     thread_submit(j->worker, &j->job);
 }
 
-void registry_journal_await_sync(struct node *n, struct journal_wait *w)
+void registry_await_provisional_writes_on_disk(struct node *n, struct journal_wait *w)
 {
     w->number = provisional_writes_get_stats(registry_get_provisional_writes(n))->newest;
     link_wait(&journal_of(n)->waits, w);
-    registry_journal_start_disk_write(n);
+    registry_start_provisional_journal_write(n);
 }
 
-void registry_journal_stop(struct node *n)
+void registry_stop_provisional_journal_writer(struct node *n)
 {
     struct registry_journal *j = journal_of(n);
     thread_close(j->worker);

@@ -26,7 +26,7 @@ static struct merging *merging_of(struct node *n)
 static void end_group(struct node *n, struct span group, uint64_t newest, size_t losers)
 {
     n->metrics.provisional_dropped += losers;
-    provisional_writes_remove_merged(registry_get_mutable_provisional_writes(n), group, newest);
+    provisional_writes_remove_committed(registry_get_mutable_provisional_writes(n), group, newest);
     registry_notify_watchers_of_provisional_writes(n);
 }
 
@@ -80,7 +80,7 @@ static void propose(struct node *n, const struct provisional_merge *m)
 
 /* Checks the permissions of a write that was accepted without a quorum, before the write is
  * committed. This member has obtained a read index since it accepted the write
- * (provisional_writes_set_cutoff_for_next_merge). The check therefore sees every revocation of
+ * (provisional_writes_select_pending_for_commit). The check therefore sees every revocation of
  * access that was acknowledged before the write was accepted. */
 static enum err authorize(void *context, const struct provisional_access *a)
 {
@@ -111,8 +111,8 @@ static void propose_all(struct node *n)
     struct provisional_merge m;
     merging_of(n)->phase = MERGE_IDLE;
     for (bool more = true; more;) {
-        more = provisional_writes_build_next_merge_txn(registry_get_mutable_provisional_writes(n),
-                                                       &authorizer, &n->turn, &m);
+        more = provisional_writes_build_next_commit_txn(registry_get_mutable_provisional_writes(n),
+                                                        &authorizer, &n->turn, &m);
         registry_notify_watchers_of_provisional_writes(n);
         if (more && m.txn.n_ops)
             propose(n, &m);
@@ -126,9 +126,9 @@ static bool has_all_ages(struct node *n)
 {
     int64_t now = loop_lasting_ms(), since = merging_of(n)->since_ms;
     bool healing = now - n->state.registry->partition->no_leader_ms < MERGE_WAIT_MS;
-    for (size_t i = 0; i < replica_cluster(n)->n && now - since < MERGE_WAIT_MS; i++) {
+    for (size_t i = 0; i < replica_members(n)->n && now - since < MERGE_WAIT_MS; i++) {
         const struct partition_peer *p =
-            registry_find_peer_partition_recovery_state(n, replica_cluster(n)->members[i].id);
+            registry_find_peer_partition_recovery_state(n, replica_members(n)->members[i].id);
         if (p && p->answered_ms < since && (healing || peers_connected(n, p->id)))
             return false;
     }
@@ -152,8 +152,7 @@ static void on_read_index(struct waiter *t, enum err e)
     if (e != ERR_OK || !registry_catalog(m->node))
         return;
     buf_reset(&m->question);
-    provisional_writes_begin_merge_into_store(registry_get_provisional_writes(m->node),
-                                              &m->question);
+    provisional_writes_begin_commit(registry_get_provisional_writes(m->node), &m->question);
     m->since_ms = loop_lasting_ms();
     m->applied = m->node->machine.applied_index;
     if (!m->question.len)
@@ -177,7 +176,7 @@ void registry_continue_committing_provisional_writes(struct node *n)
                !registry_provisional_write_queue_is_empty(n)) {
         m->phase = MERGE_AWAITS_INDEX;
         m->waiter.ops = &ops;
-        provisional_writes_set_cutoff_for_next_merge(registry_get_provisional_writes(n));
+        provisional_writes_select_pending_for_commit(registry_get_provisional_writes(n));
         forward_await_read_index(n, &m->waiter, 0);
     }
 }
@@ -232,14 +231,14 @@ static void receive_ages(struct node *n, uint64_t from, const struct peer_arriva
     struct partition_peer *p = registry_find_peer_partition_recovery_state(n, from);
     if (!p || (a->asked_ms && (uint64_t)loop_lasting_ms() - a->asked_ms > limit_ms))
         return;
-    provisional_writes_record_write_ages_from_peer(registry_get_provisional_writes(n), a->ages,
-                                                   since_ms);
+    provisional_writes_on_peer_write_age_response(registry_get_provisional_writes(n), a->ages,
+                                                  since_ms);
     if (a->asked_ms && !a->behind)
         p->answered_ms = (int64_t)a->asked_ms;
 }
 
-bool registry_exchange_write_ages_with_peer(struct node *n, uint64_t from,
-                                            const struct peer_frame *f)
+bool registry_handle_write_age_request_or_reply(struct node *n, uint64_t from,
+                                                const struct peer_frame *f)
 {
     if (f->type == PEER_ARRIVALS_ASK) {
         send_ages(n, from, &f->arrivals_ask);

@@ -22,12 +22,12 @@ static struct partition *state(const struct node *n)
 
 bool registry_supports_writes_without_quorum(const struct node *n)
 {
-    return !replica_cluster(n)->alone && n->machine.level >= MACHINE_LEVEL_PROVISIONAL;
+    return !replica_members(n)->alone && n->machine.level >= MACHINE_LEVEL_PROVISIONAL;
 }
 
 bool registry_is_accepting_writes_without_quorum(const struct node *n)
 {
-    int64_t since = replica_cluster(n)->leaderless_ms;
+    int64_t since = replica_members(n)->leaderless_ms;
     return since && loop_now_ms(n->loop) - since >= PARTITION_WAIT_MS &&
            registry_supports_writes_without_quorum(n);
 }
@@ -56,7 +56,7 @@ struct provisional *registry_get_mutable_provisional_writes(struct node *n)
     const struct member *self = cluster_find_member(n, n->header.member_id);
     if (self)
         provisional_writes_set_local_member_index(
-            state(n)->entries, (uint8_t)(self - replica_cluster(n)->members + 1));
+            state(n)->entries, (uint8_t)(self - replica_members(n)->members + 1));
     registry_advance_clock_excluding_stalls(n);
     catalog_set_replaying_log(n->state.registry->catalog, false);
     catalog_clear_blocking_query_wake_list(n->state.registry->catalog);
@@ -80,7 +80,7 @@ struct partition_peer *registry_find_peer_partition_recovery_state(struct node *
     const struct member *m = cluster_find_member(n, member_id);
     if (!m || member_id == n->header.member_id)
         return NULL;
-    struct partition_peer *p = &state(n)->peers[m - replica_cluster(n)->members];
+    struct partition_peer *p = &state(n)->peers[m - replica_members(n)->members];
     if (p->id != member_id)
         *p = (struct partition_peer){ .id = member_id };
     return p;
@@ -96,9 +96,9 @@ void registry_send_to_peer(struct node *n, uint64_t id, const struct peer_frame 
 
 void registry_broadcast_to_peers(struct node *n, const struct peer_frame *f)
 {
-    for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        if (replica_cluster(n)->members[i].id != n->header.member_id)
-            registry_send_to_peer(n, replica_cluster(n)->members[i].id, f);
+    for (size_t i = 0; i < replica_members(n)->n; i++)
+        if (replica_members(n)->members[i].id != n->header.member_id)
+            registry_send_to_peer(n, replica_members(n)->members[i].id, f);
 }
 
 static void request_entries(struct node *n, const struct partition_peer *p)
@@ -186,7 +186,7 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     else if (f->type == PEER_JOURNAL)
         receive_entries(n, registry_find_peer_partition_recovery_state(n, from), &f->journal);
     else if (!has_delayed_ages(n, from, f))
-        return registry_exchange_write_ages_with_peer(n, from, f);
+        return registry_handle_write_age_request_or_reply(n, from, f);
     return true;
 }
 
@@ -200,9 +200,9 @@ static void send_ages(struct node *n)
     buf_reset(ages);
 }
 
-void registry_timestamp_write_for_conflict_check(struct node *n, const struct catalog_write *w,
-                                                 const struct catalog_key_parts *key_parts,
-                                                 int64_t accepted_ms, bool write_was_noop)
+void registry_record_write_time_for_conflict_check(struct node *n, const struct catalog_write *w,
+                                                   const struct catalog_key_parts *key_parts,
+                                                   int64_t accepted_ms, bool write_was_noop)
 {
     provisional_writes_record_check_edit_time(registry_get_provisional_writes(n), w, key_parts,
                                               accepted_ms);
@@ -214,8 +214,8 @@ void registry_timestamp_write_for_conflict_check(struct node *n, const struct ca
 
 static bool lacks_a_member(struct node *n)
 {
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
-        uint64_t id = replica_cluster(n)->members[i].id;
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
+        uint64_t id = replica_members(n)->members[i].id;
         if (id != n->header.member_id && !peers_connected(n, id))
             return true;
     }
@@ -240,13 +240,13 @@ void registry_timestamp_ttl_update_for_conflict_check(struct node *n, const stru
     send_ages(n);
 }
 
-bool registry_any_member_may_hold_no_quorum_writes(struct node *n)
+bool registry_any_member_may_hold_provisional_writes(struct node *n)
 {
     struct partition *p = state(n);
     int64_t now = loop_lasting_ms();
     bool complete = p->complete_term == n->header.term;
-    for (size_t i = 0; complete && i < replica_cluster(n)->n; i++) {
-        uint64_t id = replica_cluster(n)->members[i].id;
+    for (size_t i = 0; complete && i < replica_members(n)->n; i++) {
+        uint64_t id = replica_members(n)->members[i].id;
         struct raft_progress progress;
         complete = id == n->header.member_id ||
                    (replica_get_follower_progress(n, id, &progress) && !progress.snapshot &&
@@ -258,23 +258,23 @@ bool registry_any_member_may_hold_no_quorum_writes(struct node *n)
     return registry_supports_writes_without_quorum(n) && now - p->complete_ms < MERGE_MS;
 }
 
-int64_t registry_all_members_reachable_for_ms(const struct node *n)
+int64_t registry_ms_since_all_members_became_reachable(const struct node *n)
 {
-    return replica_cluster(n)->alone ? INT64_MAX : loop_lasting_ms() - state(n)->complete_ms;
+    return replica_members(n)->alone ? INT64_MAX : loop_lasting_ms() - state(n)->complete_ms;
 }
 
 /* ---- health by this member's own probes ---- */
 
-void registry_record_heartbeat_for_no_quorum_writes(struct node *n,
-                                                    const struct catalog_instance *i)
+void registry_record_provisional_heartbeat(struct node *n, const struct catalog_instance *i)
 {
     state(n)->good += !replica_leader_id(n);
     if (!registry_provisional_write_queue_is_empty(n))
         provisional_writes_record_instance_heartbeat(registry_get_provisional_writes(n), i);
 }
 
-bool registry_try_handle_probe_result_locally(struct node *n, const struct catalog_instance *i,
-                                              const struct catalog_probe_report *report)
+bool registry_try_handle_probe_result_provisionally(struct node *n,
+                                                    const struct catalog_instance *i,
+                                                    const struct catalog_probe_report *report)
 {
     struct partition *p = state(n);
     bool good = report->status != CATALOG_CRITICAL,
@@ -303,20 +303,20 @@ static void tick(void *context)
     struct partition *p = state(n);
     if (!registry_catalog(n) || n->state.stopping)
         return;
-    provisional_writes_show_in_catalog(registry_get_mutable_provisional_writes(n),
-                                       replica_leader_id(n) != 0);
+    provisional_writes_make_visible_in_catalog(registry_get_mutable_provisional_writes(n),
+                                               replica_leader_id(n) != 0);
     registry_notify_watchers_of_provisional_writes(n);
     p->journal.failed = false;
-    registry_journal_start_disk_write(n);
+    registry_start_provisional_journal_write(n);
     if (replica_leader_id(n)) {
         p->good = p->bad = 0;
         registry_continue_committing_provisional_writes(n);
         return;
     }
     p->no_leader_ms = loop_lasting_ms();
-    for (size_t i = 0; i < replica_cluster(n)->n; i++)
+    for (size_t i = 0; i < replica_members(n)->n; i++)
         request_entries(
-            n, registry_find_peer_partition_recovery_state(n, replica_cluster(n)->members[i].id));
+            n, registry_find_peer_partition_recovery_state(n, replica_members(n)->members[i].id));
     arm_timer(n);
 }
 
@@ -354,7 +354,7 @@ static void measure(struct node *n, struct gauges *g)
 {
     g->provisional_entries = (double)provisional_writes_get_stats(state(n)->entries)->entries;
     g->provisional_history_bytes =
-        (double)catalog_recent_uncommitted_bytes(n->state.registry->catalog);
+        (double)catalog_provisional_value_history_bytes(n->state.registry->catalog);
 }
 
 static void health(struct node *n, struct buf *out)
@@ -395,8 +395,8 @@ static void close(struct node *n)
 
 const struct subsystem partition_subsystem = { .name = "partition",
                                                .open = open,
-                                               .begin = registry_journal_read,
-                                               .end = registry_journal_stop,
+                                               .begin = registry_load_provisional_writes_from_disk,
+                                               .end = registry_stop_provisional_journal_writer,
                                                .close = close,
                                                .changed = changed,
                                                .ours_alone = true,

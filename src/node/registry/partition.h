@@ -40,12 +40,13 @@ struct registry_journal {
     char why[256];
 };
 
-bool registry_journal_read(struct node *n); /* logs the reason and returns false on failure */
-void registry_journal_start_disk_write(struct node *n);
+bool registry_load_provisional_writes_from_disk(
+    struct node *n); /* logs the reason and returns false on failure */
+void registry_start_provisional_journal_write(struct node *n);
 /* Calls w->stored once all provisional writes accepted so far are on disk. */
-void registry_journal_await_sync(struct node *n, struct journal_wait *w);
-void registry_journal_cancel_wait(struct journal_wait *w);
-void registry_journal_stop(struct node *n);
+void registry_await_provisional_writes_on_disk(struct node *n, struct journal_wait *w);
+void registry_cancel_provisional_journal_wait(struct journal_wait *w);
+void registry_stop_provisional_journal_writer(struct node *n);
 
 /* ---- merge.c ---- */
 
@@ -64,8 +65,8 @@ struct merging {
 };
 
 void registry_continue_committing_provisional_writes(struct node *n);
-bool registry_exchange_write_ages_with_peer(struct node *n, uint64_t from,
-                                            const struct peer_frame *f);
+bool registry_handle_write_age_request_or_reply(struct node *n, uint64_t from,
+                                                const struct peer_frame *f);
 
 /* ---- partition.c ---- */
 
@@ -123,16 +124,16 @@ void registry_broadcast_to_peers(struct node *n, const struct peer_frame *f);
  * the time to decide whether this write or a provisional one is newer. `write_was_noop` is true if
  * the write changed nothing. Such a write leaves no trace in the log, so its age is sent directly
  * to the other members. */
-void registry_timestamp_write_for_conflict_check(struct node *n, const struct catalog_write *w,
-                                                 const struct catalog_key_parts *key_parts,
-                                                 int64_t accepted_ms, bool write_was_noop);
-/* Like registry_timestamp_write_for_conflict_check, for a TTL check update that is not in the
+void registry_record_write_time_for_conflict_check(struct node *n, const struct catalog_write *w,
+                                                   const struct catalog_key_parts *key_parts,
+                                                   int64_t accepted_ms, bool write_was_noop);
+/* Like registry_record_write_time_for_conflict_check, for a TTL check update that is not in the
  * journal. */
 void registry_timestamp_ttl_update_for_conflict_check(struct node *n, const struct catalog_write *w,
                                                       const struct catalog_key_parts *key_parts,
                                                       int64_t accepted_ms);
 /* True if a member may still have provisional writes to merge. The leader calls it each second. */
-bool registry_any_member_may_hold_no_quorum_writes(struct node *n);
+bool registry_any_member_may_hold_provisional_writes(struct node *n);
 /* Returns how long this leader has been in contact with all members, as last observed by
- * registry_any_member_may_hold_no_quorum_writes. Returns INT64_MAX if it is the only member. */
-int64_t registry_all_members_reachable_for_ms(const struct node *n);
+ * registry_any_member_may_hold_provisional_writes. Returns INT64_MAX if it is the only member. */
+int64_t registry_ms_since_all_members_became_reachable(const struct node *n);

@@ -126,7 +126,7 @@ int64_t registry_remote_staleness_ms(struct node *n, struct span region)
     struct span key = ARENA_JOIN(&n->turn, SPAN(CATALOG_PIECES), region, SPAN("/"));
     uint32_t group = region_get_key_placement(n->machine.regions, key).group;
     return longer(region_staleness_ms(n, region, group),
-                  region_catalog_read_only_for_ms(n, region));
+                  region_ms_since_catalog_became_read_only(n, region));
 }
 
 struct span registry_datacenter(const struct node *n)
@@ -179,8 +179,8 @@ static void publish_one(struct remote *r)
     struct stale *s = (struct stale *)tree_remove(&r->due, tree_first(&r->due));
     struct catalog_chunk_id of = { r->view.self, s->ns, s->service, 0 };
     struct kv_op *ops;
-    size_t count = catalog_build_ops_to_export_to_regions(registry_catalog(n), n->machine.kv, &of,
-                                                          &r->scratch, &ops);
+    size_t count = catalog_build_service_export_kv_ops(registry_catalog(n), n->machine.kv, &of,
+                                                       &r->scratch, &ops);
     for (size_t i = 0; i < count; i++, r->writes++) {
         struct txn t = { .arena = &r->scratch, .ops = { ops[i] }, .n_ops = 1 };
         if (replica_propose_txn(n, &t) != ERR_OK)
@@ -191,7 +191,7 @@ static void publish_one(struct remote *r)
     free_stale(&s->node, &n->alloc);
 }
 
-bool registry_initial_export_is_running(const struct node *n)
+bool registry_is_publishing_services_for_first_time(const struct node *n)
 {
     enum { FIRST_COPY_MS = 10000 };
     const struct remote *r = n->state.registry->remote;
@@ -332,7 +332,7 @@ static void rank(struct remote *r)
         int64_t age = longer(silence, age_of_copy_ms(r, &r->mirrors[i]));
         /* Rank the region without regard to replication lag, because the cause of the lag may be in
          * our own region. */
-        int64_t away = longer(silence, region_catalog_read_only_for_ms(r->node, name));
+        int64_t away = longer(silence, region_ms_since_catalog_became_read_only(r->node, name));
         int64_t distance =
             away > CATALOG_AWAY_MS ? away : region_round_trip_us(r->node, name) / DISTANCE_STEP_US;
         bool avoided = update_avoided(r, health, &r->mirrors[i].standing);

@@ -19,9 +19,9 @@ static void installed(struct node *n)
     n->state.registry->state = true;
 }
 
-void registry_expire_recent_uncommitted_values(struct node *n, unsigned periods)
+void registry_forget_old_provisional_values(struct node *n, unsigned periods)
 {
-    catalog_expire_recent_uncommitted_values(n->state.registry->catalog, periods);
+    catalog_expire_provisional_value_history(n->state.registry->catalog, periods);
 }
 
 const struct catalog *registry_catalog(const struct node *n)
@@ -58,12 +58,12 @@ static bool resolve_url(struct node *n, struct span url, struct tcp_address *a,
  * is no route to any of them, keeps the previous address and returns false. */
 static bool update_source_address(struct node *n)
 {
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
         struct tcp_address a;
         struct catalog_address ip;
         char to[CATALOG_ADDRESS_TEXT + 1], source[TCP_PEER_MAX];
-        if (replica_cluster(n)->members[i].id == n->header.member_id ||
-            !resolve_url(n, replica_cluster(n)->members[i].info.peer_url, &a, &ip) ||
+        if (replica_members(n)->members[i].id == n->header.member_id ||
+            !resolve_url(n, replica_members(n)->members[i].info.peer_url, &a, &ip) ||
             registry_is_loopback(&ip))
             continue;
         to[catalog_format_address(&ip, to)] = 0;
@@ -100,9 +100,9 @@ static bool address_of(struct node *n, struct span url, struct arena *arena,
 bool registry_member_to_catalog_node(struct node *n, size_t member_index, struct arena *arena,
                                      struct catalog_member *out)
 {
-    const struct peer_info *info = &replica_cluster(n)->members[member_index].info;
+    const struct peer_info *info = &replica_members(n)->members[member_index].info;
     struct span url = info->peer_url;
-    if (replica_cluster(n)->n == 1)
+    if (replica_members(n)->n == 1)
         url = span_of(replica_client_url(n), strcspn(replica_client_url(n), ","));
     out->name = info->name;
     return address_of(n, url, arena, out);
@@ -114,7 +114,7 @@ static void update_member_nodes(struct node *n)
     size_t count = 0;
     if (n->state.registry->has_source)
         update_source_address(n);
-    for (size_t i = 0; i < replica_cluster(n)->n; i++)
+    for (size_t i = 0; i < replica_members(n)->n; i++)
         count += registry_member_to_catalog_node(n, i, &n->turn, &members[count]);
     catalog_set_members(n->state.registry->catalog, members, count);
 }
@@ -133,8 +133,8 @@ static bool rebuild(struct node *n)
         if (!loop_left(n->loop))
             return true;
     update_member_nodes(n);
-    provisional_writes_show_in_catalog(registry_get_mutable_provisional_writes(n),
-                                       replica_leader_id(n) != 0);
+    provisional_writes_make_visible_in_catalog(registry_get_mutable_provisional_writes(n),
+                                               replica_leader_id(n) != 0);
     registry_notify_watchers_of_provisional_writes(n);
     return false;
 }
@@ -147,7 +147,7 @@ static bool turn(struct node *n)
     if (!catalog_is_ready(d->catalog) && rebuild(n))
         return true;
     /* If frames were queued, return true to run another loop iteration, which sends them. */
-    return heartbeat_flush_to_members(n);
+    return heartbeat_broadcast_pending_to_members(n);
 }
 
 /* ---- lifecycle ---- */

@@ -16,7 +16,7 @@ struct subsystem;
 const struct catalog *registry_catalog(const struct node *n);
 /* Call this periodically. The catalog keeps reporting an uncommitted value for a while after it was
  * replaced, committed or dropped. This forgets each such value after `periods` calls. */
-void registry_expire_recent_uncommitted_values(struct node *n, unsigned periods);
+void registry_forget_old_provisional_values(struct node *n, unsigned periods);
 /* Returns the catalogs of the other regions, or NULL if this is not a region or they are still
  * loading. */
 const struct catalog_regions *registry_remote_catalogs(const struct node *n);
@@ -27,7 +27,7 @@ bool registry_is_loading_remote_catalogs(const struct node *n);
 /* True while the leader of a federation's only region is publishing the region's services for the
  * first time. It stays true for at most 10 s, because the publishing never completes if services
  * keep changing. */
-bool registry_initial_export_is_running(const struct node *n);
+bool registry_is_publishing_services_for_first_time(const struct node *n);
 /* Returns how stale the local copy of a region's catalog may be, in milliseconds. The copy has
  * everything that the region published longer ago than that. If the region has been unable to
  * publish its changes for some time, the result includes that time. */
@@ -38,8 +38,8 @@ struct span registry_datacenter(const struct node *n);
 /* True if another region has this name. The value of --datacenter is an alias for the local
  * datacenter only if no other region has that name. */
 bool registry_is_name_of_other_region(const struct node *n, struct span name);
-/* Fills in the catalog node of the member at member_index in replica_cluster(n). Returns false if
- * its address is unknown. */
+/* Fills in the catalog node of the member at member_index in replica_members(n).
+ * Returns false if its address is unknown. */
 bool registry_member_to_catalog_node(struct node *n, size_t member_index, struct arena *arena,
                                      struct catalog_member *out);
 
@@ -124,13 +124,13 @@ int64_t registry_clock_excluding_stalls_ms(const struct node *n);
 void registry_advance_clock_excluding_stalls(struct node *n);
 /* True if this member has been without a leader for so long that its writes are provisional. */
 bool registry_is_accepting_writes_without_quorum(const struct node *n);
-void registry_record_heartbeat_for_no_quorum_writes(struct node *n,
-                                                    const struct catalog_instance *i);
+void registry_record_provisional_heartbeat(struct node *n, const struct catalog_instance *i);
 /* Handles the result `report` of an active health check on instance `i`. Returns true if the caller
  * must not report the result to the leader, because this member has no quorum or the instance is
  * only provisionally registered. In that case the caller must not use the pointer `i` again. */
-bool registry_try_handle_probe_result_locally(struct node *n, const struct catalog_instance *i,
-                                              const struct catalog_probe_report *report);
+bool registry_try_handle_probe_result_provisionally(struct node *n,
+                                                    const struct catalog_instance *i,
+                                                    const struct catalog_probe_report *report);
 /* Proposes writes that make X-Consul-Index equal on all members again. Registry writes that this
  * member accepted without a quorum can raise its indexes above those of the others. Call it every
  * second on each member. */

@@ -25,7 +25,7 @@ bool registry_is_loopback(const struct catalog_address *a);
 void registry_record_client_heartbeat(struct node *n, const struct catalog_instance *i,
                                       size_t check_index);
 /* Sends the recorded heartbeats to the other members. Returns true if it queued any frames. */
-bool heartbeat_flush_to_members(struct node *n);
+bool heartbeat_broadcast_pending_to_members(struct node *n);
 
 /* ---- housekeeping.c ---- */
 
@@ -54,7 +54,7 @@ void service_feeds_open(struct node *n);
 void service_feeds_close(struct node *n);
 /* Marks the service feeds that must send an update after the last change to catalog `c`. `c` is the
  * local catalog or a copy of another region's. */
-void service_feeds_mark_changed(struct node *n, const struct catalog *c);
+void service_feeds_mark_dirty_on_catalog_change(struct node *n, const struct catalog *c);
 void service_feeds_mark_all_changed(struct node *n);
 bool service_feeds_send_updates_step(struct node *n);
 

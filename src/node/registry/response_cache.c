@@ -87,8 +87,8 @@ void response_cache_abandon_entry(struct response_cache *cache, struct response_
     clear_entry(cache, entry);
 }
 
-bool response_cache_finish_and_gzip_entry(struct response_cache *cache,
-                                          struct response_cache_entry *entry, bool zips)
+bool response_cache_finalize_entry_and_maybe_gzip(struct response_cache *cache,
+                                                  struct response_cache_entry *entry, bool zips)
 {
     if (zips && !entry->zipped.len && entry->body.len >= GZIP_BYTES_MIN &&
         entry->body.len <= GZIP_BYTES_MAX)
@@ -121,7 +121,7 @@ void worker_response_gzip(struct worker_response *r)
     buf_close(&all);
 }
 
-void worker_response_close(struct worker_response *r)
+void response_cache_free_worker_response(struct worker_response *r)
 {
     if (r->body.alloc)
         buf_close(&r->body);

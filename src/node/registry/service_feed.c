@@ -143,9 +143,9 @@ static void refresh_feed(struct node *n, struct feed *f)
     buf_open(&b, &n->alloc);
     arena_open(&scratch, &n->mem.pool.alloc);
     arena_open_small(&memory, &n->alloc);
-    bool changed =
-        push_encode_service_update(registry_catalog(n), topic_of(n, f), kv_revision(n->machine.kv),
-                                   &f->told, &scratch, &memory, &now, &b);
+    bool changed = push_encode_service_update_json(registry_catalog(n), topic_of(n, f),
+                                                   kv_revision(n->machine.kv), &f->told, &scratch,
+                                                   &memory, &now, &b);
     for (struct push_feed *u = f->first; u && (changed || f->retell); u = u->next) {
         if (changed && !u->behind)
             send_update(n, u, buf_all(&b));
@@ -178,9 +178,9 @@ static struct span encode_full_state(struct node *n, struct feed *f)
     all->revision = kv_revision(n->machine.kv);
     buf_reset(&all->full_state);
     arena_open(&scratch, &n->mem.pool.alloc);
-    push_encode_service_update(registry_catalog(n), topic_of(n, f), all->revision, NULL, &scratch,
-                               f->has_told ? &scratch : &f->memory, f->has_told ? &now : &f->told,
-                               &all->full_state);
+    push_encode_service_update_json(registry_catalog(n), topic_of(n, f), all->revision, NULL,
+                                    &scratch, f->has_told ? &scratch : &f->memory,
+                                    f->has_told ? &now : &f->told, &all->full_state);
     f->retell = f->retell && f->has_told;
     f->has_told = true;
     arena_close(&scratch);
@@ -269,7 +269,7 @@ static struct feed *find_feed(struct node *n, struct span ns, struct span servic
     return f;
 }
 
-void service_feeds_mark_changed(struct node *n, const struct catalog *c)
+void service_feeds_mark_dirty_on_catalog_change(struct node *n, const struct catalog *c)
 {
     const struct catalog_invalidated_query *touched;
     if (!feeds_of(n)->by_name.n || !c)

@@ -156,7 +156,7 @@ static void on_registered(struct call *call, enum err e)
         refuse_write(call, e);
         return;
     }
-    rest_respond_registration(s, &call->arena, &a);
+    rest_respond_service_registered(s, &call->arena, &a);
     call_answer_http(call, &a);
 }
 
@@ -357,7 +357,7 @@ static bool open(struct node *n)
 static void changed(struct node *n, const struct machine_done *d)
 {
     (void)d;
-    service_feeds_mark_changed(n, registry_catalog(n));
+    service_feeds_mark_dirty_on_catalog_change(n, registry_catalog(n));
 }
 
 const struct subsystem services_subsystem = { .name = "services",
@@ -365,7 +365,7 @@ const struct subsystem services_subsystem = { .name = "services",
                                               .close = close,
                                               .changed = changed,
                                               .ours_alone = true,
-                                              .catalog = service_feeds_mark_changed,
+                                              .catalog = service_feeds_mark_dirty_on_catalog_change,
                                               .installed = service_feeds_mark_all_changed,
                                               .iteration = service_feeds_send_updates_step,
                                               .tick = count,

@@ -53,7 +53,7 @@ static enum err describe(struct call_request *request)
     if (!c)
         return ERR_UNHEALTHY;
     const struct catalog_key_parts *p = &w->place;
-    w->place = catalog_key_parts_for_write(c, &w->ask, arena);
+    w->place = catalog_get_store_key_parts_for_write(c, &w->ask, arena);
     w->instance = call_acl_resource_for_key(
         CALL_ANYONE,
         catalog_build_key(CATALOG_SERVICES, p->ns, p->service, p->agent, p->id, arena));
@@ -62,7 +62,8 @@ static enum err describe(struct call_request *request)
 
 static enum err authorize_instance(const struct registry_work *w)
 {
-    return call_authorize_item(w->request, call_acl_resource_for_key(CALL_PUT, w->instance.key));
+    return call_authorize_list_item(w->request,
+                                    call_acl_resource_for_key(CALL_PUT, w->instance.key));
 }
 
 static enum err revise_write(struct registry_work *w)
@@ -105,7 +106,7 @@ static void record_heartbeat(struct node *n, const struct catalog_write *a)
     const struct catalog_instance *i =
         c ? catalog_find_instance_for_write(c, a, &at, &n->turn) : NULL;
     if (!i || a->op == CATALOG_DEREGISTER || a->op == CATALOG_MAINTAIN ||
-        catalog_write_has_service_name_mismatch(c, a, &n->turn))
+        catalog_write_instance_belongs_to_other_service(c, a, &n->turn))
         return;
     for (const struct catalog_check_timer *t = i->ttl; t; t = t->next)
         if (a->op != CATALOG_CHECK_UPDATE || t->at == at)
@@ -116,7 +117,7 @@ static void cancel_waits(struct call_request *request)
 {
     struct registry_work *w = request->context;
     loop_timer_clear(w->call->node->loop, &w->timer);
-    registry_journal_cancel_wait(&w->stored);
+    registry_cancel_provisional_journal_wait(&w->stored);
 }
 
 /* Reports the result. If a failed write may still take effect, the error is ERR_TIMEOUT, which
@@ -198,7 +199,7 @@ static void add_to_journal(struct registry_work *w)
     /* From now on the write can take effect even if the disk sync fails or the call is aborted. Its
      * journal entry is already in memory, and is committed from there. */
     w->journaled = w->may_take_effect = w->call->proposed = true;
-    registry_journal_await_sync(n, &w->stored);
+    registry_await_provisional_writes_on_disk(n, &w->stored);
 }
 
 /* True if the transaction moves a health check from another instance to this one. Such a write
@@ -263,8 +264,8 @@ static void run_provisional(struct call_request *request)
     enum err e = plan(w, &t);
     if (e == ERR_INSTANCE_NOT_FOUND && w->ask.op == CATALOG_DEREGISTER && w->ask.service.len &&
         !w->ask.moved_to.len &&
-        !catalog_write_has_service_name_mismatch(registry_catalog(w->call->node), &w->ask,
-                                                 &w->call->arena))
+        !catalog_write_instance_belongs_to_other_service(registry_catalog(w->call->node), &w->ask,
+                                                         &w->call->arena))
         e = ERR_OK;
     if (e != ERR_OK) {
         finish(w, e);
@@ -355,7 +356,7 @@ static bool found_no_quorum(const struct node *n, enum err e)
 {
     return e == ERR_NO_LEADER || e == ERR_TIMEOUT || e == ERR_LEADER_FAILED ||
            e == ERR_LEADER_CHANGED ||
-           (e == ERR_NOSPACE && replica_writes_blocked_by_peer_disks(n) &&
+           (e == ERR_NOSPACE && replica_writes_blocked_by_full_peer_disks(n) &&
             replica_quorum_is_stalled(n));
 }
 
@@ -378,14 +379,15 @@ static void succeed(struct registry_work *w, bool repeat)
 {
     struct node *n = w->call->node;
     /* If the `revise` callback built the registration from the stored instance, do not pass it to
-     * registry_timestamp_write_for_conflict_check, which expects only what the client sent. The
+     * registry_record_write_time_for_conflict_check, which expects only what the client sent. The
      * revised registration may contain other checks, and may point into the stored version that
      * this write has just replaced. */
     if (w->revise)
         w->ask.record = NULL;
     if (w->ask.op != CATALOG_CHECK_UPDATE && registry_supports_writes_without_quorum(n) &&
         registry_catalog(n) && !w->call->waiter.dry_run)
-        registry_timestamp_write_for_conflict_check(n, &w->ask, &w->place, w->accepted_ms, repeat);
+        registry_record_write_time_for_conflict_check(n, &w->ask, &w->place, w->accepted_ms,
+                                                      repeat);
     finish(w, ERR_OK);
 }
 
@@ -511,8 +513,8 @@ static void await_merge_of_instance(struct registry_work *w)
         call_refuse(w->request, e);
         return;
     }
-    provisional_writes_mark_client_waiting(registry_get_provisional_writes(w->call->node),
-                                           &w->place);
+    provisional_writes_mark_client_awaiting_commit(registry_get_provisional_writes(w->call->node),
+                                                   &w->place);
     await_merge(w);
 }
 

@@ -324,7 +324,7 @@ void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     } else if (f->type == PEER_ABOUT) {
         record_report(n, from, &f->about);
     } else if (f->type == PEER_VITALS_ASK || f->type == PEER_VITALS) {
-        member_health_receive_query_or_report(n, from, f);
+        member_health_handle_peer_message(n, from, f);
     } else if (f->type == PEER_PRIORITY) {
         leader_priority_set_for_member(n, from, f->priority.value);
     } else if (f->type == PEER_OFFER || f->type == PEER_WANT || f->type == PEER_CHUNK ||
@@ -417,8 +417,8 @@ void cluster_tick(struct node *n)
     report_self(n);
     ask_whether_learner_was_removed(n);
     replica_check_for_stall(n);
-    member_health_tick(n);
-    leader_priority_report_or_transfer_leadership(n);
+    member_health_poll_peers_and_check_self(n);
+    leader_priority_send_or_transfer_leadership(n);
     cluster_record_restore_event(n);
 }
 

@@ -156,7 +156,7 @@ static void refuse_reader(struct node *n, const struct reader *r, enum err e)
         if (r->lease)
             waiter_deliver_lease_renewal(r->waiter, r->lease, e, 0);
         else
-            waiter_deliver_read_index(r->waiter, e);
+            waiter_notify_read_index_done(r->waiter, e);
         return;
     }
     if (r->lease) {
@@ -187,7 +187,7 @@ static void serve_batch(struct node *n, struct read_batch b)
             leasing_process_renewal(
                 n, (struct renewal){ r->waiter, r->peer, r->id, r->lease, r->since_ms });
         else
-            waiter_deliver_read_index(r->waiter, ERR_OK);
+            waiter_notify_read_index_done(r->waiter, ERR_OK);
     }
     VEC_CLOSE(&b.readers, &n->alloc);
 }

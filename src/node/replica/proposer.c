@@ -73,7 +73,7 @@ static enum err check_command_size(struct node *n, const struct request *request
     bool full = r->commands.len + r->records.len > WAITING_BYTES_MAX && size > COMMAND_SMALL_BYTES;
     enum err e = size > COMMAND_BYTES_MAX ? ERR_REQUEST_TOO_LARGE
                  : full                   ? ERR_TOO_MANY_REQUESTS
-                                          : store_space_check_log_space(n, request);
+                                          : store_space_require_log_space_for_request(n, request);
     if (e != ERR_OK)
         r->commands.len = start;
     return e;
@@ -125,7 +125,7 @@ static struct request with_reserve_class(struct node *n, const struct request *r
 {
     struct request copy = *r;
     copy.reserve = n->machine.level >= MACHINE_LEVEL_RESERVE
-                       ? store_space_get_write_priority_when_full(n, r)
+                       ? store_space_classify_write_for_full_store(n, r)
                        : (struct request_reserve){ 0 };
     return copy;
 }
@@ -171,7 +171,7 @@ static enum err propose(struct node *n, const struct request *r, struct proposal
                          n, span_from(buf_all(&n->state.replica->commands), start), &p)) {
         n->state.replica->commands.len = start;
     } else {
-        store_space_track_use_of_emergency_space(n, r);
+        store_space_charge_write_to_emergency_space(n, r);
         push_proposal(n, p);
     }
     n->state.replica->has_new_work = true;
@@ -204,7 +204,7 @@ static bool leader_lacks_space_for(struct node *n, const struct request *r)
     uint64_t leader = replica_leader_id(n);
     return leader && !replica_is_leader(n) && request_cost(r) &&
            (replica_member_has_full_disk(n, leader) || replica_full_disks_prevent_quorum(n)) &&
-           !store_space_get_write_priority_when_full(n, r).class;
+           !store_space_classify_write_for_full_store(n, r).class;
 }
 
 enum err replica_dry_run(struct node *n, const struct request *r)
@@ -213,7 +213,8 @@ enum err replica_dry_run(struct node *n, const struct request *r)
     r = &classified;
     enum err e = check_admission(n, r, true);
     if (e == ERR_OK)
-        e = leader_lacks_space_for(n, r) ? ERR_NOSPACE : store_space_check_log_space(n, r);
+        e = leader_lacks_space_for(n, r) ? ERR_NOSPACE
+                                         : store_space_require_log_space_for_request(n, r);
     if (e == ERR_OK)
         e = request_barred(&n->machine.alarms, r);
     return e == ERR_OK ? machine_would(&n->machine, r, &n->turn) : e;
@@ -262,7 +263,7 @@ static enum err add_command(struct node *n, struct span command, struct proposal
     e = check_command_size(n, &r, start);
     if (e != ERR_OK)
         return e;
-    store_space_track_use_of_emergency_space(n, &r);
+    store_space_charge_write_to_emergency_space(n, &r);
     push_proposal(n, p);
     return ERR_OK;
 }
@@ -340,7 +341,7 @@ static void queue_records(struct node *n, const struct raft_update *u)
         log_batch_record(&n->state.replica->records, &r);
         n->state.replica->records_last = e->index;
     }
-    store_space_count_follower_log_bytes(n, n->state.replica->records.len - start);
+    store_space_add_to_follower_log_estimate(n, n->state.replica->records.len - start);
 }
 
 /* A member that restarts without a leader applies its log only up to the last commit record. Every
@@ -368,7 +369,7 @@ void proposer_on_commit_timer(void *context)
     if (!needs_commit_record(n))
         return;
     n->state.replica->stored_commit = r.index;
-    store_space_count_follower_log_bytes(n, 0);
+    store_space_add_to_follower_log_estimate(n, 0);
     log_batch_record(&n->state.replica->records, &r);
     node_request_loop_iteration(n);
 }
@@ -667,7 +668,7 @@ static void disk_done(struct job *job)
     }
     n->metrics.batches++;
     n->metrics.log_bytes += d->records.len;
-    store_space_count_log_bytes_and_check_disk(n, d->records.len);
+    store_space_check_disk_after_log_append(n, d->records.len);
     histogram_add(&n->metrics.sync_seconds, d->took_us);
     histogram_add(&n->metrics.fine_sync_seconds, d->took_us);
     if (!d->number) /* only a commit record: Raft has stored nothing since startup */
@@ -740,7 +741,7 @@ void proposer_process_pending(struct node *n)
     exclude_startup_from_leaderless_time(n);
     schedule_commit_record(n);
     leasing_retry_renewals(n);
-    cas_scheduler_grant_next_retry_window_if_due(n);
+    cas_scheduler_let_next_member_retry_if_due(n);
     submit(n);
     cas_scheduler_announce_retry_window_start_or_end(n);
     start_disk_write(n);
@@ -773,7 +774,7 @@ void proposer_expire_requests(struct node *n)
         n->metrics.proposals_failed++;
         proposal_time_out(n, p);
     }
-    large_delete_send_timeout_error_if_overdue(n, before);
+    large_delete_time_out_waiting_client(n, before);
     forward_expire_requests(n);
     n->state.replica->renewals_due = true; /* the retry fails those that are overdue */
 }

@@ -348,7 +348,7 @@ static enum err cancel_change(struct node *n, struct reconfigure *x)
     return e;
 }
 
-bool reconfigure_is_pending(const struct node *n)
+bool reconfigure_has_uncommitted_member_change(const struct node *n)
 {
     return raft_members_index(n->state.replica->raft) > n->state.replica->update.commit_index;
 }
@@ -591,7 +591,7 @@ void reconfigure_wake_event_loop(void *context)
     CHECK(context != NULL);
 }
 
-void reconfigure_advance_pending_changes(struct node *n)
+void reconfigure_advance_membership_changes(struct node *n)
 {
     size_t kept = 0;
     for (size_t i = 0; i < n->state.replica->reconfigures.n; i++) {

@@ -53,7 +53,7 @@ enum err reconfigure_validate_request(struct node *n, const struct request *r) M
  * says what to do. Returns NULL if e has a different cause. */
 const char *reconfigure_explain_refusal(const struct node *n, const struct request *r, enum err e,
                                         struct arena *arena);
-void reconfigure_advance_pending_changes(struct node *n);
+void reconfigure_advance_membership_changes(struct node *n);
 void reconfigure_wake_event_loop(void *context); /* only wakes up the event loop */
 void reconfigure_close(struct node *n);   /* frees all requests without answering them */
 
@@ -65,7 +65,7 @@ enum err reconfigure_check_quorum(const struct node *n, const struct raft_member
                                   size_t count) MUST_CHECK;
 
 /* True if the newest membership change in this member's log is not yet known to be committed. */
-bool reconfigure_is_pending(const struct node *n);
+bool reconfigure_has_uncommitted_member_change(const struct node *n);
 
 /* True if the request `r` undoes this leader's uncommitted membership change. It can do so by
  * cancelling the change, or by removing a voter that the change added. Such a request must not wait

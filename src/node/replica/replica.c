@@ -38,7 +38,7 @@ bool replica_is_caught_up_leader(const struct node *n)
     return n->state.replica->counting;
 }
 
-const struct cluster *replica_cluster(const struct node *n)
+const struct cluster *replica_members(const struct node *n)
 {
     return &n->state.replica->cluster;
 }
@@ -158,8 +158,8 @@ static bool on_iteration(struct node *n)
     proposer_process_pending(n);
     cluster_version_try_raise(n);
     replica_request_periodic_read_index(n);
-    member_health_check_clock_if_unverified(n);
-    reconfigure_advance_pending_changes(n);
+    member_health_compare_clock_to_peers_if_unknown(n);
+    reconfigure_advance_membership_changes(n);
     cluster_propose_member_details(n);
     peers_flush(n);
     return more;

@@ -48,13 +48,14 @@ enum err replica_propose_planned(struct node *n, const struct request *r, struct
                                  uint8_t conflicts) MUST_CHECK;
 /* Call this when a write that another region has planned fails its compares. The leader may be
  * delaying competing writes so that this member's contended write can commit; that period is called
- * a turn (write_turn.h). If so, this extends the turn until replica_on_cas_retry_received is called
- * with the same nonzero ID, or until it times out. A turn is extended for one write only. */
+ * a turn (write_turn.h). If so, this extends the turn until cas_scheduler_on_retried_write_received
+ * is called with the same nonzero ID, or until it times out. A turn is extended for one write
+ * only. */
 void replica_extend_cas_retry_window(struct node *n, uint64_t write_id, uint8_t conflicts);
-void replica_on_cas_retry_received(struct node *n, uint64_t write_id);
+void cas_scheduler_on_retried_write_received(struct node *n, uint64_t write_id);
 /* When a write keeps conflicting, the leader briefly delays competing writes so that it can be
  * retried (write_turn.h). Returns true if a retry that takes attempt_ms fits into that time. */
-bool replica_cas_retry_fits_in_window(int64_t attempt_ms);
+bool replica_cas_attempt_fits_in_retry_window(int64_t attempt_ms);
 /* Proposes a transaction with the server's own permissions, without a waiter. Returns the errors of
  * replica_propose. A follower that cannot keep up with the log refuses with ERR_UNHEALTHY. It would
  * otherwise flood the log, because callers retry until they see the transaction applied locally. */
@@ -137,7 +138,7 @@ uint64_t replica_leader_id(const struct node *n); /* 0 if no leader is known */
 /* True if this node leads and has applied all entries of earlier terms. Only then does it track
  * lease deadlines. */
 bool replica_is_caught_up_leader(const struct node *n);
-const struct cluster *replica_cluster(const struct node *n);
+const struct cluster *replica_members(const struct node *n);
 /* Returns the highest committed index that is on this member's disk. Other members may have applied
  * more, even if this member is the leader; see replica_count_unapplied_entries. */
 uint64_t replica_commit_index(const struct node *n);
@@ -229,7 +230,7 @@ bool replica_is_out_of_disk_or_memory(const struct node *n);
  * forwards writes for as long as it can keep up with the log. */
 bool replica_refuses_writes_for_lack_of_space(const struct node *n);
 /* True if the full disks of other members are the only reason why ordinary writes are refused. */
-bool replica_writes_blocked_by_peer_disks(const struct node *n);
+bool replica_writes_blocked_by_full_peer_disks(const struct node *n);
 /* True if nothing can be committed, because too many voters are down or do not store entries. */
 bool replica_quorum_is_stalled(const struct node *n);
 /* True if this member is stalled, and a majority of the voters has recently reported that they are

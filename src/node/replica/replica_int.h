@@ -320,13 +320,14 @@ void replica_check_for_stall(struct node *n); /* called every second */
 
 /* ---- space.c ---- */
 
-void store_space_check_size_limit(struct node *n); /* called after entries were applied */
+void store_space_mark_full_if_over_size_limit(
+    struct node *n); /* called after entries were applied */
 /* Measures disk and store usage, and updates whether they count as full. `segment_alloc_failed` is
  * true if no spare log segment could be allocated. */
 void store_space_update_usage(struct node *n, bool segment_alloc_failed);
 /* Counts appended log bytes, and checks free disk space after every SPACE_CHECK_BYTES. Call it
  * after each append to the log. */
-void store_space_count_log_bytes_and_check_disk(struct node *n, size_t bytes);
+void store_space_check_disk_after_log_append(struct node *n, size_t bytes);
 /* True if writes are refused for any space-related reason, including the NOSPACE alarm. */
 bool store_space_is_exhausted(const struct node *n);
 /* True if the store exceeds its limit largely because of tombstones that only a later compaction
@@ -334,8 +335,8 @@ bool store_space_is_exhausted(const struct node *n);
 bool store_is_full_of_tombstones(const struct node *n);
 /* Returns the write's class, which decides whether a full store accepts it. Calls
  * emergency_space_compute_write_priority unless the request is already classified. */
-struct request_reserve store_space_get_write_priority_when_full(struct node *n,
-                                                                const struct request *r);
+struct request_reserve store_space_classify_write_for_full_store(struct node *n,
+                                                                 const struct request *r);
 /* Returns ERR_NOSPACE if this member has too little space for the write. */
 enum err store_space_admit_write(struct node *n, const struct request *r) MUST_CHECK;
 /* Returns the preallocated log space that commands could still use if no more can be allocated. */
@@ -343,20 +344,20 @@ int64_t store_space_log_bytes_left(const struct node *n);
 /* Returns ERR_NOSPACE if disks are full and the pending commands would leave less free log space
  * than a request with the priority of `r` must leave. Call it after appending the command of
  * `r`. */
-enum err store_space_check_log_space(struct node *n, const struct request *r) MUST_CHECK;
+enum err store_space_require_log_space_for_request(struct node *n,
+                                                   const struct request *r) MUST_CHECK;
 /* Adds a batch of log records to the estimate of the log space that followers with full disks have
  * used (follower_log_bytes). */
-void store_space_count_follower_log_bytes(struct node *n, size_t bytes);
+void store_space_add_to_follower_log_estimate(struct node *n, size_t bytes);
 /* If the write `r` uses the store space that is reserved for emergency writes, counts it against
  * that reserve. Call it after the write is proposed. */
-void store_space_track_use_of_emergency_space(struct node *n, const struct request *r);
+void store_space_charge_write_to_emergency_space(struct node *n, const struct request *r);
 
 /* ---- vitals.c ---- */
 
-void member_health_tick(struct node *n);
-void member_health_check_clock_if_unverified(struct node *n);
-void member_health_receive_query_or_report(struct node *n, uint64_t from,
-                                           const struct peer_frame *f);
+void member_health_poll_peers_and_check_self(struct node *n);
+void member_health_compare_clock_to_peers_if_unknown(struct node *n);
+void member_health_handle_peer_message(struct node *n, uint64_t from, const struct peer_frame *f);
 bool member_health_clock_is_suspect(const struct node *n);
 bool member_health_is_fit_to_lead(const struct node *n);
 /* Returns why member `id` is less fit to lead than this member, such as "its disk is full", or NULL
@@ -367,7 +368,7 @@ bool replica_member_has_full_disk(const struct node *n, uint64_t id);
 bool replica_full_disks_prevent_quorum(const struct node *n);
 /* On the leader: estimates how many more bytes of log a quorum can store, ignoring the leader's own
  * disk. */
-int64_t member_health_quorum_log_bytes_left(const struct node *n);
+int64_t member_health_estimate_free_log_bytes_of_quorum(const struct node *n);
 
 /* ---- apply.c ---- */
 
@@ -377,7 +378,7 @@ void apply_committed_entries(struct node *n);
 void large_delete_abort(struct node *n, enum err e);
 /* Sends ERR_TIMEOUT to the client of the running large delete, if its wait began earlier than
  * `wait_began_before_ms`. */
-void large_delete_send_timeout_error_if_overdue(struct node *n, int64_t wait_began_before_ms);
+void large_delete_time_out_waiting_client(struct node *n, int64_t wait_began_before_ms);
 void replica_record_txn_metrics(struct metrics *m, const struct kv_txn_result *t);
 
 /* ---- leasing.c ---- */

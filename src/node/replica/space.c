@@ -61,7 +61,7 @@ bool store_space_is_exhausted(const struct node *n)
            alarm_any(&n->machine.alarms, ALARM_NOSPACE) || exceeds_backend_quota(n, 1);
 }
 
-bool replica_writes_blocked_by_peer_disks(const struct node *n)
+bool replica_writes_blocked_by_full_peer_disks(const struct node *n)
 {
     return (space_of(n)->quorum_low || replica_full_disks_prevent_quorum(n)) &&
            !replica_is_out_of_disk_or_memory(n) && !alarm_any(&n->machine.alarms, ALARM_NOSPACE) &&
@@ -81,8 +81,8 @@ static int64_t cost_in_reserve(const struct node *n, const struct request *r)
     return exhausted || exceeds_backend_quota(n, cost) ? cost : 0;
 }
 
-struct request_reserve store_space_get_write_priority_when_full(struct node *n,
-                                                                const struct request *r)
+struct request_reserve store_space_classify_write_for_full_store(struct node *n,
+                                                                 const struct request *r)
 {
     return r->reserve.class ? r->reserve
                             : emergency_space_compute_write_priority(&n->machine, r, &n->turn);
@@ -92,7 +92,7 @@ static bool fits_reserve(struct node *n, const struct request *r, int64_t cost)
 {
     return space_of(n)->reserve_used_bytes + cost <=
            emergency_space_limit_for_write_priority(
-               store_space_get_write_priority_when_full(n, r).class);
+               store_space_classify_write_for_full_store(n, r).class);
 }
 
 bool replica_is_over_quota(struct node *n, const struct request *r)
@@ -106,7 +106,7 @@ enum err store_space_admit_write(struct node *n, const struct request *r)
     int64_t cost = cost_in_reserve(n, r);
     if (!cost)
         return ERR_OK;
-    if (store_space_get_write_priority_when_full(n, r).class)
+    if (store_space_classify_write_for_full_store(n, r).class)
         return fits_reserve(n, r, cost) ? ERR_OK : ERR_NOSPACE;
     /* The NOSPACE alarm is not checked here. The state machine enforces it, after it has checked
      * permissions. */
@@ -126,10 +126,10 @@ static void refill_reserve(struct node *n)
         s->reserve_used_bytes = used - s->floor_bytes;
 }
 
-void store_space_track_use_of_emergency_space(struct node *n, const struct request *r)
+void store_space_charge_write_to_emergency_space(struct node *n, const struct request *r)
 {
     int64_t cost = cost_in_reserve(n, r);
-    if (!cost || !store_space_get_write_priority_when_full(n, r).class)
+    if (!cost || !store_space_classify_write_for_full_store(n, r).class)
         return;
     /* Record the store's size before the first write that uses the space reserve. Use of the
      * reserve is measured from this size, so recording it only at the next periodic check would
@@ -147,7 +147,7 @@ void store_space_track_use_of_emergency_space(struct node *n, const struct reque
  * on followers with full disks, the leader must estimate their remaining space. It uses the bytes
  * that it has sent since they last had a spare segment. */
 
-void store_space_count_follower_log_bytes(struct node *n, size_t bytes)
+void store_space_add_to_follower_log_estimate(struct node *n, size_t bytes)
 {
     if (space_of(n)->quorum_low)
         space_of(n)->follower_log_bytes += (int64_t)bytes + LOG_BLOCK;
@@ -160,14 +160,14 @@ int64_t store_space_log_bytes_left(const struct node *n)
     size_t writing = r->disk_busy || r->disk_job.waiting ? r->disk_job.records.len : 0;
     int64_t left = (int64_t)s->unused_segment_bytes + (r->spare ? r->spare_bytes : 0) -
                    (int64_t)(writing + r->records.len);
-    int64_t of_followers = member_health_quorum_log_bytes_left(n);
+    int64_t of_followers = member_health_estimate_free_log_bytes_of_quorum(n);
     if (s->quorum_low && (!s->disk_low || of_followers < left))
         left = of_followers;
     left -= (int64_t)r->commands.len;
     return left > 0 ? left : 0;
 }
 
-enum err store_space_check_log_space(struct node *n, const struct request *r)
+enum err store_space_require_log_space_for_request(struct node *n, const struct request *r)
 {
     if (!space_of(n)->disk_low && !space_of(n)->quorum_low)
         return ERR_OK;
@@ -175,9 +175,9 @@ enum err store_space_check_log_space(struct node *n, const struct request *r)
      * might become the leader. */
     if ((replica_leader_id(n) && !replica_is_leader(n)) || transfer_is_loading_snapshot(n))
         return ERR_OK;
-    enum reserve_class class = store_space_get_write_priority_when_full(n, r).class;
+    enum reserve_class class = store_space_classify_write_for_full_store(n, r).class;
     int64_t kept = (int64_t)n->state.replica->spare_bytes / LOG_PRIORITY_PARTS *
-                   emergency_space_compute_log_priority(&n->machine, r, class, &n->turn);
+                   emergency_space_log_priority_on_full_disk(&n->machine, r, class, &n->turn);
     return store_space_log_bytes_left(n) >= kept ? ERR_OK : ERR_NOSPACE;
 }
 
@@ -186,7 +186,7 @@ enum err store_space_check_log_space(struct node *n, const struct request *r)
 /* Checks free disk space after every SPACE_CHECK_BYTES of log. Between two periodic checks, a fast
  * writer could otherwise use up the preallocated log space that deletes and emergency writes
  * need. */
-void store_space_count_log_bytes_and_check_disk(struct node *n, size_t bytes)
+void store_space_check_disk_after_log_append(struct node *n, size_t bytes)
 {
     struct space *s = space_of(n);
     s->unchecked_bytes += bytes;
@@ -199,7 +199,7 @@ void store_space_count_log_bytes_and_check_disk(struct node *n, size_t bytes)
 
 /* Checks the store's size after entries were applied, so that a fast writer cannot go far beyond
  * the limit before the next periodic check. */
-void store_space_check_size_limit(struct node *n)
+void store_space_mark_full_if_over_size_limit(struct node *n)
 {
     if (n->machine.applied_index > replica_last_index_at_startup(n) &&
         counted_bytes(n) > replica_store_bytes_max(n))

@@ -308,9 +308,9 @@ static void load_run(struct job *job)
 static void begin_load(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
-    subsystems_on_state_machine_dropped(n);
+    subsystems_on_state_machine_unloaded(n);
     large_delete_abort(n, ERR_LEADER_FAILED);
-    bool recalled = subsystems_try_unpin_kv_versions(
+    bool recalled = subsystems_try_release_mvcc_version_refs(
         n); /* done in transfer_advance_receiver, and nothing was pinned since */
     CHECK(recalled);
     machine_reset(&n->machine);
@@ -372,7 +372,7 @@ void transfer_advance_receiver(struct node *n)
         abort_receive(n, "there is no room to install a checkpoint", ERR_DISK_FULL);
     if (r->phase != RECEIVE_DRAINING || n->state.replica->disk_busy ||
         n->state.replica->records.len || r->chunks || upkeep_has_disk_work(n) ||
-        transfer_has_send_jobs(n) || !subsystems_try_unpin_kv_versions(n))
+        transfer_has_send_jobs(n) || !subsystems_try_release_mvcc_version_refs(n))
         return;
     if (n->state.replica->update.role != RAFT_FOLLOWER ||
         !raft_wants(n->state.replica->raft, r->offer.index, r->offer.term)) {

@@ -117,7 +117,7 @@ static void vote_on_clock(struct node *n)
             bases_ms[poll.n_bases++] = v->clock_base_ms;
         poll.electorate += v || can_be_asked(n, m->id) || n->machine.level >= MACHINE_LEVEL_VITALS;
     }
-    clock_check_against_peer_majority(verdict, &poll);
+    clock_compare_local_time_with_peer_majority(verdict, &poll);
     loop_anchor_wall(n->loop, verdict->majority_base_ms,
                      verdict->has_majority ? CLOCK_TOLERANCE_MS : 0);
     log_clock_state(n, poll.own_base_ms);
@@ -204,7 +204,7 @@ static int64_t estimate_log_bytes_left(const struct node *n, const struct member
     return m->id == n->header.member_id || peers_connected(n, m->id) ? r->segment_bytes : 0;
 }
 
-int64_t member_health_quorum_log_bytes_left(const struct node *n)
+int64_t member_health_estimate_free_log_bytes_of_quorum(const struct node *n)
 {
     const struct cluster *c = &n->state.replica->cluster;
     int64_t sorted[RAFT_MEMBERS_MAX] = { 0 }; /* in descending order */
@@ -345,8 +345,7 @@ static void record(struct node *n, uint64_t from, const struct peer_vitals *f)
     vote_on_clock(n);
 }
 
-void member_health_receive_query_or_report(struct node *n, uint64_t from,
-                                           const struct peer_frame *f)
+void member_health_handle_peer_message(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_VITALS_ASK)
         answer(n, from, f->vitals_ask.asked_ms);
@@ -363,7 +362,7 @@ static void ask_all(struct node *n)
             ask(n, m->id);
 }
 
-void member_health_tick(struct node *n)
+void member_health_poll_peers_and_check_self(struct node *n)
 {
     vote_on_clock(n);
     hand_over_if_unfit(n);
@@ -372,7 +371,7 @@ void member_health_tick(struct node *n)
 
 /* Compares clocks with the other members at once, instead of at the next tick, if we do not yet
  * know whether our clock can be trusted. That is the case after startup. */
-void member_health_check_clock_if_unverified(struct node *n)
+void member_health_compare_clock_to_peers_if_unknown(struct node *n)
 {
     if (replica_clock_state(n) != CLOCK_UNKNOWN || !replica_leader_id(n) ||
         loop_now_ms(n->loop) - vitals_of(n)->asked_ms < ASK_AGAIN_MS)

@@ -26,7 +26,7 @@ void waiter_deliver_error(struct node *n, struct waiter *waiter, enum err e)
     waiter_deliver_reply(waiter, &reply);
 }
 
-void waiter_deliver_read_index(struct waiter *waiter, enum err e)
+void waiter_notify_read_index_done(struct waiter *waiter, enum err e)
 {
     count_response(waiter);
     waiter->ops->read(waiter, e);

@@ -54,6 +54,6 @@ struct proposal_observer {
 bool waiter_must_fail_for_lack_of_leader(const struct node *n, const struct waiter *waiter);
 void waiter_deliver_reply(struct waiter *waiter, const struct reply *reply);
 void waiter_deliver_error(struct node *n, struct waiter *waiter, enum err e);
-void waiter_deliver_read_index(struct waiter *waiter, enum err e);
+void waiter_notify_read_index_done(struct waiter *waiter, enum err e);
 void waiter_deliver_lease_renewal(struct waiter *waiter, int64_t lease, enum err e, int64_t ttl_s);
 void waiter_deliver_lease_ttl(struct waiter *waiter, enum err e, int64_t ttl_ms);

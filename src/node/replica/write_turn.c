@@ -178,7 +178,7 @@ static bool is_turn_over(const struct node *n)
             !t->awaits_retry);
 }
 
-bool replica_cas_retry_fits_in_window(int64_t attempt_ms)
+bool replica_cas_attempt_fits_in_retry_window(int64_t attempt_ms)
 {
     return attempt_ms < WRITE_TURN_MS;
 }
@@ -193,14 +193,14 @@ void replica_extend_cas_retry_window(struct node *n, uint64_t write_id, uint8_t 
     t->awaits_retry = true;
 }
 
-void replica_on_cas_retry_received(struct node *n, uint64_t write_id)
+void cas_scheduler_on_retried_write_received(struct node *n, uint64_t write_id)
 {
     struct write_turns *t = &n->state.replica->turns;
     if (t->extended_for == write_id)
         t->awaits_retry = false;
 }
 
-void cas_scheduler_grant_next_retry_window_if_due(struct node *n)
+void cas_scheduler_let_next_member_retry_if_due(struct node *n)
 {
     const struct write_turns *t = &n->state.replica->turns;
     if (t->member && is_turn_over(n))
@@ -232,7 +232,7 @@ void cas_scheduler_announce_retry_window_start_or_end(struct node *n)
         struct peer_frame f = { .type = PEER_TURN, .turn = { t->index } };
         if (t->member == n->header.member_id)
             /* The turn belongs to the leader itself, so no peer has to be notified. Request another
-             * loop iteration, in which cas_scheduler_grant_next_retry_window_if_due may already be
+             * loop iteration, in which cas_scheduler_let_next_member_retry_if_due may already be
              * able to end the turn. */
             node_request_loop_iteration(n);
         else if (peers_protocol_version(n, t->member) >= peer_since(PEER_TURN))

@@ -80,7 +80,7 @@ bool cas_scheduler_delay_write_if_contended(struct node *n, struct span command,
 /* The leader gives one member at a time a turn to retry its conflicting writes, and delays
  * competing writes meanwhile. This function ends the current turn if it is over and starts the next
  * member's turn. It then proposes the writes that need no further delay. */
-void cas_scheduler_grant_next_retry_window_if_due(struct node *n);
+void cas_scheduler_let_next_member_retry_if_due(struct node *n);
 /* On the leader, sends the frame TURN to tell a follower that it may retry its conflicting writes.
  * On that follower, sends TURN_END once it has retried them. Call this after the pending proposals
  * were submitted. */

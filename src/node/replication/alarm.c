@@ -254,7 +254,7 @@ static void check_flag_overrides(struct replication *r)
 static void check_proposal(struct replication *r)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_get_missing_acks_for_proposed_table(r->n->machine.regions);
+    uint32_t awaited = regions_get_bitmask_of_missing_table_acks(r->n->machine.regions);
     const struct region_prefix_rule *target = &region_active_table(r)->target;
     if ((!awaited && !target->prefix.len) || !r->alarms.proposed_ms)
         r->alarms.proposed_ms = region_now_ms(r);
@@ -313,7 +313,7 @@ static void check_self(struct replication *r)
                             (long long)region_conflict_count(r));
 }
 
-void region_alarms_check(struct replication *r)
+void region_alarms_raise_and_clear(struct replication *r)
 {
     if (region_active_table(r) &&
         regions_local_region_removal_reason(r->n->machine.regions) != REGION_END_LEFT) {

@@ -1,7 +1,8 @@
 /* Manages connections with other regions: the handshake, and dispatching received frames. */
 #include "node/replication/replication_int.h"
 
-void region_channel_add(struct replication *r, struct region_channel *c, struct span name)
+void region_channel_init_and_register(struct replication *r, struct region_channel *c,
+                                      struct span name)
 {
     snprintf(c->name, sizeof(c->name), "%.*s", SPAN_ARG(name));
     buf_open(&c->word, &r->n->alloc);
@@ -174,7 +175,7 @@ static void on_hello(struct replication *r, struct region_conn *l,
     c->line = l;
     c->federation = h->federation;
     c->member = span_equal(h->region, h->wanted) ? h->member : 0;
-    region_channel_add(r, c, h->region);
+    region_channel_init_and_register(r, c, h->region);
     c->offered = newest_version(r);
     c->version = h->version_max < c->offered ? h->version_max : c->offered;
     send_on(r, l, &(struct region_frame){ REGION_FRAME_WELCOME, .welcome = { c->version } });
@@ -221,7 +222,7 @@ static bool dispatch_outbound(struct replication *r, struct remote_region *x,
         global_quorum_on_vote_frame(r, x, &f->vote);
         return true;
     case REGION_FRAME_REPLY:
-        region_sync_store_reply_from_peer(r->sync, x->name, f->reply.bytes);
+        region_sync_on_anti_entropy_reply(r->sync, x->name, f->reply.bytes);
         r->sync_due = true;
         return true;
     default:

@@ -29,11 +29,11 @@ static struct fallback *find_or_open(struct replication *r, struct span region, 
     return b;
 }
 
-struct region_channel *region_fallback_conn_pick_untried_member(struct replication *r,
-                                                                const struct region_info *region,
-                                                                uint32_t *tried_mask,
-                                                                int64_t deadline_ms,
-                                                                bool *connecting)
+struct region_channel *region_fallback_pick_conn_to_untried_member(struct replication *r,
+                                                                   const struct region_info *region,
+                                                                   uint32_t *tried_mask,
+                                                                   int64_t deadline_ms,
+                                                                   bool *connecting)
 {
     *connecting = false;
     for (size_t i = 0; i < region->n_urls; i++) {
@@ -110,7 +110,7 @@ static void close_at(struct replication *r, size_t at)
     mem_free(&r->n->alloc, b, sizeof(*b));
 }
 
-void region_fallback_conns_keep_alive_or_expire(struct replication *r)
+void region_fallback_conns_ping_or_close_idle(struct replication *r)
 {
     int64_t now = region_now_ms(r);
     for (size_t i = r->fallbacks.n; i-- > 0;) {

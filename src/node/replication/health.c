@@ -26,7 +26,7 @@ const char *region_health_name(enum region_health health)
 
 static bool has_disconnected_voter(const struct node *n)
 {
-    const struct cluster *c = replica_cluster(n);
+    const struct cluster *c = replica_members(n);
     for (size_t i = 0; i < c->n; i++)
         if (c->members[i].votes && c->members[i].id != n->header.member_id &&
             !peers_connected(n, c->members[i].id))
@@ -185,7 +185,7 @@ bool region_has_published_services(const struct node *n, const struct region_inf
            p->complete_ms >= x->publishing_ms + REPUBLISH_MS;
 }
 
-int64_t region_catalog_read_only_for_ms(const struct node *n, struct span name)
+int64_t region_ms_since_catalog_became_read_only(const struct node *n, struct span name)
 {
     const struct replication *r = n->state.region;
     const struct remote_region *x = remote_region_find(r, name);
@@ -194,8 +194,8 @@ int64_t region_catalog_read_only_for_ms(const struct node *n, struct span name)
     return x->writable_ms ? region_now_ms(r) - x->writable_ms : REGION_NEVER_MS;
 }
 
-const char *region_explain_blocked_rollout_reports(const struct node *n, struct span name,
-                                                   bool survives_drain)
+const char *region_explain_why_rollout_reports_are_blocked(const struct node *n, struct span name,
+                                                           bool survives_drain)
 {
     const struct remote_region *x = remote_region_find(n->state.region, name);
     if (!x || (x->fault == REGION_FAULT_ONLY_DRAINED && survives_drain))

@@ -318,7 +318,7 @@ static void update_staleness(const struct replication *r, struct region_group_pr
     if (region_last_applied(r, p->group, last.origin) >= last.number)
         p->complete_ms = p->told_ms;
     else if (region_last_applied(r, p->group, p->awaited.origin) >=
-             region_log_position_needed_by_causal_dependency(s, p->group, p->awaited))
+             region_get_record_number_to_wait_for(s, p->group, p->awaited))
         p->complete_ms = p->awaited_ms;
     else
         return;
@@ -393,7 +393,7 @@ static void evaluate_gossip(struct replication *r, struct region_channel *c)
         regions_gossip_validate(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &news);
     if (c->word_err != ERR_OK || !news)
         return;
-    standby_check_gossip_for_replacement_cluster(r, c);
+    standby_detect_if_this_cluster_was_replaced(r, c);
     if (!replica_leader_id(r->n))
         return;
     struct region_command word = { .kind = REGION_DO_GOSSIP, .bytes = buf_all(&c->word) };

@@ -194,7 +194,7 @@ bool home_region_needs_lease_to_accept_writes(const struct replication *r)
     return can_be_fenced(r) && (any_region_takes_homes(r) || failover_is_recorded(r));
 }
 
-bool home_lease_lacks_quorum(const struct replication *r)
+bool home_lease_lacks_majority_of_regions(const struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
     size_t heard = 1;

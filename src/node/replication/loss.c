@@ -79,7 +79,7 @@ void data_loss_detect_and_queue_alarms(struct replication *r)
 {
     bool forked =
         r->term && regions_get_reason_for_new_writer_id(r->n->machine.regions) == REGION_END_FORKED;
-    if (forked && !r->alarms.forked && !standby_awaits_writer_id_after_takeover(r))
+    if (forked && !r->alarms.forked && !standby_needs_new_writer_id_to_become_active(r))
         data_loss_queue_alarm(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     r->alarms.forked = forked;
     for (size_t i = 0; i < r->remotes.n; i++) {
@@ -152,7 +152,7 @@ static bool save(struct replication *r, struct unsaved_loss *u)
     return false;
 }
 
-bool data_loss_persist_alarms(struct replication *r)
+bool replication_persist_data_loss_alarms(struct replication *r)
 {
     bool saved = true;
     for (size_t i = r->losses.n; i-- > 0;)

@@ -94,7 +94,7 @@ void replication_outbox_load_from_disk(struct outbox *o, const struct region_sta
 
 void replication_outbox_close(struct outbox *o)
 {
-    replication_outbox_sync(o);
+    replication_outbox_sync_to_disk(o);
     while (o->dir.jobs)
         thread_drain(o->dir.worker);
     for (size_t i = 0; i < o->streams.n; i++) {
@@ -126,11 +126,11 @@ void replication_outbox_truncate_to_local_state(struct outbox *o, const struct r
     }
 }
 
-void replication_outbox_sync(struct outbox *o)
+void replication_outbox_sync_to_disk(struct outbox *o)
 {
     for (size_t i = 0; i < o->streams.n; i++) {
-        spool_sync(o->streams.items[i].records);
-        spool_sync(o->streams.items[i].chains);
+        spool_sync_to_disk(o->streams.items[i].records);
+        spool_sync_to_disk(o->streams.items[i].chains);
     }
 }
 

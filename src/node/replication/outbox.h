@@ -37,7 +37,7 @@ void replication_outbox_append(struct outbox *o, const struct region_applied_rec
 /* Drops the records that are newer than the version vectors of `state`. Drops all records if
  * `state` is NULL. */
 void replication_outbox_truncate_to_local_state(struct outbox *o, const struct region_state *state);
-void replication_outbox_sync(struct outbox *o);
+void replication_outbox_sync_to_disk(struct outbox *o);
 
 struct outbox_limits {
     int64_t now_ms;  /* the current wall-clock time */

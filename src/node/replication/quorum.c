@@ -56,11 +56,11 @@ global_quorum_request_open(struct node *n, uint32_t group,
     return q;
 }
 
-void global_quorum_request_mark_executed(struct node *n, struct global_quorum_request *q)
+void global_quorum_request_mark_executed_locally(struct node *n, struct global_quorum_request *q)
 {
     CHECK(q->next); /* The request is still open. */
-    region_global_quorum_mark_request_executed(q->quorum, !transfer_is_loading_snapshot(n),
-                                               region_now_ms(n->state.region));
+    region_global_quorum_begin_confirmation(q->quorum, !transfer_is_loading_snapshot(n),
+                                            region_now_ms(n->state.region));
     region_schedule_replication_timer(n->state.region, 0);
 }
 
@@ -93,7 +93,7 @@ static void step_request(struct replication *r, struct global_quorum_request *q)
     bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
     r->n->metrics.region_quorums_failed += failed;
     r->n->metrics.region_quorums_early +=
-        next == REGION_QUORUM_RUN && region_global_quorum_ran_without_catching_up(q->quorum);
+        next == REGION_QUORUM_RUN && region_global_quorum_request_skipped_catch_up(q->quorum);
     r->refused += failed;
     if (next == REGION_QUORUM_LINGER)
         region_schedule_replication_timer(r, LINGER_MS);
@@ -142,7 +142,7 @@ static bool try_finish_vote_request(struct replication *r, const struct poll *p)
     struct region_vote_request asked = { p->id, p->epoch, p->group, buf_all(&p->heads) };
     buf_reset(&r->scratch);
     if (!region_channel_is_trusted(r, c) ||
-        !region_global_quorum_vote_if_caught_up(r->sync, span_text(c->name), &asked, &r->scratch))
+        !region_global_quorum_answer_vote_request(r->sync, span_text(c->name), &asked, &r->scratch))
         return false;
     region_channel_send_frame(
         r, c, &(struct region_frame){ REGION_FRAME_VOTE, .vote = { p->id, buf_all(&r->scratch) } });

@@ -206,7 +206,7 @@ void replication_receiver_on_records_missing(struct replication *r, struct remot
         return;
     switch_source(r, in, NULL);
     region_relay_reset_and_back_off(&in->relay, region_now_ms(r));
-    region_sync_mark_peer_unable_to_stream_log(r->sync, remote->name, in->group);
+    region_sync_mark_peer_log_unavailable(r->sync, remote->name, in->group);
     r->sync_due = true;
 }
 
@@ -307,7 +307,7 @@ static bool may_propose(struct replication *r, struct replication_receiver *in, 
         .proposed = r->intakes.proposer.waiter.waiting ? last_logged : NULL,
         .context = r,
     };
-    switch (region_may_propose_remote_record(r->n->machine.region, &a)) {
+    switch (region_may_append_remote_record_to_raft_log(r->n->machine.region, &a)) {
     case REGION_PROPOSE:
         return has_space(r) || pause_for(in, TROUBLE_NO_SPACE, 0);
     case REGION_WAIT_RELEASE:
@@ -339,8 +339,8 @@ static bool is_emergency(struct replication *r, const struct region_record *rec)
         if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ||
             (op->kind == REGION_OP_DELETE && deleting_key_might_revoke_access(op->put.key)) ||
             (op->kind == REGION_OP_PUT &&
-             writing_key_might_be_kill_switch_or_revocation(r->n->machine.kv, op->put.key,
-                                                            op->put.value, &r->arena)))
+             replicated_put_might_be_emergency_write(r->n->machine.kv, op->put.key, op->put.value,
+                                                     &r->arena)))
             return true;
     return false;
 }
@@ -373,7 +373,7 @@ static bool propose_next(struct replication *r, struct replication_receiver *in)
         /* The next record is damaged. Fall back to anti-entropy, which compares data with the
          * source region and does not need the record. */
         if (in->source)
-            region_sync_mark_peer_unable_to_stream_log(r->sync, in->source->name, in->group);
+            region_sync_mark_peer_log_unavailable(r->sync, in->source->name, in->group);
         return pause_for(in, TROUBLE_DAMAGED, 0);
     }
     if (!may_propose(r, in, c.chain, &rec) ||
@@ -477,7 +477,7 @@ size_t replication_receivers_queued_bytes(const struct replication *r)
     return bytes;
 }
 
-int64_t replication_receivers_max_future_timestamp_ms(struct replication *r)
+int64_t replication_newest_future_dated_record_ms(struct replication *r)
 {
     uint64_t newest = 0;
     for (size_t i = 0; i < r->intakes.all.n; i++) {

@@ -122,7 +122,7 @@ static void sync_work(struct replication *r)
 {
     loop_spend(r->n->loop, SYNC_US);
     do {
-        if (!data_loss_persist_alarms(r))
+        if (!replication_persist_data_loss_alarms(r))
             /* A data loss alarm must be stored before recovery continues. The next tick tries
              * again. */
             return;
@@ -180,10 +180,10 @@ static void tick(struct replication *r)
     data_loss_detect_and_queue_alarms(r);
     region_ping_close_idle_conns(r);
     standby_persist_state_and_try_takeover(r);
-    forwarded_requests_tick(r);
+    forwarded_requests_send_and_expire(r);
     clock_skew_check(r);
     home_lease_poll_and_wake_waiting_writes(r);
-    replicated_users_recheck_staleness(r);
+    replicated_auth_recheck_permissions_if_stale(r);
     region_health_tick(r);
     replication_receivers_tick(r);
     if (region_now_ms(r) >= r->second_ms) {
@@ -196,7 +196,7 @@ static void on_timer(void *context)
 {
     struct replication *r = context;
     if (transfer_is_loading_snapshot(r->n)) {
-        forwarded_requests_tick(r);
+        forwarded_requests_send_and_expire(r);
         region_schedule_replication_timer(r, TICK_MS);
         return;
     }
@@ -212,7 +212,7 @@ static void on_timer(void *context)
     region_send_due_heartbeats(r);
     global_quorum_advance_pending_requests(r);
     if (r->local_requests)
-        forwarded_requests_tick(r);
+        forwarded_requests_send_and_expire(r);
     region_admin_tasks_step(r);
     unreplicated_writes_continue_queries(r);
     if (r->advanced && r->hooks && r->hooks->advanced)
@@ -346,7 +346,7 @@ static void on_applied(struct node *n, const struct reply *reply)
 
 static void checkpoint(struct node *n)
 {
-    replication_outbox_sync(&n->state.region->outbox);
+    replication_outbox_sync_to_disk(&n->state.region->outbox);
 }
 
 /* ---- subsystem callbacks ---- */
@@ -474,7 +474,7 @@ static void close_subsystem(struct node *n)
  * member still reports itself as ready, so that an operator can reach it to run `region rejoin`. */
 static void write_health(struct node *n, struct buf *out)
 {
-    const char *why = region_explain_why_shared_keys_are_unusable(n);
+    const char *why = region_why_shared_crypto_keys_are_unusable(n);
     if (why)
         buf_format(out, "region: %s\n", why);
 }

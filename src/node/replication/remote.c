@@ -76,8 +76,8 @@ uint64_t remote_region_count_unacked_records(const struct replication *r, struct
     return count_unacked(r, name, false, NULL);
 }
 
-uint64_t remote_region_count_unacked_before_drain(const struct replication *r, struct span name,
-                                                  struct region_record_id drained_at)
+uint64_t remote_region_count_records_blocking_drain(const struct replication *r, struct span name,
+                                                    struct region_record_id drained_at)
 {
     return count_unacked(r, name, false, &drained_at);
 }
@@ -122,7 +122,7 @@ static void dial(struct replication *r, struct remote_region *x, struct span url
     snprintf(x->url, sizeof(x->url), "%.*s", SPAN_ARG(url));
     if (node_is_copy(r->n) && !c->member)
         snprintf(x->error, sizeof(x->error), "this cluster is a test copy, and calls no region");
-    else if (!region_conn_has_peer_listener(r->n))
+    else if (!region_conn_local_member_listens_for_peers(r->n))
         snprintf(x->error, sizeof(x->error), "this member was started without --listen-peers");
     else if (c->line ? !region_conn_set_address(c->line, x->url)
                      : !(c->line = region_conn_open(r->n, x->url, c)))
@@ -155,7 +155,7 @@ static struct remote_region *remote_open(struct replication *r, struct span name
 {
     struct remote_region *x = mem_zero(&r->n->alloc, sizeof(*x));
     x->channel.remote = x;
-    region_channel_add(r, &x->channel, name);
+    region_channel_init_and_register(r, &x->channel, name);
     x->name = span_text(x->channel.name);
     x->heard_ms = region_now_ms(r);
     /* Start at an address that depends on the member id, to spread our members over the region's
@@ -232,7 +232,7 @@ static void check_connection(struct replication *r, struct region_channel *c)
 
 void remote_regions_tick(struct replication *r)
 {
-    region_fallback_conns_keep_alive_or_expire(r);
+    region_fallback_conns_ping_or_close_idle(r);
     dial_regions_of(r, region_active_table(r));
     dial_regions_of(r, regions_proposed_table(r->n->machine.regions));
     dial_leader(r, region_federation_id(r) ? replica_leader_id(r->n) : 0);

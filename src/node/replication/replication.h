@@ -35,11 +35,11 @@ int64_t region_ms_since_heartbeat(const struct node *n, struct span name);
  * refuses them while it is joining, is drained with REGION_DRAIN_ALL, or has a wrong clock. Returns
  * 0 once it has accepted writes for long enough to publish its services, and REGION_NEVER_MS if
  * this member has never seen it accept them. */
-int64_t region_catalog_read_only_for_ms(const struct node *n, struct span name);
+int64_t region_ms_since_catalog_became_read_only(const struct node *n, struct span name);
 /* Returns why another region may be unable to write its rollout reports, or NULL. `survives_drain`
  * is true if the region is known to keep writing them while it is drained. */
-const char *region_explain_blocked_rollout_reports(const struct node *n, struct span name,
-                                                   bool survives_drain);
+const char *region_explain_why_rollout_reports_are_blocked(const struct node *n, struct span name,
+                                                           bool survives_drain);
 /* True if another region has had time to publish its services under its current writer id, and this
  * member has applied those writes. */
 bool region_has_published_services(const struct node *n, const struct region_info *region);
@@ -61,7 +61,7 @@ bool region_auth_data_is_too_stale_to_trust(const struct node *n);
 bool region_is_on_standby(const struct node *n);
 /* Returns why this cluster must not encrypt or sign with shared keys, or NULL if it is allowed to.
  * A cluster that is on standby or was removed may have keys that no active region has. */
-const char *region_explain_why_shared_keys_are_unusable(const struct node *n);
+const char *region_why_shared_crypto_keys_are_unusable(const struct node *n);
 
 /* True if a server has recently answered at this peer address. The first call starts connecting.
  * Call it every tick to keep the connection attempts going. */
@@ -105,7 +105,7 @@ struct global_quorum_request *
 global_quorum_request_open(struct node *n, uint32_t group,
                            struct global_quorum_requirement requirement, const uint8_t *request_id,
                            global_quorum_callback *callback, void *context);
-void global_quorum_request_mark_executed(struct node *n, struct global_quorum_request *q);
+void global_quorum_request_mark_executed_locally(struct node *n, struct global_quorum_request *q);
 void global_quorum_request_close(struct node *n, struct global_quorum_request *q);
 /* True if this region, the home of `key`, may be missing GLOBAL_QUORUM writes that were made in the
  * key's previous home region. */

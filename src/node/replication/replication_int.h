@@ -125,7 +125,7 @@ struct remote_region {
     int64_t relayed_ms; /* when a third region last relayed the remote region's gossip, or 0 */
     /* `writable_ms` is the last time at which the region was known to accept writes to its service
      * catalog, or 0. The region counts as read-only until `read_only_until_ms`, which gives it time
-     * to publish its services. See region_catalog_read_only_for_ms. */
+     * to publish its services. See region_ms_since_catalog_became_read_only. */
     int64_t writable_ms, read_only_until_ms;
     /* `publishing_origin` is the latest writer id under which the remote region was able to publish
      * its services. `publishing_ms` is when this member first saw the region in that state under
@@ -365,7 +365,8 @@ enum err region_propose_command_with_seal_fingerprint(struct replication *r,
 /* ---- channel.c: the handshake and frame dispatch ---- */
 
 extern const struct region_conn_callbacks channel_events;
-void region_channel_add(struct replication *r, struct region_channel *c, struct span name);
+void region_channel_init_and_register(struct replication *r, struct region_channel *c,
+                                      struct span name);
 /* Closes the channel to a peer and removes it from the list. Frees it if it is inbound. */
 void region_channel_remove(struct replication *r, struct region_channel *c);
 /* Returns the connection with this id, or NULL if it has closed. */
@@ -414,8 +415,8 @@ enum { RESERVED_KEYS_GROUP = 1 }; /* the replication group of "confman/" */
  * were written after `drained_at`. Those records only publish this region's service catalog. The
  * catalog may never stop changing, so a drain that waited for them to be confirmed might never
  * finish. */
-uint64_t remote_region_count_unacked_before_drain(const struct replication *r, struct span name,
-                                                  struct region_record_id drained_at);
+uint64_t remote_region_count_records_blocking_drain(const struct replication *r, struct span name,
+                                                    struct region_record_id drained_at);
 /* Like remote_region_count_unacked_records, but counts only records written at least 10 s ago. */
 uint64_t remote_region_count_records_with_overdue_ack(const struct replication *r,
                                                       struct span name);
@@ -462,7 +463,7 @@ void home_lease_poll_and_wake_waiting_writes(struct replication *r);
 void home_lease_persist_auto_failover_setting(struct replication *r);
 /* True if this region needs a lease to accept writes as a home region, but lacks contact with the
  * majority of regions that the lease requires. */
-bool home_lease_lacks_quorum(const struct replication *r);
+bool home_lease_lacks_majority_of_regions(const struct replication *r);
 bool home_region_needs_lease_to_accept_writes(
     const struct replication *r); /* true if failover is automatic */
 void home_lease_send_request_to_region(struct replication *r, struct region_channel *c);
@@ -473,7 +474,7 @@ void home_lease_record_grant_from_region(struct replication *r, const struct reg
 
 /* ---- trust.c: the age of this region's users and roles ---- */
 
-void replicated_users_recheck_staleness(struct replication *r);
+void replicated_auth_recheck_permissions_if_stale(struct replication *r);
 /* Stores the time up to which this region's users and roles are known to be current. The leader
  * calls it every second. */
 void replicated_users_persist_last_sync_time(struct replication *r);
@@ -502,7 +503,7 @@ void replication_receivers_raise_alarms(struct replication *r);
 size_t replication_receivers_queued_bytes(const struct replication *r);
 /* Returns the newest timestamp of a received record that is not applied because it is too far ahead
  * of our clock, or 0 if there is none. */
-int64_t replication_receivers_max_future_timestamp_ms(struct replication *r);
+int64_t replication_newest_future_dated_record_ms(struct replication *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
@@ -524,11 +525,11 @@ enum region_fault standby_get_refusal_reason(const struct replication *r);
  * suggests that another cluster has replaced this one. The cluster goes on standby once this member
  * has ruled out that it merely lags behind its leader. Call this before proposing the received
  * table. */
-void standby_check_gossip_for_replacement_cluster(struct replication *r,
-                                                  const struct region_channel *c);
+void standby_detect_if_this_cluster_was_replaced(struct replication *r,
+                                                 const struct region_channel *c);
 /* True if a peer's region table suggests that another cluster has replaced this one: it lists a
  * writer id for our region that differs from ours
- * (standby_check_gossip_for_replacement_cluster). */
+ * (standby_detect_if_this_cluster_was_replaced). */
 bool standby_gossip_shows_cluster_replaced(const struct replication *r);
 /* True if gossip from other regions suggests that another cluster has taken over this cluster's
  * region. Unlike standby_gossip_shows_cluster_replaced, it also checks messages that were received
@@ -538,7 +539,7 @@ bool standby_cluster_may_have_been_replaced(struct replication *r);
  * replaced, but is still waiting for a new writer id. The writer id is the id under which a region
  * writes its replication records. Always false if this cluster has lost replication records that it
  * wrote. */
-bool standby_awaits_writer_id_after_takeover(struct replication *r);
+bool standby_needs_new_writer_id_to_become_active(struct replication *r);
 void standby_detect_rival_cluster_from_heartbeat(struct replication *r, struct region_channel *c,
                                                  const struct region_frame_heartbeat *h);
 void standby_persist_state_and_try_takeover(struct replication *r);
@@ -557,20 +558,20 @@ void standby_raise_alarms(struct replication *r);
 /* Returns a connection to a member of `region` that can take a request, and keeps it open until
  * `deadline_ms`. `tried_mask` is a bit mask of the addresses to skip; the chosen one is added. If
  * the result is NULL, `connecting` says whether a connection is still being opened. */
-struct region_channel *region_fallback_conn_pick_untried_member(struct replication *r,
-                                                                const struct region_info *region,
-                                                                uint32_t *tried_mask,
-                                                                int64_t deadline_ms,
-                                                                bool *connecting);
+struct region_channel *region_fallback_pick_conn_to_untried_member(struct replication *r,
+                                                                   const struct region_info *region,
+                                                                   uint32_t *tried_mask,
+                                                                   int64_t deadline_ms,
+                                                                   bool *connecting);
 void region_fallback_conn_receive_frame(struct replication *r, struct region_channel *c,
                                         const struct region_frame *f);
 void region_fallback_conn_mark_disconnected(struct replication *r, struct region_channel *c);
-void region_fallback_conns_keep_alive_or_expire(struct replication *r);
+void region_fallback_conns_ping_or_close_idle(struct replication *r);
 void region_fallback_conns_close(struct replication *r);
 
 /* ---- request.c, task.c, exposure.c ---- */
 
-void forwarded_requests_tick(struct replication *r);
+void forwarded_requests_send_and_expire(struct replication *r);
 void forwarded_requests_on_disconnect(struct replication *r, const struct region_channel *c);
 void forwarded_requests_close(struct replication *r);
 void region_on_forwarded_request(struct replication *r, struct region_channel *c,
@@ -587,7 +588,7 @@ void region_on_forwarded_response(struct replication *r, uint64_t channel,
                                   const struct region_frame_answer *a);
 /* On the leader, proposes to mark the region table as upgraded
  * (regions_all_confirmed_min_cluster_version) once all regions have cluster version 12. */
-void region_propose_table_upgrade_if_all_ready(struct replication *r);
+void region_propose_table_version_upgrade_if_ready(struct replication *r);
 void region_admin_tasks_step(struct replication *r);
 void region_admin_tasks_close(struct replication *r);
 void unreplicated_writes_continue_queries(struct replication *r);
@@ -618,8 +619,8 @@ struct span region_get_prefix_home(const struct replication *r,
 /* True if authentication is enabled here but disabled in the named region, which therefore cannot
  * be a home region. */
 bool region_peer_has_auth_disabled(const struct replication *r, struct span name);
-enum err region_propose_home_move(struct replication *r, const struct region_home_move *m,
-                                  struct waiter *waiter);
+enum err region_propose_home_region_change(struct replication *r, const struct region_home_move *m,
+                                           struct waiter *waiter);
 
 /* ---- task_check.c: each `detail` buffer holds DETAIL_BYTES ---- */
 
@@ -662,15 +663,15 @@ bool region_queue_alarm_if_deleted_data_would_return(struct replication *r, stru
 /* Proposes to store the data loss alarms that data_loss_queue_alarm has queued. Returns false
  * while an alarm about this region is not stored yet. Recovery must then wait, because it would
  * erase the evidence of the loss. */
-bool data_loss_persist_alarms(struct replication *r);
-/* Raises an alarm for each recorded data loss. Call it during region_alarms_check. */
+bool replication_persist_data_loss_alarms(struct replication *r);
+/* Raises an alarm for each recorded data loss. Call it during region_alarms_raise_and_clear. */
 void data_loss_raise_alarms(struct replication *r);
 
 /* ---- alarm.c, status.c ---- */
 
-void region_alarms_check(struct replication *r);
-/* Raises an alarm. Call it only during region_alarms_check. The alarm stays active for as long as
- * every check raises it again. */
+void region_alarms_raise_and_clear(struct replication *r);
+/* Raises an alarm. Call it only during region_alarms_raise_and_clear. The alarm stays active for as
+ * long as every check raises it again. */
 __attribute__((format(printf, 4, 5))) void region_alarms_raise(struct replication *r,
                                                                enum alarm_kind kind,
                                                                struct span region,

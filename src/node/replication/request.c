@@ -164,8 +164,8 @@ static bool try_another_member(struct replication *r, struct region_forwarded_re
     bool connecting;
     if (!target || target->n_urls < 2 || region_partition_drill_is_active(r))
         return false;
-    struct region_channel *c =
-        region_fallback_conn_pick_untried_member(r, target, &f->tried, f->deadline_ms, &connecting);
+    struct region_channel *c = region_fallback_pick_conn_to_untried_member(
+        r, target, &f->tried, f->deadline_ms, &connecting);
     if (c)
         send_through(r, f, c, f->from[0] != 0);
     return c || connecting;
@@ -277,7 +277,7 @@ static void run_here(struct replication *r, struct region_forwarded_request *f)
     buf_close(&bytes);
 }
 
-void forwarded_requests_tick(struct replication *r)
+void forwarded_requests_send_and_expire(struct replication *r)
 {
     /* Visit only the requests that exist now, and track them by id, because callbacks may add and
      * cancel requests during the loop. */

@@ -128,7 +128,7 @@ static void step_comparison(struct replication *r, struct region_channel *c)
     loop_spend(r->n->loop, SOURCE_US);
     do
         c->source_due =
-            anti_entropy_server_continue_request(c->source, region_now_ms(r), &r->scratch);
+            anti_entropy_server_continue_building_reply(c->source, region_now_ms(r), &r->scratch);
     while (c->source_due && !r->scratch.len && loop_left(r->n->loop));
     if (r->scratch.len)
         region_channel_send_frame(

@@ -394,7 +394,7 @@ void spool_append(struct spool *s, uint64_t number, struct span entry, int64_t w
     b->wall_ms = wall_ms;
 }
 
-void spool_sync(struct spool *s)
+void spool_sync_to_disk(struct spool *s)
 {
     store_open_block(s);
     if (s->unsynced)

@@ -1,8 +1,8 @@
 /* spool: numbered entries on disk, appended at the end and dropped from the front.
  *
  * Entries are collected in blocks, which a worker thread writes to segment files. Nothing is synced
- * before spool_sync; until then the entries can be rebuilt from the Raft log. Numbers may have
- * gaps, and a block that cannot be written or read becomes a gap. For the format, see
+ * before spool_sync_to_disk; until then the entries can be rebuilt from the Raft log. Numbers may
+ * have gaps, and a block that cannot be written or read becomes a gap. For the format, see
  * docs/internals/formats/region-link.md. */
 #pragma once
 #include <stdbool.h>
@@ -46,7 +46,7 @@ void spool_append(struct spool *s, uint64_t number, struct span entry, int64_t w
 void spool_truncate(struct spool *s, uint64_t last); /* drops the entries after `last` */
 /* Queues a sync on the worker thread. All entries are durable before any job that is queued later
  * runs. */
-void spool_sync(struct spool *s);
+void spool_sync_to_disk(struct spool *s);
 
 enum spool_read { SPOOL_READY, SPOOL_LOADING, SPOOL_MISSING };
 /* Returns the entries from `number` to the end of their block, valid until the spool changes. */

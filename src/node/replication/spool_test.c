@@ -51,7 +51,7 @@ static const char *segment_path(struct rig *r, unsigned segment)
 
 static void restart(struct rig *r)
 {
-    spool_sync(r->spool);
+    spool_sync_to_disk(r->spool);
     thread_drain(r->dir.worker);
     spool_close(r->spool);
     r->spool = spool_open(&r->dir, "s", 0);

@@ -80,7 +80,7 @@ bool region_is_on_standby(const struct node *n)
     return standby_mode_is_on(n->state.region);
 }
 
-const char *region_explain_why_shared_keys_are_unusable(const struct node *n)
+const char *region_why_shared_crypto_keys_are_unusable(const struct node *n)
 {
     if (transfer_is_loading_snapshot(n) || !region_active_table(n->state.region) || node_is_copy(n))
         return NULL;
@@ -189,7 +189,7 @@ static void store_replacement(struct replication *r)
     (void)!replica_propose_txn(r->n, &t);
 }
 
-bool standby_awaits_writer_id_after_takeover(struct replication *r)
+bool standby_needs_new_writer_id_to_become_active(struct replication *r)
 {
     struct replacement stored = stored_replacement(r);
     struct region_table t, next;
@@ -252,8 +252,8 @@ static void store_witness(struct replication *r)
     (void)!replica_propose_txn(r->n, &t);
 }
 
-void standby_check_gossip_for_replacement_cluster(struct replication *r,
-                                                  const struct region_channel *c)
+void standby_detect_if_this_cluster_was_replaced(struct replication *r,
+                                                 const struct region_channel *c)
 {
     if (standby_gossip_shows_cluster_replaced(r) || standby_mode_is_on(r) ||
         !supersedes_writer_id(r, c))

@@ -95,7 +95,7 @@ static void drain_wait(struct replication *r, struct region_admin_task_run *t)
     }
     for (size_t i = 0; i < r->remotes.n; i++) {
         uint64_t missing =
-            remote_region_count_unacked_before_drain(r, r->remotes.items[i]->name, t->drained_at);
+            remote_region_count_records_blocking_drain(r, r->remotes.items[i]->name, t->drained_at);
         if (missing) {
             EXPLAIN(t, "%s has yet to confirm %llu records", r->remotes.items[i]->channel.name,
                     (unsigned long long)missing);
@@ -276,7 +276,7 @@ static void takeover_wait(struct replication *r, struct region_admin_task_run *t
     if (r->term && !regions_get_reason_for_new_writer_id(r->n->machine.regions))
         region_admin_task_set_step(r, t, rejoin_propose);
     else
-        region_admin_task_explain_missing_acks(r, t);
+        region_admin_task_explain_missing_region_acks(r, t);
 }
 
 static task_step begin_task;
@@ -303,7 +303,7 @@ static void begin_on_standby(struct replication *r, struct region_admin_task_run
 
 static void accept_begin(struct replication *r, struct region_admin_task_run *t)
 {
-    int64_t held_ms = replication_receivers_max_future_timestamp_ms(r);
+    int64_t held_ms = replication_newest_future_dated_record_ms(r);
     int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
     int64_t ms = held_ms > own_ms ? held_ms : own_ms;
     if (!region_clock_skew_wait_ms(r->n->machine.region, region_hlc(ms),
@@ -323,7 +323,7 @@ static void restamp_wait(struct replication *r, struct region_admin_task_run *t)
     const struct regions *table = r->n->machine.regions;
     const struct region_state *s = r->n->machine.region;
     if (regions_get_reason_for_new_writer_id(table)) {
-        region_admin_task_explain_missing_acks(r, t);
+        region_admin_task_explain_missing_region_acks(r, t);
     } else if (regions_local_writer_id(table) == t->origin) {
         EXPLAIN(t, "the restamp was cancelled and changed nothing, because this region has not "
                    "received all writes of the other regions. Run it again when confman region "
@@ -444,7 +444,7 @@ static void home_begin(struct replication *r, struct region_admin_task_run *t)
         region_admin_task_finish(t, ERR_REGION_AUTH_OFF);
         return;
     }
-    if (here && t->task.force && home_lease_lacks_quorum(r)) {
+    if (here && t->task.force && home_lease_lacks_majority_of_regions(r)) {
         EXPLAIN(t, "nothing was changed: with automatic failover a home needs a majority of "
                    "regions. If the others are lost, remove each with: confman region remove NAME "
                    "--force");
@@ -455,7 +455,7 @@ static void home_begin(struct replication *r, struct region_admin_task_run *t)
     }
     if (here && t->task.force)
         m = (struct region_home_move){ .kind = REGION_MOVE_FORCE, .prefix = t->task.prefix };
-    t->proposed = region_propose_home_move(r, &m, &t->proposer.waiter);
+    t->proposed = region_propose_home_region_change(r, &m, &t->proposer.waiter);
     region_admin_task_set_step(r, t, home_wait);
 }
 

@@ -50,7 +50,8 @@ void region_admin_task_propose_command(struct replication *r, struct region_admi
 
 task_step region_admin_task_prepare_table_change, region_admin_task_begin_table_change,
     region_admin_task_check_proposal_result, region_admin_task_await_change_in_all_regions;
-void region_admin_task_explain_missing_acks(struct replication *r, struct region_admin_task_run *t);
+void region_admin_task_explain_missing_region_acks(struct replication *r,
+                                                   struct region_admin_task_run *t);
 /* True if this region is the home of any prefix. */
 bool region_is_home_of_any_prefix(const struct replication *r);
 /* Fails the task and returns true if region `region_name` holds the only copy of some data, unless

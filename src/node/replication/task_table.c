@@ -60,7 +60,7 @@ static bool others_can_upgrade(const struct replication *r, const struct region_
     return true;
 }
 
-void region_propose_table_upgrade_if_all_ready(struct replication *r)
+void region_propose_table_version_upgrade_if_ready(struct replication *r)
 {
     const struct regions *regions = r->n->machine.regions;
     const struct region_table *next = regions_proposed_table(regions);
@@ -140,10 +140,11 @@ static void change_too_old(struct replication *r, struct region_admin_task_run *
 /* Reports which region has yet to confirm the table change. Withdraws the change if it adds a
  * region that can never confirm, because that region belongs to another federation, has a different
  * name, or runs too old a release. */
-void region_admin_task_explain_missing_acks(struct replication *r, struct region_admin_task_run *t)
+void region_admin_task_explain_missing_region_acks(struct replication *r,
+                                                   struct region_admin_task_run *t)
 {
     const struct region_table *next = regions_proposed_table(r->n->machine.regions);
-    uint32_t awaited = regions_get_missing_acks_for_proposed_table(r->n->machine.regions);
+    uint32_t awaited = regions_get_bitmask_of_missing_table_acks(r->n->machine.regions);
     for (size_t i = 0; next && i < next->n_regions; i++) {
         const struct remote_region *x =
             awaited >> i & 1 ? remote_region_find(r, next->regions[i].name) : NULL;
@@ -183,9 +184,8 @@ static const struct remote_region *find_absent_confirmer(const struct replicatio
 static void report_stuck_proposal(struct replication *r, struct region_admin_task_run *t)
 {
     const struct regions *regions = r->n->machine.regions;
-    const struct remote_region *x =
-        find_absent_confirmer(r, t, regions_get_missing_acks_for_proposed_table(regions),
-                              regions_proposed_table(regions));
+    const struct remote_region *x = find_absent_confirmer(
+        r, t, regions_get_bitmask_of_missing_table_acks(regions), regions_proposed_table(regions));
     if (!x || region_now_ms(r) - t->step_ms < RETRY_MS)
         return;
     EXPLAIN(t, "the change waits for %s, which is away. It completes when %s is back%s",
@@ -237,13 +237,13 @@ static void change_confirm(struct replication *r, struct region_admin_task_run *
 {
     const struct regions *table = r->n->machine.regions;
     struct span by = SPAN_NONE;
-    enum err refused = regions_last_proposal_rejection(table, &by);
+    enum err refused = regions_why_proposed_table_was_rejected(table, &by);
     if (is_target(r, &t->task.change)) {
         region_admin_task_set_step(r, t, change_switch);
     } else if (region_current_table_epoch(r) > t->epoch && in_force(r, &t->task.change)) {
         region_admin_task_set_step(r, t, region_admin_task_await_change_in_all_regions);
     } else if (regions_proposed_table(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
-        region_admin_task_explain_missing_acks(r, t);
+        region_admin_task_explain_missing_region_acks(r, t);
         if (t->step == change_confirm)
             report_stuck_proposal(r, t);
     } else if (refused == ERR_REGION_JOINING) {
@@ -288,7 +288,7 @@ void region_admin_task_check_proposal_result(struct replication *r, struct regio
     bool early = region_now_ms(r) - t->begun_ms < RETRY_MS;
     t->proposed = ERR_OK;
     if (e == ERR_OK && (t->task.change.kind != REGION_CHANGE_WITHDRAW ||
-                        regions_get_missing_acks_for_proposed_table(r->n->machine.regions))) {
+                        regions_get_bitmask_of_missing_table_acks(r->n->machine.regions))) {
         region_admin_task_set_step(r, t, change_confirm);
     } else if (e == ERR_REGION_JOINING) {
         await_copy(r, t, region_own_name(r));
@@ -334,7 +334,7 @@ static void keep_pending_removals(struct replication *r, struct region_admin_tas
     struct span *names = ARENA_ARRAY(&t->arena, struct span, REGIONS_MAX);
     c->names = names;
     c->n_names = 0;
-    if (!regions_get_missing_acks_for_proposed_table(r->n->machine.regions) ||
+    if (!regions_get_bitmask_of_missing_table_acks(r->n->machine.regions) ||
         span_equal(c->name, region_own_name(r)))
         return;
     for (const struct region_info *x = table->regions; x < table->regions + table->n_regions; x++)
@@ -456,7 +456,7 @@ void region_admin_task_begin_table_change(struct replication *r, struct region_a
 
 static void fill_own_urls(struct replication *r, struct region_admin_task_run *t)
 {
-    const struct cluster *cluster = replica_cluster(r->n);
+    const struct cluster *cluster = replica_members(r->n);
     struct span *urls = ARENA_ARRAY(&t->arena, struct span, REGION_URLS_MAX);
     size_t count = 0;
     for (size_t i = 0; i < cluster->n && count < REGION_URLS_MAX; i++) {
@@ -473,7 +473,7 @@ void region_admin_task_prepare_table_change(struct replication *r, struct region
 {
     struct region_change *c = &t->task.change;
     struct tcp_address a;
-    if (c->kind == REGION_CHANGE_FOUND && !region_conn_has_peer_listener(r->n)) {
+    if (c->kind == REGION_CHANGE_FOUND && !region_conn_local_member_listens_for_peers(r->n)) {
         region_admin_task_finish(t, ERR_REGION_NO_ADDRESS);
         return;
     }

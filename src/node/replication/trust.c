@@ -192,7 +192,7 @@ void replicated_users_persist_last_sync_time(struct replication *r)
     (void)!replica_propose_txn(n, &t);
 }
 
-void replicated_users_recheck_staleness(struct replication *r)
+void replicated_auth_recheck_permissions_if_stale(struct replication *r)
 {
     trust_update(r);
     bool refused = r->trust.refuses;

@@ -17,8 +17,8 @@ struct span region_get_prefix_home(const struct replication *r,
     return home.handed.len ? home.handed : home.region;
 }
 
-enum err region_propose_home_move(struct replication *r, const struct region_home_move *m,
-                                  struct waiter *waiter)
+enum err region_propose_home_region_change(struct replication *r, const struct region_home_move *m,
+                                           struct waiter *waiter)
 {
     if (clock_skew_blocks_writes(r))
         return ERR_REGION_CLOCK_SKEW;
@@ -93,7 +93,7 @@ static void take_over_lost_homes(struct replication *r, const struct region_tabl
             !is_successor(r, rule->group, place < 0 ? 0 : t->regions[place].origin, place < 0))
             continue;
         struct region_home_move m = { .kind = REGION_MOVE_FORCE, .prefix = rule->prefix };
-        if (region_propose_home_move(r, &m, NULL) == ERR_OK)
+        if (region_propose_home_region_change(r, &m, NULL) == ERR_OK)
             slog(SLOG_WARN, "this region takes over a home that is lost", "prefix=%s from=%.*s",
                  slog_quote(arena_text(&r->n->turn, rule->prefix)), SPAN_ARG(home));
     }
@@ -273,7 +273,7 @@ static bool resolve_denylist_conflict(struct node *n, const struct kv_version *v
     txn_require_unchanged(&t, n->machine.kv, c.key);
     /* Pass 0 as the current time, so that the revocation is restored even if it seems to have
      * expired. Our clock may be ahead. */
-    if (denylist_value_is_stricter_than_current(c.value, now ? kv_value(now) : SPAN_NONE, 0))
+    if (denylist_value_revokes_more_than_current(c.value, now ? kv_value(now) : SPAN_NONE, 0))
         t.ops[t.n_ops++] =
             (struct kv_op){ .type = KV_OP_PUT, .put = { .key = c.key, .value = c.value } };
     txn_delete(&t, kv_key(v), SPAN_NONE);
@@ -324,7 +324,7 @@ static void leader_upkeep(struct replication *r, const struct region_table *t)
         r->proof = proof;
     if (r->state == REGION_REPORTED_UP || r->state == REGION_REPORTED_JOINING)
         take_over_lost_homes(r, t);
-    region_propose_table_upgrade_if_all_ready(r);
+    region_propose_table_version_upgrade_if_ready(r);
     home_lease_persist_auto_failover_setting(r);
     replicated_users_persist_last_sync_time(r);
     r->n->metrics.region_conflicts_dropped +=
@@ -350,5 +350,5 @@ void region_run_periodic_maintenance(struct replication *r)
     else
         r->proof = 0;
     store_backup_note(r);
-    region_alarms_check(r);
+    region_alarms_raise_and_clear(r);
 }

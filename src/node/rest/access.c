@@ -323,7 +323,7 @@ void access_on_rest_reply(struct call *call, const struct reply *reply)
         call_answer_http(call, &out);
         return;
     }
-    if (of_accounts && !accounts_on_step_reply(call, reply))
+    if (of_accounts && !service_accounts_continue_request_on_reply(call, reply))
         return;
     if (changes && reply->type != REQUEST_NONE && !start_change(call, &e))
         return;

@@ -203,7 +203,7 @@ static bool omits_a_key(struct call *call)
     return false;
 }
 
-bool accounts_on_step_reply(struct call *call, const struct reply *reply)
+bool service_accounts_continue_request_on_reply(struct call *call, const struct reply *reply)
 {
     enum err e = ERR_OK;
     /* The call begins with a read of the user list. Its reply shows that this member is up to date,

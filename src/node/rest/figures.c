@@ -90,7 +90,7 @@ static void handle_request(struct call_request *request)
             values[k] = f->values[(f->n - kept + k) % SAMPLES_KEPT][i];
         rest_time_series_add(out, names[i], values, kept);
     }
-    rest_time_series_respond(out, &a);
+    rest_time_series_finish_json_response(out, &a);
     call_answer_http(call, &a);
 }
 

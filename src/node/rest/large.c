@@ -166,8 +166,8 @@ static bool finish_job(struct large *x)
 static bool is_outdated(struct call *call, struct large_plan *plan)
 {
     struct node *n = call->node;
-    if (batch_change_set_overlaps_concurrent_writes(call->rest->change, n->machine.kv,
-                                                    plan->revision, &n->turn)) {
+    if (batch_overlaps_concurrent_bulk_write(call->rest->change, n->machine.kv, plan->revision,
+                                             &n->turn)) {
         plan->outdated++;
         return true;
     }
@@ -224,8 +224,8 @@ static bool queue_behind_batch(struct large *x)
 {
     const struct kv *kv = x->node->machine.kv;
     x->plan->revision = kv_revision(kv);
-    x->awaited =
-        batch_find_id_with_overlapping_keys(x->call->rest->change, kv, INT64_MAX, &x->node->turn);
+    x->awaited = batch_find_concurrent_overlapping_batch_id(x->call->rest->change, kv, INT64_MAX,
+                                                            &x->node->turn);
     if (!x->awaited)
         return false;
     x->phase = QUEUED;
@@ -420,18 +420,18 @@ static void describe_batch(struct large *x)
     const struct rest_call *rest = x->call->rest;
     const struct change_set *c = rest->change;
     struct span kind = c->import ? SPAN("import") : c->undoes ? SPAN("undo") : SPAN("rollback");
-    x->batch =
-        (struct batch){ .id = batch_next_id(rest->world, n->machine.kv, &n->turn),
-                        .state = BATCH_STORING,
-                        .kind = kind,
-                        .environment = c->undoes ? SPAN_NONE : c->environment,
-                        .prefix = c->import ? c->import->prefix : SPAN_NONE,
-                        .scope = batch_get_change_set_key_prefix(c, n->machine.kv, &x->arena),
-                        .log = c->log,
-                        .changes = (int64_t)c->n,
-                        .unchanged = (int64_t)c->unchanged,
-                        .validated_revision = x->batch.validated_revision,
-                        .undoes = c->undoes };
+    x->batch = (struct batch){ .id = batch_next_id(rest->world, n->machine.kv, &n->turn),
+                               .state = BATCH_STORING,
+                               .kind = kind,
+                               .environment = c->undoes ? SPAN_NONE : c->environment,
+                               .prefix = c->import ? c->import->prefix : SPAN_NONE,
+                               .scope = batch_key_prefix_of_import_or_rollback(c, n->machine.kv,
+                                                                               &x->arena),
+                               .log = c->log,
+                               .changes = (int64_t)c->n,
+                               .unchanged = (int64_t)c->unchanged,
+                               .validated_revision = x->batch.validated_revision,
+                               .undoes = c->undoes };
     for (size_t i = 0; i < c->n; i++)
         x->batch.removed += c->items[i].deletes;
     x->batch.without_now = n->machine.level >= MACHINE_LEVEL_GUARDS && !c->consent->now;
@@ -465,14 +465,14 @@ static bool store(struct large *x)
     struct batch now;
     if (x->stores)
         return false;
-    if (!batch_find(n->machine.kv, x->batch.id, &n->turn, &now) ||
+    if (!batch_load_metadata_by_id(n->machine.kv, x->batch.id, &n->turn, &now) ||
         now.head->mod_revision != x->revision) {
         refuse(x, ERR_CONFLICT, NULL);
         return false;
     }
     if (is_outdated(x->call, x->plan)) {
         x->phase = DISCARDING;
-        batch_build_txn_to_delete_its_records(&now, &n->turn, &txn);
+        batch_build_txn_to_delete_batch(&now, &n->turn, &txn);
         return propose(x, &txn);
     }
     x->told = true;
@@ -492,7 +492,7 @@ static void respond_with_batch(struct large *x)
     struct node *n = x->node;
     struct http_answer a;
     struct batch b;
-    if (!batch_find(n->machine.kv, x->batch.id, &n->turn, &b)) {
+    if (!batch_load_metadata_by_id(n->machine.kv, x->batch.id, &n->turn, &b)) {
         refuse(x, ERR_BATCH_NOT_FOUND, NULL);
         return;
     }
@@ -562,7 +562,7 @@ static void check_batch_finished(struct large *x)
 {
     struct node *n = x->node;
     struct batch b;
-    if (!batch_find(n->machine.kv, x->batch.id, &n->turn, &b)) {
+    if (!batch_load_metadata_by_id(n->machine.kv, x->batch.id, &n->turn, &b)) {
         refuse(x, ERR_BATCH_NOT_FOUND, NULL);
     } else if (b.state == BATCH_STOPPED) {
         respond_batch_stopped(x, &b);
@@ -583,7 +583,8 @@ static void on_batches_changed(struct large *x)
     if (x->phase == WAITING)
         check_batch_finished(x);
     else if (x->phase == QUEUED &&
-             !(batch_find(n->machine.kv, x->awaited, &n->turn, &b) && b.state == BATCH_RUNNING))
+             !(batch_load_metadata_by_id(n->machine.kv, x->awaited, &n->turn, &b) &&
+               b.state == BATCH_RUNNING))
         start_over(x);
 }
 
@@ -610,7 +611,7 @@ static bool share_of_batches_is_used_up(struct node *n, struct span user)
     return user_has_reached_fair_share(own, total, BATCHES_RUNNING_MAX);
 }
 
-void batch_handle_large_change_set(struct call *call)
+void batch_handle_rest_multi_txn_change_set(struct call *call)
 {
     struct node *n = call->node;
     struct change_set *c = call->rest->change;
@@ -805,7 +806,7 @@ static enum err not_found_error(const struct call_request *request, int64_t id)
 {
     struct kv_range range = batch_key_range(BATCH_HEAD, id, &request->call->arena);
     struct call_resource head = { CALL_READ, range.key, range.range_end };
-    enum err e = call_authorize_item(request, head);
+    enum err e = call_authorize_list_item(request, head);
     return e == ERR_OK ? ERR_BATCH_NOT_FOUND : e;
 }
 
@@ -851,7 +852,7 @@ static void run_batches(struct call_request *request)
     if (a->verb == BATCHES_LIST)
         found = batch_list(n->machine.kv, a->before, (size_t)a->limit, &call->arena, all);
     else
-        found = batch_find(n->machine.kv, a->id, &call->arena, all);
+        found = batch_load_metadata_by_id(n->machine.kv, a->id, &call->arena, all);
     int64_t next_before = found && found == (size_t)a->limit ? all[found - 1].id : 0;
     for (size_t i = 0; i < found; i++)
         if (may_see(request, &all[i]))

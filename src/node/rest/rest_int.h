@@ -12,7 +12,7 @@
 
 /* Handles the successful reply to one step of an account call. Returns true if the caller should
  * now respond from call->rest->access, and false if the call continues or has been refused. */
-bool accounts_on_step_reply(struct call *call, const struct reply *reply);
+bool service_accounts_continue_request_on_reply(struct call *call, const struct reply *reply);
 
 /* Applies the per-prefix rate limits to the planned changes of a batch, as one request. */
 enum err transaction_rate_limit_batch(struct call_request *request) MUST_CHECK;
@@ -35,4 +35,4 @@ bool batch_replan_if_outdated(struct call_request *request);
 
 enum { LARGE_LISTED_MAX = 1000 /* changes listed in one response */ };
 /* Takes over a call whose changes may not fit in one transaction. */
-void batch_handle_large_change_set(struct call *call);
+void batch_handle_rest_multi_txn_change_set(struct call *call);

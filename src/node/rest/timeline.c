@@ -104,7 +104,7 @@ static bool step(struct node *n)
         const struct timeline_callbacks sight = { .may = may_read_key,
                                                   .may_read_range = may_read_range,
                                                   .context = x,
-                                                  .why = change_log_get_message };
+                                                  .why = change_log_get_message_for_key_version };
         bool more = timeline_scan_step(x->timeline, n->machine.kv, &sight, &n->apply);
         arena_reset(&n->apply);
         if (!more)

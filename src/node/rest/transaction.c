@@ -27,7 +27,7 @@ static enum err rate_limit(struct call_request *request, const struct request *r
     const struct transaction *t = request->context;
     const struct service_changes *services = request->call->rest->change->services;
     if (!services || request->conflicts || !limit_rates(n->machine.limit))
-        return call_rate_limit_write(request, &t->read, r);
+        return call_charge_write_to_rate_limits(request, &t->read, r);
     struct span *keys = ARENA_ARRAY(&n->turn, struct span, r->txn.n_success + services->n);
     size_t count = 0;
     for (size_t i = 0; i < r->txn.n_success; i++) {
@@ -103,12 +103,12 @@ static void plan(struct call_request *request)
     if (rest->change->services)
         n->subsystems.hooks->plan_service_changes(call);
     /* An import or rollback of any size waits in large.c for a batch that writes the same keys. */
-    bool waits = rest->change->gathers && batch_find_id_with_overlapping_keys(
+    bool waits = rest->change->gathers && batch_find_concurrent_overlapping_batch_id(
                                               rest->change, n->machine.kv, INT64_MAX, &n->turn);
     if (!waits)
         rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (waits || rest->change->large) {
-        batch_handle_large_change_set(call);
+        batch_handle_rest_multi_txn_change_set(call);
         return;
     }
     if (!writes) {

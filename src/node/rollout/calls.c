@@ -70,8 +70,8 @@ static void resume(void *context)
 static const struct rollout *load(struct request_state *a)
 {
     struct call *call = a->call;
-    const struct rollout *r =
-        rollout_set_find(rollout_active_set(config_get_rollout_index(call->node)), a->ask->id);
+    const struct rollout *r = rollout_set_find(
+        rollout_get_active_rollouts(config_get_rollout_index(call->node)), a->ask->id);
     if (!r)
         r = rollout_load(call->node->machine.kv, a->ask->id, 0, &call->arena);
     if (!r)
@@ -232,7 +232,7 @@ static void write_start(struct request_state *a)
      * that stands for that earlier charge, so that the limit is not charged twice. */
     const struct request counted = { .type = REQUEST_RANGE };
     if (e == ERR_OK)
-        e = call_rate_limit_write(&a->request, &counted, &request);
+        e = call_charge_write_to_rate_limits(&a->request, &counted, &request);
     request.auth_revision = REQUEST_BY_NODE;
     a->ask->id = r->id;
     if (e != ERR_OK)
@@ -280,12 +280,12 @@ static void try_gates(void *context)
             continue;
         *g = (struct rollout_gate_query){ .heard = on_gate_trial, .context = a };
         struct rollout_gate_result said =
-            !rollout_plan_changes_flags_or_configs(&r->plan, false) &&
+            !rollout_plan_changes_any_key_of_kind(&r->plan, false) &&
                     rollout_promql_uses_host_list_variables(r->plan.gates[i].text)
                 ? rollout_make_gate_result(ROLLOUT_HOLDS,
                                            "flags go by users, so $in and $out have no hosts")
-                : rollout_gate_start_query(a->call->node, g, r, i,
-                                           client_census_get_clients(a->census), true);
+                : rollout_gate_start_metric_or_webhook_query(
+                      a->call->node, g, r, i, client_census_get_clients(a->census), true);
         if (!g->job) {
             on_gate_trial(g, said);
             return;
@@ -301,9 +301,9 @@ static void fix_waves(void *context)
     struct request_state *a = context;
     struct call *call = a->call;
     const char *why;
-    enum err e = rollout_expand_requested_waves(&a->settled, client_census_get_clients(a->census),
-                                                rollout_list_region_names(call->node, &call->arena),
-                                                &call->arena, &why);
+    enum err e = rollout_plan_build_waves_from_request(
+        &a->settled, client_census_get_clients(a->census),
+        rollout_list_region_names(call->node, &call->arena), &call->arena, &why);
     if (e != ERR_OK) {
         reject(a, e, why);
         return;
@@ -367,7 +367,7 @@ static void show_rollout(struct request_state *a)
     const struct rollout *r = load(a);
     if (!r)
         return;
-    enum err e = rollout_authorize_view(r, a->call->rest->world, &a->call->arena);
+    enum err e = rollout_check_read_permission(r, a->call->rest->world, &a->call->arena);
     if (e != ERR_OK)
         reject(a, e, NULL);
     else if (!a->census && r->state.phase < ROLLOUT_DONE)

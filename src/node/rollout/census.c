@@ -63,7 +63,7 @@ static void finish(struct client_census *c)
             c->clients.silent = m->name;
     }
     if (replica_is_leader(c->node))
-        c->report = rollout_format_control_loop_status(c->node, c->rollout, &c->arena);
+        c->report = rollout_format_gate_status_json_by_id(c->node, c->rollout, &c->arena);
     rollout_census_sort_and_dedup(&c->clients, &c->arena);
     c->done(c->context);
 }
@@ -90,7 +90,7 @@ struct client_census *client_census_open(struct node *n, int64_t rollout_id, str
                                          void (*done)(void *context), void *context)
 {
     struct rollouts *all = n->state.rollouts;
-    const struct cluster *cluster = replica_cluster(n);
+    const struct cluster *cluster = replica_members(n);
     struct client_census *c = mem_alloc(&n->alloc, sizeof(*c));
     *c = (struct client_census){ .next = all->censuses,
                                  .node = n,
@@ -158,7 +158,7 @@ static void send_page(struct node *n, uint64_t to, const struct peer_census *q)
     f.counted.id = q->id;
     f.counted.next = buf_all(&cursor);
     f.counted.clients = buf_all(&page);
-    f.counted.report = rollout_format_control_loop_status(n, (int64_t)q->rollout, &n->turn);
+    f.counted.report = rollout_format_gate_status_json_by_id(n, (int64_t)q->rollout, &n->turn);
     peers_send(n, to, &f);
     buf_close(&page);
     buf_close(&cursor);
@@ -177,8 +177,8 @@ static void on_page(struct client_census *c, struct asked *m, const struct peer_
     loop_timer_set(c->node->loop, &c->timer, c->heard_ms);
 }
 
-bool client_census_exchange_page_with_peer(struct node *n, uint64_t from,
-                                           const struct peer_frame *f)
+bool client_census_handle_peer_request_or_reply(struct node *n, uint64_t from,
+                                                const struct peer_frame *f)
 {
     if (f->type == PEER_CENSUS && has_state(n))
         send_page(n, from, &f->census);

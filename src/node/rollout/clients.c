@@ -293,7 +293,8 @@ static struct span tagged_error(struct client_scan *x, const struct delivery_row
         return row->error;
     struct span root = keys_prefix(s->kind == DELIVERY_FLAGS ? KEYS_FLAG : KEYS_CONFIG);
     struct span key = ARENA_JOIN(&x->arena, root, s->environment, SPAN("/"), s->text);
-    return client_error_tag_with_acl_key(row->error, key, s->kind != DELIVERY_KEY, &x->arena);
+    return client_error_restrict_to_readers_of_key(row->error, key, s->kind != DELIVERY_KEY,
+                                                   &x->arena);
 }
 
 /* True if this member should list the clients of `user` among the rollout's clients. For a running
@@ -338,7 +339,7 @@ static void visit(void *context, const struct delivery_row *row)
 void rollout_encode_page_of_affected_clients(struct node *n, int64_t rollout_id, struct span plan,
                                              struct buf *cursor, struct buf *out)
 {
-    const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
+    const struct rollout_set *set = rollout_get_active_rollouts(config_get_rollout_index(n));
     struct client_scan x = {
         .node = n, .kv = n->machine.kv, .region = regions_local_name(n->machine.regions), .out = out
     };

@@ -14,7 +14,7 @@ struct lost_end {
     struct rollout_state next; /* the state that the rollout should have */
 };
 
-bool rollout_key_is_state_conflict_record(const struct kv_version *v)
+bool rollout_kv_is_replication_conflict_record(const struct kv_version *v)
 {
     struct span start = SPAN("{\"key\":\"");
     return span_starts(kv_key(v), keys_prefix(KEYS_CONFLICT)) && span_starts(kv_value(v), start) &&
@@ -50,7 +50,7 @@ static bool read_lost_end(struct node *n, const struct kv_version *v, struct los
     const struct kv *kv = n->machine.kv;
     struct region_conflict c;
     struct rollout_state lost;
-    if (!rollout_key_is_state_conflict_record(v) ||
+    if (!rollout_kv_is_replication_conflict_record(v) ||
         region_conflict_decode(kv_value(v), &n->turn, &c) != ERR_OK ||
         !rollout_encoded_state_is_finished(c.value) ||
         !rollout_state_decode(c.value, &n->turn, &lost) || !lost.n_log)
@@ -110,8 +110,9 @@ static bool has_lost_its_draft(struct node *n, const struct rollout *r, int64_t 
     return false;
 }
 
-bool rollout_was_ended_by_other_home(struct node *n, const struct rollout *r,
-                                     int64_t *draft_checked_revision, struct rollout_state *next)
+bool rollout_was_ended_by_other_home_region(struct node *n, const struct rollout *r,
+                                            int64_t *draft_checked_revision,
+                                            struct rollout_state *next)
 {
     struct kv_range_result all = unchecked_conflicts(n);
     struct lost_end end;
@@ -130,7 +131,7 @@ bool rollout_was_ended_by_other_home(struct node *n, const struct rollout *r,
     return true;
 }
 
-void rollout_mark_done_if_finished_elsewhere(struct node *n)
+void rollout_mark_done_if_former_home_region_finished(struct node *n)
 {
     struct kv_range_result all = unchecked_conflicts(n);
     struct lost_end end;
@@ -144,7 +145,8 @@ void rollout_mark_done_if_finished_elsewhere(struct node *n)
         struct request r = { .type = REQUEST_TXN,
                              .author = SPAN("rollout"),
                              .auth_revision = REQUEST_BY_NODE };
-        rollout_build_txn_to_record_done(end.rollout, &end.next, n->machine.kv, &n->turn, &r.txn);
+        rollout_build_txn_to_mark_rollout_done(end.rollout, &end.next, n->machine.kv, &n->turn,
+                                               &r.txn);
         if (replica_dry_run(n, &r) == ERR_OK && replica_propose(n, &r, NULL, 0) == ERR_OK)
             audit_log_internal_write(n, &r, "rollout");
     }

@@ -42,7 +42,9 @@ static const struct rollout *rollout_of(const struct driver *d)
     struct node *n = d->node;
     bool drives =
         leads(n) && d->term == n->header.term && d->home == replica_is_in_config_home_region(n);
-    return drives ? rollout_set_find(rollout_active_set(config_get_rollout_index(n)), d->id) : NULL;
+    return drives
+               ? rollout_set_find(rollout_get_active_rollouts(config_get_rollout_index(n)), d->id)
+               : NULL;
 }
 
 /* ---- steps ---- */
@@ -98,7 +100,7 @@ void rollout_audit_state_transition(struct node *n, const struct request *reques
                                     const struct rollout *r, const struct rollout_census *census)
 {
     static const char *const names[] = { "reporter", "client", "instance" };
-    struct rollout_counts k = rollout_count_client_groups(&r->state, census);
+    struct rollout_counts k = rollout_count_client_groups_by_status(&r->state, census);
     const struct rollout_client *c = k.failed > r->plan.errors_max ? k.a_failed : NULL;
     if (c)
         audit_log_internal_write_with_fields(n, request, "rollout", names,
@@ -163,7 +165,7 @@ static void query_gates(struct driver *d, const struct rollout *r, const struct 
             continue;
         *a = (struct rollout_gate_query){ .heard = on_gate_result, .context = d };
         struct rollout_gate_result answer =
-            rollout_gate_start_query(d->node, a, r, i, f->census, false);
+            rollout_gate_start_metric_or_webhook_query(d->node, a, r, i, f->census, false);
         if (!a->job)
             on_gate_result(a, answer);
     }
@@ -192,10 +194,11 @@ static void on_census_done(void *context)
                                 .region = regions_local_name(n->machine.regions) };
     struct rollout_state next;
     if (r && !d->home) {
-        rollout_write_region_report(n, r, &d->memory, &f);
-    } else if (r && rollout_was_ended_by_other_home(n, r, &d->draft_checked_revision, &next)) {
+        rollout_store_local_region_progress_report(n, r, &d->memory, &f);
+    } else if (r &&
+               rollout_was_ended_by_other_home_region(n, r, &d->draft_checked_revision, &next)) {
         /* Only a rollback is proposed here. If the other home region completed the rollout
-         * (ROLLOUT_DONE), rollout_mark_done_if_finished_elsewhere records that. */
+         * (ROLLOUT_DONE), rollout_mark_done_if_former_home_region_finished records that. */
         if (next.phase == ROLLOUT_UNDONE)
             propose(d, r, &next);
     } else if (r) {
@@ -249,7 +252,7 @@ static void drop(struct driver **at)
 void rollout_start_or_stop_control_loops(struct node *n)
 {
     struct rollouts *all = n->state.rollouts;
-    const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
+    const struct rollout_set *set = rollout_get_active_rollouts(config_get_rollout_index(n));
     for (struct driver **at = &all->drivers; *at;)
         if (rollout_of(*at))
             at = &(*at)->next;
@@ -276,7 +279,7 @@ void rollout_close_control_loops(struct node *n)
         drop(&n->state.rollouts->drivers);
 }
 
-struct span rollout_format_control_loop_status(struct node *n, int64_t id, struct arena *arena)
+struct span rollout_format_gate_status_json_by_id(struct node *n, int64_t id, struct arena *arena)
 {
     const struct driver *d = find(n, id);
     const struct rollout *r = d ? rollout_of(d) : NULL;

@@ -198,7 +198,7 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
 static struct rollout_gate_result without_hosts(const struct rollout *r,
                                                 const struct rollout_census *clients)
 {
-    struct rollout_counts k = rollout_count_client_groups(&r->state, clients);
+    struct rollout_counts k = rollout_count_client_groups_by_status(&r->state, clients);
     bool named = !k.units;
     for (size_t i = 0; i < clients->n && !named; i++)
         named = clients->clients[i].host.len > 0;
@@ -213,8 +213,9 @@ static struct rollout_gate_result without_hosts(const struct rollout *r,
 }
 
 struct rollout_gate_result
-rollout_gate_start_query(struct node *n, struct rollout_gate_query *query, const struct rollout *r,
-                         size_t gate, const struct rollout_census *clients, bool is_preflight)
+rollout_gate_start_metric_or_webhook_query(struct node *n, struct rollout_gate_query *query,
+                                           const struct rollout *r, size_t gate,
+                                           const struct rollout_census *clients, bool is_preflight)
 {
     const struct rollout_gate *g = &r->plan.gates[gate];
     struct span url = address_of(n, g);

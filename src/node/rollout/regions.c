@@ -20,7 +20,7 @@ size_t rollout_load_region_reports(struct node *n, int64_t id, struct arena *are
             continue;
         all[count] = rollout_region_report_load(n->machine.kv, name, id, 0, arena);
         all[count].blocked =
-            region_explain_blocked_rollout_reports(n, name, all[count].survives_drain);
+            region_explain_why_rollout_reports_are_blocked(n, name, all[count].survives_drain);
         all[count++].silent = region_ms_since_heartbeat(n, name) > REGION_AWAY_MS ||
                               region_staleness_ms(n, name, group) > REPORTS_STALE_MS;
     }
@@ -56,9 +56,9 @@ static void write_own(struct node *n, const struct txn *t, const struct rollout 
         rollout_audit_state_transition(n, &r, stops, census);
 }
 
-void rollout_write_region_report(struct node *n, const struct rollout *r,
-                                 struct rollout_leader_state *leader,
-                                 const struct rollout_inputs *inputs)
+void rollout_store_local_region_progress_report(struct node *n, const struct rollout *r,
+                                                struct rollout_leader_state *leader,
+                                                const struct rollout_inputs *inputs)
 {
     struct span self = regions_local_name(n->machine.regions),
                 key = rollout_region_report_key(self, r->id, &n->turn);
@@ -82,7 +82,7 @@ void rollout_write_region_report(struct node *n, const struct rollout *r,
 /* Removes the reports of rollouts older than the oldest running one. */
 void rollout_delete_old_region_reports(struct node *n)
 {
-    const struct rollout_set *set = rollout_active_set(config_get_rollout_index(n));
+    const struct rollout_set *set = rollout_get_active_rollouts(config_get_rollout_index(n));
     struct span self = regions_local_name(n->machine.regions),
                 from = rollout_region_report_key(self, 0, &n->turn);
     struct span end =

@@ -53,8 +53,8 @@ void client_census_close(struct client_census **c);
 const struct rollout_census *client_census_get_clients(const struct client_census *c);
 /* Returns the leader's gate status as JSON; empty if none arrived. */
 struct span client_census_get_gate_status_json(const struct client_census *c);
-bool client_census_exchange_page_with_peer(struct node *n, uint64_t from,
-                                           const struct peer_frame *f);
+bool client_census_handle_peer_request_or_reply(struct node *n, uint64_t from,
+                                                const struct peer_frame *f);
 
 /* ---- gate.c ---- */
 
@@ -71,8 +71,9 @@ bool rollout_gate_validate_configured_urls(struct node *n);
 /* Queries a gate. If it returns ROLLOUT_PENDING, the result is passed to the callback query->heard
  * later. `is_preflight` is true when the gate is tested before the rollout starts. */
 struct rollout_gate_result
-rollout_gate_start_query(struct node *n, struct rollout_gate_query *query, const struct rollout *r,
-                         size_t gate, const struct rollout_census *clients, bool is_preflight);
+rollout_gate_start_metric_or_webhook_query(struct node *n, struct rollout_gate_query *query,
+                                           const struct rollout *r, size_t gate,
+                                           const struct rollout_census *clients, bool is_preflight);
 void rollout_gate_cancel_query(struct rollout_gate_query *query);
 
 /* ---- driver.c ---- */
@@ -80,7 +81,7 @@ void rollout_gate_cancel_query(struct rollout_gate_query *query);
 /* Keeps one driver (control loop) per active rollout on the leader, and none on followers. */
 void rollout_start_or_stop_control_loops(struct node *n);
 void rollout_close_control_loops(struct node *n);
-struct span rollout_format_control_loop_status(struct node *n, int64_t id, struct arena *arena);
+struct span rollout_format_gate_status_json_by_id(struct node *n, int64_t id, struct arena *arena);
 /* Builds the write request that moves a rollout to its next state. Returns NULL on success, or the
  * reason why the rollout cannot advance. */
 const char *rollout_build_state_transition_request(struct node *n, const struct rollout *r,
@@ -95,15 +96,16 @@ void rollout_audit_state_transition(struct node *n, const struct request *reques
 /* ---- conflicts.c ---- */
 
 /* True if `v` is a stored conflict about a rollout's state. */
-bool rollout_key_is_state_conflict_record(const struct kv_version *v);
+bool rollout_kv_is_replication_conflict_record(const struct kv_version *v);
 /* True if a former or concurrent home region has ended the rollout `r`, which is still running
  * here. Sets *next to its final state. The caller keeps *draft_checked_revision between calls; it
  * starts at 0. */
-bool rollout_was_ended_by_other_home(struct node *n, const struct rollout *r,
-                                     int64_t *draft_checked_revision, struct rollout_state *next);
+bool rollout_was_ended_by_other_home_region(struct node *n, const struct rollout *r,
+                                            int64_t *draft_checked_revision,
+                                            struct rollout_state *next);
 /* Finds rollouts that a former home region completed, and marks them as done here too, even if this
  * region has rolled them back. Called periodically on the home region's leader. */
-void rollout_mark_done_if_finished_elsewhere(struct node *n);
+void rollout_mark_done_if_former_home_region_finished(struct node *n);
 
 /* ---- regions.c ---- */
 
@@ -112,9 +114,9 @@ size_t rollout_load_region_reports(struct node *n, int64_t id, struct arena *are
                                    const struct rollout_region_report **out);
 struct rollout_regions rollout_list_region_names(struct node *n, struct arena *arena);
 /* Writes this region's report. Called on the leader of a region that is not the home region. */
-void rollout_write_region_report(struct node *n, const struct rollout *r,
-                                 struct rollout_leader_state *leader,
-                                 const struct rollout_inputs *inputs);
+void rollout_store_local_region_progress_report(struct node *n, const struct rollout *r,
+                                                struct rollout_leader_state *leader,
+                                                const struct rollout_inputs *inputs);
 void rollout_delete_old_region_reports(struct node *n);
 
 /* ---- calls.c ---- */

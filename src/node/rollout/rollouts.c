@@ -29,10 +29,10 @@ static void close(struct node *n)
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     for (size_t i = 0; i < d->n_changes && n->machine.regions; i++)
-        if (rollout_key_is_state_conflict_record(d->changes[i].now))
+        if (rollout_kv_is_replication_conflict_record(d->changes[i].now))
             n->state.rollouts->conflicts_checked = false;
     if (rollouts_active_before_last_index_update(config_get_rollout_index(n)) !=
-        rollout_active_set(config_get_rollout_index(n)))
+        rollout_get_active_rollouts(config_get_rollout_index(n)))
         rollout_start_or_stop_control_loops(n);
 }
 
@@ -50,7 +50,7 @@ static void remove_old(struct node *n)
                          .auth_revision = REQUEST_BY_NODE };
     int64_t ended =
         kv_count(kv, keys_prefix(KEYS_ROLLOUT_STATE), keys_prefix_end(KEYS_ROLLOUT_STATE)) -
-        (int64_t)rollout_active_set(config_get_rollout_index(n))->n;
+        (int64_t)rollout_get_active_rollouts(config_get_rollout_index(n))->n;
     if (ended > n->params.rollouts_keep &&
         rollout_build_prune_txn(kv, (size_t)n->params.rollouts_keep, &n->turn, &r.txn) &&
         replica_propose(n, &r, NULL, 0) == ERR_OK)
@@ -67,7 +67,7 @@ static void on_tick(struct node *n)
     rollout_delete_old_region_reports(n);
     if (!replica_is_in_config_home_region(n))
         return;
-    rollout_mark_done_if_finished_elsewhere(n);
+    rollout_mark_done_if_former_home_region_finished(n);
     remove_old(n);
 }
 
@@ -90,5 +90,5 @@ const struct subsystem rollouts_subsystem = { .name = "rollouts",
                                               .ours_alone = true,
                                               .dropped = on_state_dropped,
                                               .tick = on_tick,
-                                              .frame = client_census_exchange_page_with_peer,
+                                              .frame = client_census_handle_peer_request_or_reply,
                                               .measure = measure };

@@ -122,7 +122,7 @@ static void run_here(struct call *call)
 {
     enum region_verb verb = call->rest->regions->verb;
     if (verb == REGIONS_STATUS)
-        regions_respond_status(call);
+        regions_respond_with_status_json(call);
     else if (verb == REGIONS_WHAT_IF_LOST)
         regions_respond_data_loss_preview(call);
     else
@@ -256,7 +256,7 @@ static void run(struct call_request *request)
     else if (verb == REGIONS_EXPLAIN && call->node->machine.regions)
         routing_handle_geodns_explain(call);
     else if (verb >= REGIONS_CONFLICTS && verb <= REGIONS_DISCARD)
-        conflicts_handle_request(call);
+        region_conflicts_handle_rest(call);
     else if (regions_current_table(call->node->machine.regions))
         dispatch(call);
     else if (verb == REGIONS_ADD && call->waiter.dry_run)

@@ -11,13 +11,13 @@ struct barrier {
     void (*resume)(struct call *call);
 };
 
-void routing_update_caught_up_flag(struct node *n)
+void routing_update_caught_up_with_leader(struct node *n)
 {
     struct federation *f = n->state.federation;
     f->caught_up = f->caught_up || (!transfer_is_loading_snapshot(n) && replica_is_caught_up(n));
 }
 
-void routing_reset_catch_up_state_and_cached_token(struct node *n)
+void routing_reset_caught_up_flag_and_session_token(struct node *n)
 {
     n->state.federation->caught_up = false;
     n->state.federation->push_token_revision = 0;
@@ -55,7 +55,7 @@ static bool barrier_needed(const struct routing_call_state *probe)
      * replicated to more regions than we know of. */
     if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
-    routing_update_caught_up_flag(n);
+    routing_update_caught_up_with_leader(n);
     bool starting = !n->state.federation->caught_up;
     /* Our region table already shows the key as replicated between regions, so it rarely matters if
      * the table is outdated. Only two requests wait for a read index, which brings the table up to

@@ -27,7 +27,7 @@ static void reject(struct call *call, enum err e)
 
 static void on_replicated(struct routing_call_state *x)
 {
-    if (session_token_needs_no_wait(x))
+    if (session_can_skip_wait_for_replication(x))
         x->caught_up(x->call);
     else
         reject(x->call, ERR_REGION_UNREACHABLE);
@@ -40,7 +40,7 @@ static void on_home_response(struct routing_call_state *x)
 {
     x->answerer = SPAN_NONE;
     if (x->answer && (x->answer->status == 200 || x->answer->status == 404))
-        routing_wait_until(x, session_token_needs_no_wait, FORWARD_MS, on_replicated);
+        routing_wait_until(x, session_can_skip_wait_for_replication, FORWARD_MS, on_replicated);
     else if (x->answer && x->answer->status == 401 && !auth_enabled(x->call->node->machine.auth))
         reject(x->call, ERR_REGION_AUTH_OFF);
     else if (x->answer)
@@ -66,9 +66,9 @@ static void read_from_home(struct routing_call_state *x, int64_t timeout_ms,
         call_end(x->call, ERR_TOO_MANY_REQUESTS);
         return;
     }
-    session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
-    /* session_record_accessed_key_range has set x->key as a side effect. Clear it, or the client's
-     * own request could be forwarded to that key's home region. */
+    session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
+    /* session_track_replication_groups_of_key_range has set x->key as a side effect. Clear it, or
+     * the client's own request could be forwarded to that key's home region. */
     x->key = SPAN_NONE;
     x->target = arena_copy(&x->call->arena, home_placement(n).home);
     x->answered = answered;
@@ -89,11 +89,11 @@ static void resume_login(struct routing_call_state *x)
 static void on_home_response_for_login(struct routing_call_state *x)
 {
     x->answerer = SPAN_NONE;
-    routing_wait_until(x, session_token_needs_no_wait, x->answer ? SESSION_WAIT_MS : 0,
+    routing_wait_until(x, session_can_skip_wait_for_replication, x->answer ? SESSION_WAIT_MS : 0,
                        resume_login);
 }
 
-bool routing_try_catch_up_for_login(struct call *call, void (*resume)(struct call *call))
+bool routing_try_catch_up_with_home_for_login(struct call *call, void (*resume)(struct call *call))
 {
     const struct federation *f = call->node->state.federation;
     if (home_placement(call->node).may != REGION_ELSEWHERE || call->waiter.dry_run ||

@@ -170,7 +170,7 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
     jsonw_put_text(w, "why", c->why);
     jsonw_put_bool(w, "deleted", c->lost.deleted);
     if (is_key && !c->lost.deleted) {
-        config_write_value_and_type(w, c->value, c->type);
+        config_write_value_and_type_json(w, c->value, c->type);
         write_summary(call, w, c->key, c->value);
     }
     jsonw_put_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
@@ -179,7 +179,7 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
     const struct kv_version *now = is_key ? kv_get(call->node->machine.kv, c->key, 0) : NULL;
     if (now) {
         jsonw_put_object(w, "current");
-        config_write_value_and_type(w, kv_value(now), now->type);
+        config_write_value_and_type_json(w, kv_value(now), now->type);
         write_summary(call, w, c->key, kv_value(now));
         jsonw_object_end(w);
     }
@@ -242,7 +242,7 @@ static void run_discard(struct call_request *request)
     const struct conflict *c = request->context;
     struct txn t = { .arena = &request->call->arena };
     if (!is_of_replaced_transit_key(request->call->node->machine.kv, c) &&
-        !conflict_archive_encryption_keys(request->call, &c->of, &t))
+        !conflict_add_encryption_key_backup_to_txn(request->call, &c->of, &t))
         return;
     txn_delete(&t, c->name, SPAN_NONE);
     struct request r = txn_to_request(&t, true);
@@ -497,12 +497,12 @@ static struct span value_to_restore(const struct machine *m, const struct confli
 static void write_loser(struct call *call, const struct region_conflict *c)
 {
     const struct kv *kv = call->node->machine.kv;
-    struct span value = conflict_preserve_min_transit_key_version(
+    struct span value = conflict_keep_current_min_transit_key_version(
         call, c, value_to_restore(&call->node->machine, call->regional->restoring, &call->arena));
     struct txn *t = ARENA_NEW(&call->arena, struct txn);
     t->arena = &call->arena;
     txn_require_unchanged(t, kv, c->key);
-    conflict_archive_replaced_keyring(call, c, t);
+    conflict_back_up_keyring_before_restore(call, c, t);
     if (c->lost.deleted)
         txn_delete(t, c->key, SPAN_NONE);
     else
@@ -617,11 +617,12 @@ static void restore(struct call *call, const struct region_conflict *c)
                          "this transit key has been deleted and created again since the conflict; "
                          "discard the conflict");
     } else if (writer.len) {
-        session_record_accessed_key_range(routing_get_call_state(call), c->key, SPAN_NONE);
+        session_track_replication_groups_of_key_range(routing_get_call_state(call), c->key,
+                                                      SPAN_NONE);
         forward_call_to_region(routing_get_call_state(call), writer, FORWARD_MS,
                                on_restored_at_home);
     } else if (conflict_key_is_keyring(call, c)) {
-        if (conflict_require_only_encryption_keys_differ(call, c))
+        if (conflict_refuse_unless_only_crypto_keys_differ(call, c))
             discard(call, (struct conflict *)call->work);
     } else if (refusal) {
         call_refuse_http(call, ERR_PRECONDITION, refusal);
@@ -634,7 +635,7 @@ static void restore(struct call *call, const struct region_conflict *c)
     }
 }
 
-void conflicts_handle_request(struct call *call)
+void region_conflicts_handle_rest(struct call *call)
 {
     const struct region_rest_request *ask = call->rest->regions;
     struct conflict *c = ARENA_NEW(&call->arena, struct conflict);

@@ -49,9 +49,9 @@ bool conflict_key_is_keyring(struct call *call, const struct region_conflict *c)
            !(is_of_revoked_key(c) || was_trimmed(call, c, kv_value(now)));
 }
 
-struct span conflict_preserve_min_transit_key_version(struct call *call,
-                                                      const struct region_conflict *c,
-                                                      struct span restored_value)
+struct span conflict_keep_current_min_transit_key_version(struct call *call,
+                                                          const struct region_conflict *c,
+                                                          struct span restored_value)
 {
     const struct kv_version *stored = kv_get(call->node->machine.kv, c->key, 0);
     struct secret_keys restored;
@@ -75,8 +75,8 @@ struct span conflict_preserve_min_transit_key_version(struct call *call,
     return arena_take(&call->arena, &b);
 }
 
-void conflict_archive_replaced_keyring(struct call *call, const struct region_conflict *c,
-                                       struct txn *t)
+void conflict_back_up_keyring_before_restore(struct call *call, const struct region_conflict *c,
+                                             struct txn *t)
 {
     const struct kv_version *now = kv_get(call->node->machine.kv, c->key, 0);
     struct keyring_entry keep = { 0 };
@@ -92,8 +92,8 @@ void conflict_archive_replaced_keyring(struct call *call, const struct region_co
         key_archive_remove_transit_key_tombstones(call->node, t, ring_key, c->value);
 }
 
-bool conflict_require_only_encryption_keys_differ(struct call *call,
-                                                  const struct region_conflict *c)
+bool conflict_refuse_unless_only_crypto_keys_differ(struct call *call,
+                                                    const struct region_conflict *c)
 {
     if (loss_of(call, c).only_keys)
         return true;
@@ -109,8 +109,8 @@ bool conflict_require_only_encryption_keys_differ(struct call *call,
     return false;
 }
 
-bool conflict_archive_encryption_keys(struct call *call, const struct region_conflict *c,
-                                      struct txn *t)
+bool conflict_add_encryption_key_backup_to_txn(struct call *call, const struct region_conflict *c,
+                                               struct txn *t)
 {
     struct keyring_entry keep = loss_of(call, c).keep;
     if (!keep.name.len)

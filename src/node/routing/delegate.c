@@ -24,7 +24,8 @@
 /* Request header with the reason for the audit log. Older releases ignore it. */
 #define REASON_HEADER "x-confman-reason"
 
-struct span routing_encode_delegated_write(struct call *call, const struct request *r)
+struct span routing_encode_write_delegated_to_home_region(struct call *call,
+                                                          const struct request *r)
 {
     struct buf b;
     buf_open(&b, &call->node->alloc);
@@ -103,8 +104,8 @@ static void on_replicated(struct routing_call_state *x)
     x->answerer = SPAN_NONE;
     call->retry_ms = x->retry_ms;
     x->fits_in_turn |=
-        replica_cas_retry_fits_in_window(loop_now_ms(call->node->loop) - x->delegated_ms);
-    if (x->answer && !session_token_needs_no_wait(x))
+        replica_cas_attempt_fits_in_retry_window(loop_now_ms(call->node->loop) - x->delegated_ms);
+    if (x->answer && !session_can_skip_wait_for_replication(x))
         reply.err = ERR_HOME_SILENT;
     if (reply.err == ERR_REGION_DELETIONS) {
         routing_reject_call(call, reply.err, "repeat it with confirm_deletions=%zu",
@@ -129,7 +130,8 @@ static void on_replicated(struct routing_call_state *x)
 
 static void on_home_response(struct routing_call_state *x)
 {
-    routing_wait_until(x, session_token_needs_no_wait, x->answer ? FORWARD_MS : 0, on_replicated);
+    routing_wait_until(x, session_can_skip_wait_for_replication, x->answer ? FORWARD_MS : 0,
+                       on_replicated);
 }
 
 static bool is_logout_in_drained_region(const struct node *n, const struct request *r)
@@ -186,7 +188,7 @@ static void add_rate_limit_headers(struct routing_call_state *x, struct http_req
     add_header(call, request, RATE_USER_HEADER, user);
 }
 
-bool routing_can_delegate_vault_write(const struct call *call)
+bool routing_can_delegate_vault_write_to_home_region(const struct call *call)
 {
     return call_vault(call) &&
            (!call->rest->secret || rest_route_accesses_home_region_data(call->rest));
@@ -196,7 +198,7 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
 {
     struct region_key_placement place =
         region_get_key_placement(call->node->machine.regions, HOME_KEY);
-    bool splits = r->type == REQUEST_TXN && routing_can_delegate_vault_write(call);
+    bool splits = r->type == REQUEST_TXN && routing_can_delegate_vault_write_to_home_region(call);
     bool makes_user =
         request_changes_users_or_roles(r->type) && r->auth_revision == REQUEST_BY_NODE;
     bool logs_out = is_logout_in_drained_region(call->node, r);
@@ -208,7 +210,8 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     if (splits && !remote.txn.n_success)
         return false;
     struct http_request request = { .method = SPAN(METHOD_COMMAND),
-                                    .body = routing_encode_delegated_write(call, &remote) };
+                                    .body = routing_encode_write_delegated_to_home_region(
+                                        call, &remote) };
     if (splits)
         add_rate_limit_headers(x, &request);
     add_conflicts_header(x, &request);
@@ -216,13 +219,15 @@ bool routing_try_delegate_write_to_home_region(struct call *call, const struct r
     struct region_verdict verdict;
     enum err e = machine_check_region_access(&call->node->machine, &remote, &verdict);
     x->delegated_deletions = e == ERR_REGION_ELSEWHERE ? verdict.deletions : REGION_OPS_MAX;
-    x->rest_of_command =
-        splits && local.txn.n_success ? routing_encode_delegated_write(call, &local) : SPAN_NONE;
+    x->rest_of_command = splits && local.txn.n_success
+                             ? routing_encode_write_delegated_to_home_region(call, &local)
+                             : SPAN_NONE;
     x->target = arena_copy(&call->arena, place.home);
     x->answered = on_home_response;
-    session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
-    /* Clear the key that session_record_accessed_key_range has just set. This write may be part of
-     * a login, and the client's actual request that follows must be routed by its own key. */
+    session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
+    /* Clear the key that session_track_replication_groups_of_key_range has just set. This write may
+     * be part of a login, and the client's actual request that follows must be routed by its own
+     * key. */
     x->key = SPAN_NONE;
     forward_http_request_to_target_region(x, &request, r->author, FORWARD_MS);
     return true;
@@ -309,7 +314,7 @@ void routing_run_write_delegated_by_other_region(struct call *call, enum err ref
     struct span *owner = ARENA_NEW(&call->arena, struct span);
     if (http_header_find(&call->http, RATE_OWNER_HEADER, owner))
         call->token_owner = owner;
-    replica_on_cas_retry_received(call->node, write_id_of(call));
+    cas_scheduler_on_retried_write_received(call->node, write_id_of(call));
     if (e == ERR_OK)
         e = federation_hooks.head(call, &call->http);
     if (e == ERR_OK && r.type != REQUEST_TXN && !request_changes_users_or_roles(r.type))

@@ -55,7 +55,7 @@ static int64_t group_size(struct node *n, uint32_t group)
     return keys;
 }
 
-int64_t mass_delete_get_confirmed_count(const struct call *call)
+int64_t mass_delete_key_count_confirmed_by_caller(const struct call *call)
 {
     if (call->rest && call->rest->confirm_deletions)
         return call->rest->confirm_deletions;
@@ -71,7 +71,7 @@ bool mass_delete_limit_admit_or_reject(struct routing_call_state *routing, struc
     /* If this write is a retry after a conflict, do not count its deletions again. The first
      * attempt was counted, but deleted nothing. */
     int64_t counted = key == routing->counted_key ? routing->counted_deletions : 0;
-    if (count <= mass_delete_get_confirmed_count(routing->call) || count <= counted)
+    if (count <= mass_delete_key_count_confirmed_by_caller(routing->call) || count <= counted)
         return true;
     struct deleter *d = deleter_of(n, hash_bytes(user, verdict->group));
     for (int i = 0; i < WINDOW_S; i++)

@@ -126,14 +126,14 @@ static bool open(struct node *n)
 
 static void tick(struct node *n)
 {
-    routing_update_caught_up_flag(n);
-    forward_reject_incoming_if_partitioned(n);
+    routing_update_caught_up_with_leader(n);
+    forward_reject_incoming_requests_if_partitioned(n);
     flag_overrides_reconcile_with_home_region(n);
 }
 
 static void end(struct node *n)
 {
-    forward_abort_all_incoming(n);
+    forward_abort_requests_from_other_regions(n);
     flag_overrides_close(n);
 }
 
@@ -150,10 +150,10 @@ static void close(struct node *n)
 
 const struct subsystem federation_subsystem = { .name = "federation",
                                                 .open = open,
-                                                .stop = forward_end_blocking_queries,
+                                                .stop = forward_end_blocking_queries_at_shutdown,
                                                 .end = end,
                                                 .close = close,
                                                 .dropped =
-                                                    routing_reset_catch_up_state_and_cached_token,
+                                                    routing_reset_caught_up_flag_and_session_token,
                                                 .reauthorize = forward_reauthorize_blocking_queries,
                                                 .tick = tick };

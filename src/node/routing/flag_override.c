@@ -70,7 +70,7 @@ static bool stays_off(struct span definition, const struct kv_version *override,
 
 /* ---- storing an override ---- */
 
-bool flag_override_try_disable_in_local_region(struct routing_call_state *routing)
+bool flag_override_try_turn_flags_off_locally(struct routing_call_state *routing)
 {
     struct call *call = routing->call;
     struct node *n = call->node;
@@ -213,9 +213,9 @@ static struct span reason_key(struct span flag, struct arena *arena)
 static bool is_off_for_everybody(struct node *n, const struct kv_version *flag,
                                  const struct kv_version *override)
 {
-    const struct rollout_set *active = rollout_active_set(config_get_rollout_index(n));
+    const struct rollout_set *active = rollout_get_active_rollouts(config_get_rollout_index(n));
     return stays_off(kv_value(flag), override, &n->turn) &&
-           !rollout_that_changes_key(active, kv_key(flag));
+           !rollout_find_active_by_changed_key(active, kv_key(flag));
 }
 
 /* True if a region-local override, which keeps a flag off, can be deleted. That is the case if the

@@ -164,7 +164,8 @@ void forward_http_request_to_target_region(struct routing_call_state *routing,
     buf_open(&headers, &n->alloc);
     put_number(&headers, HOPS_HEADER, routing->hops + 1);
     put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
-    put_number(&headers, "confirm_deletions", mass_delete_get_confirmed_count(routing->call));
+    put_number(&headers, "confirm_deletions",
+               mass_delete_key_count_confirmed_by_caller(routing->call));
     put_header(&headers, SPAN(SESSION_HEADER),
                session_encode_tokens(&routing->session, &routing->call->arena));
     /* Put our request ID before the client's headers. The receiver uses the first header of this
@@ -255,7 +256,8 @@ void forward_call_to_region(struct routing_call_state *routing, struct span regi
         return;
     }
     if (call->rest && region.len)
-        e = rest_rewrite_for_home_region(call->rest, n->machine.kv, &call->arena, &r, &detail);
+        e = rest_translate_revisions_for_home_region(call->rest, n->machine.kv, &call->arena, &r,
+                                                     &detail);
     if (e != ERR_OK) {
         call_refuse_http(call, e, detail);
         return;
@@ -289,7 +291,7 @@ void forward_reauthorize_blocking_queries(struct node *n)
     }
 }
 
-void forward_end_blocking_queries(struct node *n)
+void forward_end_blocking_queries_at_shutdown(struct node *n)
 {
     const struct federation *f = n->state.federation;
     for (size_t i = f->blocking.n; i-- > 0;) {
@@ -609,7 +611,7 @@ void forward_handle_incoming_request(struct node *n, struct region_caller caller
     node_request_loop_iteration(n);
 }
 
-void forward_reject_incoming_if_partitioned(struct node *n)
+void forward_reject_incoming_requests_if_partitioned(struct node *n)
 {
     struct federation *f = n->state.federation;
     for (struct incoming *in = f->incoming && is_cut_off(n) ? f->incoming : NULL; in;) {
@@ -623,7 +625,7 @@ void forward_reject_incoming_if_partitioned(struct node *n)
     }
 }
 
-void forward_abort_all_incoming(struct node *n)
+void forward_abort_requests_from_other_regions(struct node *n)
 {
     while (n->state.federation->incoming)
         call_end(n->state.federation->incoming->call, ERR_STOPPED);

@@ -47,14 +47,14 @@ static bool is_removed(const struct call *call)
  * setting it could get the call forwarded to another region. */
 static void classify(struct routing_call_state *x, struct span key, struct span range_end)
 {
-    /* Set `x->key` to a placeholder. If it were empty, session_record_accessed_key_range would copy
-     * each watched key into the call's arena, and a long-lived stream's memory would keep
-     * growing. */
+    /* Set `x->key` to a placeholder. If it were empty,
+     * session_track_replication_groups_of_key_range would copy each watched key into the call's
+     * arena, and a long-lived stream's memory would keep growing. */
     x->key = HOME_KEY;
     x->groups = x->absent = 0;
     x->arriving = x->incomplete = x->unopened = x->homed_elsewhere = false;
     x->homed_here = x->has_no_home = x->home_in_transit = false;
-    session_record_accessed_key_range(x, key, range_end);
+    session_track_replication_groups_of_key_range(x, key, range_end);
     x->key = SPAN_NONE;
 }
 
@@ -75,7 +75,7 @@ static bool awaits_home(const struct routing_call_state *x)
 
 static bool is_ready(struct routing_call_state *x)
 {
-    return !table_is_outdated(x) && !awaits_home(x) && session_token_needs_no_wait(x);
+    return !table_is_outdated(x) && !awaits_home(x) && session_can_skip_wait_for_replication(x);
 }
 
 /* Checks that this region can serve the read with the requested consistency. If not, rejects the
@@ -150,7 +150,7 @@ bool routing_defer_read_if_stale(struct call *call, void (*resume)(struct call *
 /* Checks that this region's data is recent enough for an xDS stream. If not, rejects the call and
  * returns false. It does not wait for the region to catch up, because xDS clients reconnect by
  * themselves. */
-bool routing_admit_xds_stream_unless_stale(struct call *call)
+bool routing_admit_xds_stream_if_region_is_fresh(struct call *call)
 {
     if (!demands_consistency(call) || !routing_caller_is_authenticated(call))
         return true;

@@ -153,7 +153,7 @@ static bool may_yet_be_written(const struct routing_call_state *x)
 static void on_local_result(struct routing_call_state *x)
 {
     if (x->answer && !may_yet_be_written(x))
-        global_quorum_request_mark_executed(x->call->node, x->quorum->rounds);
+        global_quorum_request_mark_executed_locally(x->call->node, x->quorum->rounds);
     else
         conclude(x, REGION_QUORUM_UNKNOWN);
 }

@@ -142,8 +142,8 @@ static void send_home_response(struct routing_call_state *x)
 {
     struct call *call = x->call;
     if (x->answer && call->rest && !x->reads)
-        rest_translate_draft_revision_to_local(call->rest, call->node->machine.kv, &call->arena,
-                                               x->answer);
+        rest_translate_draft_revision_to_local_region(call->rest, call->node->machine.kv,
+                                                      &call->arena, x->answer);
     forward_send_response_to_client(x);
 }
 
@@ -151,12 +151,12 @@ static void send_home_response(struct routing_call_state *x)
  * read it back. */
 static void on_home_response(struct routing_call_state *x)
 {
-    if ((!x->answer || x->answer->status == 503) && flag_override_try_disable_in_local_region(x))
+    if ((!x->answer || x->answer->status == 503) && flag_override_try_turn_flags_off_locally(x))
         return;
     if (retry_after_catalog_is_published(x))
         return;
-    routing_wait_until(x, session_token_needs_no_wait, x->answer && !x->reads ? SESSION_WAIT_MS : 0,
-                       send_home_response);
+    routing_wait_until(x, session_can_skip_wait_for_replication,
+                       x->answer && !x->reads ? SESSION_WAIT_MS : 0, send_home_response);
 }
 
 static bool is_moving(const struct routing_call_state *x)
@@ -181,7 +181,7 @@ static bool home_settled(struct routing_call_state *x)
 
 static void on_fenced(struct routing_call_state *x)
 {
-    if (flag_override_try_disable_in_local_region(x) ||
+    if (flag_override_try_turn_flags_off_locally(x) ||
         routing_reject_call_if_on_standby(x->call, ERR_REGION_FENCED))
         return;
     x->call->node->metrics.region_writes_fenced += !x->reads;
@@ -194,7 +194,7 @@ static void on_fenced(struct routing_call_state *x)
 static void on_no_home(struct routing_call_state *x, struct region_key_placement place)
 {
     enum err e = place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING;
-    if (!flag_override_try_disable_in_local_region(x) &&
+    if (!flag_override_try_turn_flags_off_locally(x) &&
         !routing_reject_call_if_on_standby(x->call, e))
         call_end(x->call, e);
 }
@@ -227,7 +227,7 @@ static void route(struct routing_call_state *x)
     else if (!x->go_on || forwards)
         forward_home(x, place.home, is_long_request(call) ? FORWARD_LONG_MS : FORWARD_MS);
     else
-        routing_wait_until(x, session_token_needs_no_wait, SESSION_WAIT_MS, run_here);
+        routing_wait_until(x, session_can_skip_wait_for_replication, SESSION_WAIT_MS, run_here);
 }
 
 bool routing_caller_is_authenticated(struct call *call)
@@ -371,9 +371,9 @@ static void classify_rest(struct routing_call_state *x)
     x->reads = !rest_request_modifies_state(c, &x->call->http);
     x->forwardable = !x->reads || wants_home(x->call);
     if (rest_route_accesses_home_region_data(c))
-        session_record_accessed_key_range(x, HOME_KEY, SPAN_NONE);
+        session_track_replication_groups_of_key_range(x, HOME_KEY, SPAN_NONE);
     else if (rest_is_raw_kv_request(c))
-        session_record_keys_accessed_by_request(x, &c->request);
+        session_record_accessed_replication_groups(x, &c->request);
 }
 
 static bool refuse_mixed_rest(const struct routing_call_state *x)
@@ -458,7 +458,7 @@ static void classify_message(struct routing_call_state *x, const struct request 
     struct call *call = x->call;
     struct region_verdict v;
     x->reads = !request_writes(r);
-    session_record_keys_accessed_by_request(x, r);
+    session_record_accessed_replication_groups(x, r);
     x->forwardable = wants_home(call) || (call_requires_global_quorum(call) && !x->reads);
     if (!x->forwardable || x->reads || (!x->groups && !x->key.len))
         return;
@@ -553,7 +553,8 @@ static bool on_home_moved(struct call *call, enum err e)
     if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
         return false;
     if (call_vault(call))
-        return routing_can_delegate_vault_write(call) && routing_retry_write_after_home_move(call);
+        return routing_can_delegate_vault_write_to_home_region(call) &&
+               routing_retry_write_after_home_move(call);
     struct routing_call_state *x = routing_get_call_state(call);
     /* A REST call skips cross-region routing if an outdated region table shows its key as local to
      * this region. Forwarding the call requires the keys that it accesses, so determine them
@@ -608,8 +609,8 @@ static bool await_lease(struct routing_call_state *x, const struct request *r,
         lease_is_decided(x) || call->node->state.federation->waiting.n >= CALLS_MAX)
         return false;
     x->held_write = ARENA_NEW(&call->arena, struct request);
-    enum err e =
-        machine_command_read(routing_encode_delegated_write(call, r), &call->arena, x->held_write);
+    enum err e = machine_command_read(routing_encode_write_delegated_to_home_region(call, r),
+                                      &call->arena, x->held_write);
     if (e != ERR_OK)
         return false;
     x->held_write->plain = r->plain;
@@ -650,7 +651,8 @@ static bool on_propose_shared(struct call *call, struct request *r)
     struct routing_call_state *x = routing_get_call_state(call);
     if (await_lease(x, r, &v, e))
         return true;
-    session_record_accessed_key_range(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
+    session_track_replication_groups_of_key_range(x, request_of_auth(r->type) ? HOME_KEY : v.key,
+                                                  SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_kv_request(call, r) != ERR_OK)
         /* The write is unauthorized, so skip the checks below and let the state machine deny it.
          * Their error messages could reveal to the caller how many keys the range has. */
@@ -701,15 +703,15 @@ const struct regional_hooks federation_hooks = {
     .message = on_message,
     .local_read = routing_defer_read_if_stale,
     .may_subscribe = routing_admit_subscription_unless_stale,
-    .may_stream = routing_admit_xds_stream_unless_stale,
-    .push_token = session_token_for_current_configs_and_flags,
+    .may_stream = routing_admit_xds_stream_if_region_is_fresh,
+    .push_token = session_token_at_latest_config_and_flag_state,
     .propose = on_propose,
     .moved = on_home_moved,
     .deletes = reject_mass_deletion,
-    .confirmed_deletions = mass_delete_get_confirmed_count,
+    .confirmed_deletions = mass_delete_key_count_confirmed_by_caller,
     .delegate = routing_try_delegate_write_to_home_region,
     .catch_up = routing_defer_until_caught_up_with_home,
-    .catch_up_for_login = routing_try_catch_up_for_login,
+    .catch_up_for_login = routing_try_catch_up_with_home_for_login,
     .overrides = flag_override_validate_write,
     .consul = forward_consul_call,
     .distrusts = region_auth_data_is_too_stale_to_trust,

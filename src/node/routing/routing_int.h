@@ -46,7 +46,7 @@ struct federation {
     VEC(struct routing_call_state *) blocking; /* Consul queries that wait in another region */
     struct incoming *incoming;
     size_t n_incoming, n_forwarded, n_at_barrier;
-    struct buf push_token; /* the cached result of session_token_for_current_configs_and_flags */
+    struct buf push_token; /* the cached result of session_token_at_latest_config_and_flag_state */
     int64_t push_token_revision;
     bool caught_up; /* this member has caught up with the leader since it loaded its state */
     /* State for merging conflicts through webhooks; NULL until a prefix has a webhook. */
@@ -203,7 +203,7 @@ bool routing_defer_watch_if_stale(struct call *call, const struct request *r, st
 bool routing_admit_subscription_unless_stale(struct call *call); /* false if it rejected the call */
 /* Checks that this region is as up to date as the call demands before it opens an xDS stream. If
  * not, rejects the call and returns false. */
-bool routing_admit_xds_stream_unless_stale(struct call *call);
+bool routing_admit_xds_stream_if_region_is_fresh(struct call *call);
 
 /* ---- barrier.c ---- */
 
@@ -215,8 +215,8 @@ bool routing_may_need_read_index(const struct call *call);
 bool routing_await_read_index_if_needed(const struct routing_call_state *routing,
                                         void (*resume)(struct call *call));
 /* Sets federation.caught_up once this member has caught up with its leader after loading state. */
-void routing_update_caught_up_flag(struct node *n);
-void routing_reset_catch_up_state_and_cached_token(struct node *n);
+void routing_update_caught_up_with_leader(struct node *n);
+void routing_reset_caught_up_flag_and_session_token(struct node *n);
 
 /* ---- session.c ---- */
 
@@ -235,16 +235,16 @@ bool session_token_has_newer_region_table(const struct call *call);
 bool session_reject_token_if_not_federated(struct call *call);
 /* Returns a session token that covers this member's current configs and flags. The span is valid
  * until the state changes. */
-struct span session_token_for_current_configs_and_flags(struct node *n);
+struct span session_token_at_latest_config_and_flag_state(struct node *n);
 /* Records that the call accesses the replication groups of this key or range. */
-void session_record_accessed_key_range(struct routing_call_state *routing, struct span key,
-                                       struct span range_end);
-void session_record_keys_accessed_by_request(struct routing_call_state *routing,
-                                             const struct request *r);
+void session_track_replication_groups_of_key_range(struct routing_call_state *routing,
+                                                   struct span key, struct span range_end);
+void session_record_accessed_replication_groups(struct routing_call_state *routing,
+                                                const struct request *r);
 /* True if the call need not wait for its session token. Either this region has applied all that the
  * session has seen in the accessed replication groups, or it has left one of those groups and will
  * never catch up. */
-bool session_token_needs_no_wait(struct routing_call_state *routing);
+bool session_can_skip_wait_for_replication(struct routing_call_state *routing);
 /* Returns false, and rejects the call, if this region cannot satisfy its session or
  * max_staleness_ms. */
 bool session_admit_call_unless_region_stale(struct routing_call_state *routing);
@@ -266,7 +266,7 @@ void forward_consul_call(struct call *call, struct span region, int64_t wait_ms,
                          void (*done)(struct call *call, enum err e, const struct http_answer *a));
 /* Ends the forwarded blocking queries whose credential is no longer valid. */
 void forward_reauthorize_blocking_queries(struct node *n);
-void forward_end_blocking_queries(struct node *n); /* at shutdown */
+void forward_end_blocking_queries_at_shutdown(struct node *n); /* at shutdown */
 /* Returns the encoded headers for a request that this member sends on its own behalf, and not for a
  * client. */
 struct span forward_build_headers_for_internal_request(struct node *n, struct arena *arena);
@@ -274,10 +274,10 @@ void forward_send_response_to_client(
     struct routing_call_state *routing); /* sends the response or the error to the client */
 void forward_handle_incoming_request(struct node *n, struct region_caller caller, struct span from,
                                      const struct region_frame_request *r);
-void forward_abort_all_incoming(struct node *n);
+void forward_abort_requests_from_other_regions(struct node *n);
 /* If this member is cut off from its cluster, declines the forwarded requests that have not written
  * anything yet, so that the sending region can try another member. */
-void forward_reject_incoming_if_partitioned(struct node *n);
+void forward_reject_incoming_requests_if_partitioned(struct node *n);
 
 /* ---- quorum.c ---- */
 
@@ -291,26 +291,27 @@ void routing_begin_global_quorum_request(struct routing_call_state *routing);
 /* ---- catch_up.c ---- */
 
 bool routing_defer_until_caught_up_with_home(struct call *call, void (*resume)(struct call *call));
-bool routing_try_catch_up_for_login(struct call *call, void (*resume)(struct call *call));
+bool routing_try_catch_up_with_home_for_login(struct call *call, void (*resume)(struct call *call));
 /* Handles a Vault write that was refused because the home is moving or has moved. Catches up with
  * the new home region, and plans the write again. Returns false if the write cannot be retried. */
 bool routing_retry_write_after_home_move(struct call *call);
 
 /* ---- delegate.c ---- */
 
-bool routing_can_delegate_vault_write(const struct call *call);
+bool routing_can_delegate_vault_write_to_home_region(const struct call *call);
 bool routing_try_delegate_write_to_home_region(struct call *call, const struct request *r);
 void routing_run_write_delegated_by_other_region(struct call *call, enum err refusal);
 /* Returns the write as a log command in the call's arena. */
-struct span routing_encode_delegated_write(struct call *call, const struct request *r);
+struct span routing_encode_write_delegated_to_home_region(struct call *call,
+                                                          const struct request *r);
 
 /* ---- flag_override.c ---- */
 
 /* Called when a call's home region is unavailable. If the call switches flags off, runs it in this
  * region and returns true. */
-bool flag_override_try_disable_in_local_region(struct routing_call_state *routing);
+bool flag_override_try_turn_flags_off_locally(struct routing_call_state *routing);
 enum err flag_override_validate_write(struct call *call, const struct request *r) MUST_CHECK;
-/* Authorizes and validates the write of a call that flag_override_try_disable_in_local_region has
+/* Authorizes and validates the write of a call that flag_override_try_turn_flags_off_locally has
  * accepted, and changes it to write region-local flag overrides. */
 enum err flag_rewrite_write_as_region_local_override(struct call *call,
                                                      struct request *r) MUST_CHECK;
@@ -324,18 +325,18 @@ bool conflict_webhook_url_is_allowed(struct span webhook, struct arena *arena);
 
 /* ---- deletions.c ---- */
 
-int64_t mass_delete_get_confirmed_count(const struct call *call);
+int64_t mass_delete_key_count_confirmed_by_caller(const struct call *call);
 bool mass_delete_limit_admit_or_reject(struct routing_call_state *routing, struct span user,
                                        const struct region_verdict *verdict);
 void mass_delete_limit_close(struct node *n);
 
 /* ---- admin.c, status.c, traffic.c, conflicts.c: REST handlers ---- */
 
-void regions_respond_status(struct call *call);
+void regions_respond_with_status_json(struct call *call);
 void regions_respond_data_loss_preview(struct call *call);
 void routing_handle_geodns_explain(struct call *call);
 void routing_handle_load_balancer_health_check(struct call *call);
-void conflicts_handle_request(struct call *call);
+void region_conflicts_handle_rest(struct call *call);
 
 /* ---- conflicts_keyring.c ---- */
 
@@ -346,24 +347,24 @@ struct span conflict_get_keyring_store_key(const struct region_conflict *c, stru
 /* Returns `restored_value`, adjusted if it is a transit key: its min_available_version is lowered
  * to that of the currently stored key if it is higher. Key versions below that minimum can never
  * decrypt again, so restoring a conflict must not raise it. */
-struct span conflict_preserve_min_transit_key_version(struct call *call,
-                                                      const struct region_conflict *c,
-                                                      struct span restored_value);
+struct span conflict_keep_current_min_transit_key_version(struct call *call,
+                                                          const struct region_conflict *c,
+                                                          struct span restored_value);
 /* True if the conflict's store key currently holds a key ring (a set of encryption keys), which
  * restoring the conflict must not overwrite. */
 bool conflict_key_is_keyring(struct call *call, const struct region_conflict *c);
 /* Adds to t a write that saves the encryption keys which would be lost by restoring the conflict's
  * losing write. */
-void conflict_archive_replaced_keyring(struct call *call, const struct region_conflict *c,
-                                       struct txn *t);
+void conflict_back_up_keyring_before_restore(struct call *call, const struct region_conflict *c,
+                                             struct txn *t);
 /* True if the conflict's losing write differs only by encryption keys, so that archiving those keys
  * restores all that was lost. Otherwise refuses the call and returns false. */
-bool conflict_require_only_encryption_keys_differ(struct call *call,
-                                                  const struct region_conflict *c);
+bool conflict_refuse_unless_only_crypto_keys_differ(struct call *call,
+                                                    const struct region_conflict *c);
 /* Adds to `t` a write that saves the conflict's encryption keys, if any, in the key archive. On
  * failure, refuses the call and returns false. */
-bool conflict_archive_encryption_keys(struct call *call, const struct region_conflict *c,
-                                      struct txn *t);
+bool conflict_add_encryption_key_backup_to_txn(struct call *call, const struct region_conflict *c,
+                                               struct txn *t);
 
 /* ---- conflicts_all.c ---- */
 

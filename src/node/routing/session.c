@@ -127,8 +127,8 @@ static void track_prefix_in_range(struct routing_call_state *x, struct span pref
         track_one_key(x, prefix);
 }
 
-void session_record_accessed_key_range(struct routing_call_state *routing, struct span key,
-                                       struct span range_end)
+void session_track_replication_groups_of_key_range(struct routing_call_state *routing,
+                                                   struct span key, struct span range_end)
 {
     const struct region_table *t = table_of(routing);
     if (track_one_key(routing, key) && !routing->key.len)
@@ -149,32 +149,33 @@ static void touch_txn(struct routing_call_state *x, const struct kv_txn *t)
     for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
         const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
         if (op->type == KV_OP_RANGE)
-            session_record_accessed_key_range(x, op->range.key, op->range.range_end);
+            session_track_replication_groups_of_key_range(x, op->range.key, op->range.range_end);
         else if (op->type == KV_OP_PUT)
-            session_record_accessed_key_range(x, op->put.key, SPAN_NONE);
+            session_track_replication_groups_of_key_range(x, op->put.key, SPAN_NONE);
         else if (op->type == KV_OP_DELETE)
-            session_record_accessed_key_range(x, op->del.key, op->del.range_end);
+            session_track_replication_groups_of_key_range(x, op->del.key, op->del.range_end);
         else if (op->type == KV_OP_TXN)
             touch_txn(x, op->txn);
     }
     for (size_t i = 0; i < t->n_compares; i++)
-        session_record_accessed_key_range(x, t->compares[i].key, t->compares[i].range_end);
+        session_track_replication_groups_of_key_range(x, t->compares[i].key,
+                                                      t->compares[i].range_end);
 }
 
-void session_record_keys_accessed_by_request(struct routing_call_state *routing,
-                                             const struct request *r)
+void session_record_accessed_replication_groups(struct routing_call_state *routing,
+                                                const struct request *r)
 {
     if (r->type == REQUEST_RANGE)
-        session_record_accessed_key_range(routing, r->range.key, r->range.range_end);
+        session_track_replication_groups_of_key_range(routing, r->range.key, r->range.range_end);
     else if (r->type == REQUEST_PUT)
-        session_record_accessed_key_range(routing, r->put.key, SPAN_NONE);
+        session_track_replication_groups_of_key_range(routing, r->put.key, SPAN_NONE);
     else if (r->type == REQUEST_DELETE)
-        session_record_accessed_key_range(routing, r->del.key, r->del.range_end);
+        session_track_replication_groups_of_key_range(routing, r->del.key, r->del.range_end);
     else if (r->type == REQUEST_TXN)
         touch_txn(routing, &r->txn);
     else if (request_changes_users_or_roles(r->type) ||
              (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST))
-        session_record_accessed_key_range(routing, HOME_KEY, SPAN_NONE);
+        session_track_replication_groups_of_key_range(routing, HOME_KEY, SPAN_NONE);
 }
 
 /* ---- session tokens ---- */
@@ -207,13 +208,13 @@ static enum err coverage(const struct routing_call_state *x)
         for (size_t k = 0; k < t->seen.n; k++)
             if (version_vector_get(region_applied_version_vector(s, t->group),
                                    t->seen.items[k].origin) <
-                region_log_position_needed_by_causal_dependency(s, t->group, t->seen.items[k]))
+                region_get_record_number_to_wait_for(s, t->group, t->seen.items[k]))
                 return ERR_SESSION_NOT_READY;
     }
     return ERR_OK;
 }
 
-bool session_token_needs_no_wait(struct routing_call_state *routing)
+bool session_can_skip_wait_for_replication(struct routing_call_state *routing)
 {
     enum err e = cluster_can_serve_reads(routing->call->node) ? coverage(routing) : ERR_UNHEALTHY;
     return e == ERR_OK || e == ERR_REGION_ABSENT;
@@ -227,7 +228,7 @@ static uint64_t drop_lost(struct routing_call_state *x)
     for (size_t i = 0; i < x->session.n; i++) {
         struct session_token *t = &x->session.items[i];
         bool counts = touches(x, t->group);
-        uint64_t lost = counts ? region_count_log_records_that_will_never_apply(
+        uint64_t lost = counts ? region_count_permanently_lost_log_records(
                                      x->call->node->machine.region, t->group, &t->seen)
                                : 0;
         if (lost)
@@ -370,12 +371,12 @@ static struct span token_of(struct routing_call_state *x)
         if (!(x->groups >> g & 1))
             continue;
         struct session_token now = current_token(&x->call->node->machine, t->groups[g].id, arena);
-        session_add_token(&x->session, &now, arena);
+        session_merge_consistency_token(&x->session, &now, arena);
     }
     return session_encode_tokens(&x->session, arena);
 }
 
-struct span session_token_for_current_configs_and_flags(struct node *n)
+struct span session_token_at_latest_config_and_flag_state(struct node *n)
 {
     struct federation *f = n->state.federation;
     struct region_key_placement place = region_get_key_placement(n->machine.regions, HOME_KEY);

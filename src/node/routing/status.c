@@ -94,7 +94,7 @@ static void next_list(struct jsonw *w, const char *name)
     jsonw_put_array(w, name);
 }
 
-void regions_respond_status(struct call *call)
+void regions_respond_with_status_json(struct call *call)
 {
     static const struct region_table none;
     const struct machine *m = &call->node->machine;

@@ -90,7 +90,7 @@ static void add_result(struct search *s, const struct search_item *item, struct 
     s->full = s->n_results == (size_t)s->query->limit || s->result_bytes >= PAGE_BYTES_MAX;
     if (s->full)
         return;
-    struct span json = search_encode_item(item, arena);
+    struct span json = search_encode_result_item_json(item, arena);
     s->results[s->n_results++] = json;
     s->result_bytes += json.len;
     s->last_kind = item->kind;
@@ -150,7 +150,7 @@ static struct span find_author(struct search *s, struct span key, struct secret_
             break;
     }
     const struct kv_version *first = writes[i - 1];
-    bool known = i < n || timeline_is_new_secret_version(kv, first, scratch);
+    bool known = i < n || timeline_write_added_secret_version(kv, first, scratch);
     return known ? kv_author(kv, first) : SPAN_NONE;
 }
 
@@ -396,8 +396,8 @@ static void run(struct call_request *request)
         call_suspend(request, PAUSE_MS);
     } else {
         struct http_answer a;
-        search_encode_page(s->results, s->n_results, s->last_kind,
-                           s->full ? s->last_position : SPAN_NONE, &call->arena, &a);
+        search_build_json_results_page(s->results, s->n_results, s->last_kind,
+                                       s->full ? s->last_position : SPAN_NONE, &call->arena, &a);
         call->tells_age = true;
         call_answer_http(call, &a);
     }

@@ -29,7 +29,7 @@ static const char *try_key_service(struct node *n, const struct secret_seal *con
     return matches ? NULL : "the key service returned another key";
 }
 
-const char *seal_test_unseal_before_joining(struct node *n, struct span seal_info)
+const char *seal_verify_can_unseal_before_joining(struct node *n, struct span seal_info)
 {
     const struct seal *s = seal_of(n);
     struct secret_seal config;
@@ -72,7 +72,7 @@ bool secrets_namespace_lacks_keyring(struct node *n, struct span name)
 {
     struct span at = secret_seal_key(name, &n->turn);
     struct secret s;
-    if (secrets_store_get(n, at) || key_archive_read(n, at).n)
+    if (secrets_store_get(n, at) || key_archive_read_keyrings(n, at).n)
         return false;
     struct span prefix = ARENA_JOIN(&n->turn, SPAN(SECRET_ROOT), name, SPAN("/"));
     struct kv_range_result found = list(n, prefix, prefix, SECRET_LIST_MAX);

@@ -10,7 +10,7 @@ struct span seal_encode_info_for_joining_member(struct node *n);
 /* Tries to unseal with this node's settings, given the output of
  * seal_encode_info_for_joining_member. Returns the reason for a failure, or NULL. May block on a
  * transit server or KMS. */
-const char *seal_test_unseal_before_joining(struct node *n, struct span seal_info);
+const char *seal_verify_can_unseal_before_joining(struct node *n, struct span seal_info);
 /* True if the node is sealed, and is trying to get the key from a transit server or a KMS. */
 bool seal_is_waiting_for_transit_or_kms(struct node *n);
 

@@ -71,7 +71,7 @@ uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key)
  * `marker` records the deletion of `key`, and not of another transit key that had the same name. */
 static bool marker_is_of(const struct kv_version *marker, const struct secret_keys *key)
 {
-    return key->n && (keyring_tombstone_covers_key_fingerprint(
+    return key->n && (keyring_tombstone_lists_key_fingerprint(
                           kv_value(marker), key_archive_compute_transit_key_id(key)) ||
                       keyring_tombstone_covers_any_key_version(kv_value(marker), key));
 }
@@ -103,7 +103,7 @@ static bool was_deleted(const struct kv_range_result *markers, const struct secr
 {
     uint64_t fingerprint = markers->n ? keyring_key_fingerprint(k) : 0;
     for (size_t i = 0; i < markers->n; i++)
-        if (keyring_tombstone_covers_key_fingerprint(kv_value(markers->items[i]), fingerprint))
+        if (keyring_tombstone_lists_key_fingerprint(kv_value(markers->items[i]), fingerprint))
             return true;
     return false;
 }
@@ -126,7 +126,7 @@ static void drop_deleted(struct node *n, struct span at, struct archived_keyring
     kept->n = rings;
 }
 
-struct archived_keyrings key_archive_read(struct node *n, struct span ring_key)
+struct archived_keyrings key_archive_read_keyrings(struct node *n, struct span ring_key)
 {
     struct archived_keyrings out = { 0 };
     if (!n->machine.regions && !has_inherited_keys(n))
@@ -169,7 +169,7 @@ static bool open_with(struct node *n, const struct seal_keys *all, enum secret_p
 static struct seal_keys all_seal_keys(struct node *n, const uint8_t *only)
 {
     const struct seal *s = seal_of(n);
-    struct archived_keyrings older = key_archive_read(n, SPAN(SECRET_SEAL_CONFIG));
+    struct archived_keyrings older = key_archive_read_keyrings(n, SPAN(SECRET_SEAL_CONFIG));
     struct seal_keys all = { 0 };
     all.items = arena_zero(&n->turn, (SEAL_KEYS + older.n) * sizeof(*all.items));
     for (size_t i = 0; i < s->n_keys; i++) {
@@ -193,7 +193,7 @@ static struct seal_keys all_seal_keys(struct node *n, const uint8_t *only)
 
 enum err key_archive_find_root_key(struct node *n, const uint8_t *id, uint8_t root[CIPHER_KEY])
 {
-    struct archived_keyrings kept = key_archive_read(n, SPAN(SECRET_SEAL));
+    struct archived_keyrings kept = key_archive_read_keyrings(n, SPAN(SECRET_SEAL));
     struct seal_keys seals = all_seal_keys(n, NULL);
     bool found = false;
     for (const struct secret_keys *r = kept.items; !found && kept.n; r++, kept.n--)
@@ -246,7 +246,7 @@ bool key_archive_needs_seal_key_that_lost_conflict(struct node *n, const uint8_t
 {
     struct secret_keys roots;
     bool missing = false, helps = !id;
-    struct archived_keyrings kept = key_archive_read(n, SPAN(SECRET_SEAL));
+    struct archived_keyrings kept = key_archive_read_keyrings(n, SPAN(SECRET_SEAL));
     if (!kept.n || !seal_is_unsealed(n) || seal_read_ring(n, SPAN(SECRET_SEAL), &roots) != ERR_OK ||
         !roots.n)
         return false;
@@ -256,7 +256,7 @@ bool key_archive_needs_seal_key_that_lost_conflict(struct node *n, const uint8_t
             missing = missing || (!is_reachable(&kept, &seals, k) && !has_root(&roots, &seals, k));
             helps = helps || memcmp(k->by, id, CIPHER_ID) == 0;
         }
-    struct archived_keyrings older = key_archive_read(n, SPAN(SECRET_SEAL_CONFIG));
+    struct archived_keyrings older = key_archive_read_keyrings(n, SPAN(SECRET_SEAL_CONFIG));
     for (size_t i = 0; !helps && i < older.n; i++)
         helps = memcmp(older.items[i].items[0].by, id, CIPHER_ID) == 0;
     helps = helps && !(id && has_seal(&seals, id));
@@ -274,8 +274,8 @@ static void put(struct txn *t, struct span key, struct span value)
     txn_put(t, key, &b);
 }
 
-void key_archive_add_keys(struct node *n, struct txn *t, struct span ring_key,
-                          const struct secret_keys *keys)
+void key_archive_add_encryption_keys_to_txn(struct node *n, struct txn *t, struct span ring_key,
+                                            const struct secret_keys *keys)
 {
     if (!keeps_keys(n) || !keys->n)
         return;
@@ -290,8 +290,8 @@ static void keep_seal_key(struct node *n, struct txn *t, const uint8_t old[CIPHE
     struct span aad = seal_build_aad(n, SECRET_OF_SEAL, SPAN_NONE, SPAN_NONE, k.number);
     cipher_id(by, k.by);
     k.box = seal_encrypt(n, by, aad, span_of(old, CIPHER_KEY));
-    key_archive_add_keys(n, t, SPAN(SECRET_SEAL_CONFIG),
-                         &(struct secret_keys){ .items = &k, .n = 1 });
+    key_archive_add_encryption_keys_to_txn(n, t, SPAN(SECRET_SEAL_CONFIG),
+                                           &(struct secret_keys){ .items = &k, .n = 1 });
 }
 
 /* Returns this node's seal key with that id, or NULL. */
@@ -335,7 +335,8 @@ int64_t key_archive_count(struct node *n)
     return kv_count(n->machine.kv, SPAN(KEYRING_KEPT), keys_prefix_end(KEYS_KEYRING));
 }
 
-void key_archive_delete_range(struct node *n, struct txn *t, struct span from, struct span end)
+void key_archive_add_range_delete_to_txn(struct node *n, struct txn *t, struct span from,
+                                         struct span end)
 {
     if (keeps_keys(n) && kv_count(n->machine.kv, from, end))
         txn_delete(t, from, end);
@@ -352,7 +353,7 @@ void key_archive_add_transit_key_tombstone(struct node *n, struct txn *t, struct
     if (!regions_get_key_version_range_index(n->machine.regions, ring_key) ||
         seal_read_ring(n, ring_key, &ring) != ERR_OK || !ring.n)
         return;
-    struct archived_keyrings kept = key_archive_read(n, ring_key);
+    struct archived_keyrings kept = key_archive_read_keyrings(n, ring_key);
     buf_open(&b, t->arena->alloc);
     for (size_t i = 0; i <= kept.n; i++) {
         const struct secret_keys *keys = i < kept.n ? &kept.items[i] : &ring;

@@ -62,7 +62,7 @@ enum err secrets_decrypt_ca_key(struct node *n, struct span bound, struct span b
     if (e == ERR_OK ||
         (seal_read_ring(n, ring.at, &keys) == ERR_OK && try_keys(n, &keys, bound, box, out)))
         return ERR_OK;
-    struct archived_keyrings kept = key_archive_read(n, ring.at);
+    struct archived_keyrings kept = key_archive_read_keyrings(n, ring.at);
     for (size_t i = 0; i < kept.n; i++)
         if (try_keys(n, &kept.items[i], bound, box, out))
             return ERR_OK;

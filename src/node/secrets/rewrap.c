@@ -56,7 +56,7 @@ static void each_ring(struct rewrap_pass *p,
                   { SECRET_MESH, SECRET_OF_MESH } };
     struct node *n = p->n;
     /* Another home may deliver a ring that a kept root key encrypts. */
-    bool rotated = p->has_old_roots || key_archive_read(n, SPAN(SECRET_SEAL)).n;
+    bool rotated = p->has_old_roots || key_archive_read_keyrings(n, SPAN(SECRET_SEAL)).n;
     for (size_t k = 0; k < (rotated ? 3u : 1u); k++) {
         struct span root = span_text(kinds[k].root);
         struct kv_range range = { .key = root, .range_end = kv_prefix_end(root, &n->turn) };
@@ -219,8 +219,8 @@ static void drop_older_keys(struct node *n, struct span at, const struct secret_
     struct buf b;
     if (secrets_cluster_is_federated(n) && !key_archive_is_enabled(n))
         return; /* an older region would not find the kept keys */
-    key_archive_add_keys(n, &t, at,
-                         &(struct secret_keys){ .items = keys->items, .n = keys->n - 1 });
+    key_archive_add_encryption_keys_to_txn(
+        n, &t, at, &(struct secret_keys){ .items = keys->items, .n = keys->n - 1 });
     buf_open(&b, n->turn.alloc);
     secret_keys_write(&last, &b);
     txn_require_unchanged(&t, n->machine.kv, at);

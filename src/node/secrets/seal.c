@@ -203,7 +203,7 @@ enum err ring_decrypt(struct node *n, const struct key_ring *r, int64_t number, 
     enum err e = ring_get_key(n, r, &number, key);
     bool opened = e == ERR_OK && cipher_open(key, aad, box, out);
     struct archived_keyrings kept =
-        opened ? (struct archived_keyrings){ 0 } : key_archive_read(n, r->at);
+        opened ? (struct archived_keyrings){ 0 } : key_archive_read_keyrings(n, r->at);
     for (size_t i = 0; i < kept.n && !opened; i++) {
         const struct secret_key *k = find_key(&kept.items[i], number);
         opened = k && open_key(n, r, k, key) == ERR_OK && cipher_open(key, aad, box, out);

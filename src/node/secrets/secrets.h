@@ -126,12 +126,12 @@ struct archived_keyrings {
     struct secret_keys *items; /* in the per-iteration arena */
     size_t n;
 };
-struct archived_keyrings key_archive_read(struct node *n, struct span ring_key);
+struct archived_keyrings key_archive_read_keyrings(struct node *n, struct span ring_key);
 /* Adds to `t` a write that copies these encryption keys of the key ring `ring_key` to the key
  * archive, where another region's write cannot overwrite them (core/secret/keyring.h). Does nothing
  * if the cluster is not a region. */
-void key_archive_add_keys(struct node *n, struct txn *t, struct span ring_key,
-                          const struct secret_keys *keys);
+void key_archive_add_encryption_keys_to_txn(struct node *n, struct txn *t, struct span ring_key,
+                                            const struct secret_keys *keys);
 /* Adds to t a deletion marker for the versions of this transit key, so that saved copies which
  * arrive later from another region are ignored. */
 void key_archive_add_transit_key_tombstone(struct node *n, struct txn *t, struct span ring_key);
@@ -145,9 +145,10 @@ void key_archive_remove_transit_key_tombstones(struct node *n, struct txn *t, st
  * KEY_ARCHIVE_ID_SETTING, which is then used instead. `key` must have at least one version. */
 uint64_t key_archive_compute_transit_key_id(const struct secret_keys *key);
 #define KEY_ARCHIVE_ID_SETTING "first_fingerprint"
-/* Adds to t the deletion of any encryption keys that key_archive_add_keys has saved in the
- * range. */
-void key_archive_delete_range(struct node *n, struct txn *t, struct span from, struct span end);
+/* Adds to t the deletion of any encryption keys that key_archive_add_encryption_keys_to_txn has
+ * saved in the range. */
+void key_archive_add_range_delete_to_txn(struct node *n, struct txn *t, struct span from,
+                                         struct span end);
 
 /* ---- verify.c: checking a backup, on a node that is not running ---- */
 

@@ -124,7 +124,7 @@ static bool verify_ring(struct node *n, const char *prefix, enum secret_purpose 
     if (secret_keys_read(value, &n->turn, &current) != ERR_OK)
         return false;
     struct archived_keyrings kept =
-        key_archive_read(n, ARENA_JOIN(&n->turn, span_text(prefix), name));
+        key_archive_read_keyrings(n, ARENA_JOIN(&n->turn, span_text(prefix), name));
     for (size_t i = 0; i <= kept.n; i++) {
         const struct secret_keys *keys = i < kept.n ? &kept.items[i] : &current;
         for (size_t k = 0; k < keys->n; k++, ++*opened)

@@ -92,7 +92,7 @@ void server_stop(struct node *n)
         loop_timer_set(n->loop, &n->state.server->stop_timer, loop_now_ms(n->loop));
         return;
     }
-    if (!replica_cluster(n)->handing_over && cluster_resign_leadership(n)) {
+    if (!replica_members(n)->handing_over && cluster_resign_leadership(n)) {
         n->state.server->stop_timer.callback = on_hand_over_timeout;
         n->state.server->stop_timer.context = n;
         loop_timer_set(n->loop, &n->state.server->stop_timer,
@@ -138,7 +138,7 @@ static bool on_iteration(void *context)
     n->metrics.turns++;
     bool more = subsystems_on_loop_iteration_end(n);
     arena_reset(&n->turn);
-    if (replica_cluster(n)->handing_over && !n->state.stopping && !replica_is_leader(n))
+    if (replica_members(n)->handing_over && !n->state.stopping && !replica_is_leader(n))
         begin_stop(n);
     if (n->state.stopping && !replica_has_unapplied_proposals(n) && conn_count(n) == 0)
         loop_stop(n->loop);
@@ -198,7 +198,7 @@ static void isolate_if_joined_copy(struct params *p)
 {
     char why[SLOG_WHY_MAX];
     p->n_warnings = 0; /* these have been logged */
-    if (!test_cluster_disable_settings_after_join(p))
+    if (!test_cluster_disable_prod_settings_after_join(p))
         return;
     CHECK(slog_open(p->log_format, p->log_outputs, why)); /* opens no file */
     log_setting_warnings(p);

@@ -42,7 +42,7 @@ static bool server_on_iteration(struct node *n)
         slabs_stop_prefaulting(&n->state.server->slabs);
     ready_announce_once(n);
     replica_flush_peer_frames_and_wake_loop(n);
-    return conn_any_bytes_sent_this_iteration(n) && streams_have_lagging_watchers(n);
+    return conn_any_bytes_sent_this_loop_iteration(n) && streams_have_lagging_watchers(n);
 }
 
 static void server_measure(struct node *n, struct gauges *g)

@@ -18,8 +18,8 @@ static struct config_poll *poll_of(struct call_request *request)
 static struct rollout_view rollouts_of(const struct config_poll *p)
 {
     const struct node *n = p->request.call->node;
-    return rollout_make_client_view(rollout_active_set(config_get_rollout_index(n)), n->machine.kv,
-                                    kv_revision(n->machine.kv), p->labels);
+    return rollout_make_client_view(rollout_get_active_rollouts(config_get_rollout_index(n)),
+                                    n->machine.kv, kv_revision(n->machine.kv), p->labels);
 }
 
 static struct delivery_scope scope_of(const struct config_poll *p)
@@ -70,7 +70,7 @@ static struct call_resource prefix_resource(struct config_poll *p, struct span e
     struct auth_permission part;
     struct call_resource all = call_acl_resource_for_prefix(
         CALL_READ, config_build_store_key(&p->arena, environment, p->text), &p->arena);
-    if (!p->filterable || call_authorize_item(request, all) != ERR_PERMISSION_DENIED ||
+    if (!p->filterable || call_authorize_list_item(request, all) != ERR_PERMISSION_DENIED ||
         !auth_first_readable(request->call->node->machine.auth, request->user, all.key,
                              all.range_end, &p->arena, &part))
         return all;
@@ -97,7 +97,7 @@ static enum err describe(struct call_request *request)
                           : prefix_resource(p, p->levels[i]);
     if (replica_is_stalled(n) && !p->accepts_stale)
         return ERR_UNHEALTHY;
-    return region_require_complete_config_replica(n->machine.region);
+    return region_check_has_complete_copy_of_configs(n->machine.region);
 }
 
 /* ---- results ---- */
@@ -215,7 +215,7 @@ static void respond_or_wait(struct config_poll *p, struct resolved_view_reader *
 static bool may_reveal_secrets(struct config_poll *p)
 {
     const struct node *n = p->request.call->node;
-    return replica_cluster(n)->alone || !p->request.auth_enabled ||
+    return replica_members(n)->alone || !p->request.auth_enabled ||
            call_pass_or_await_read_barrier(&p->request, CALL_STRICT);
 }
 

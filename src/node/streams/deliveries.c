@@ -145,7 +145,7 @@ static enum err describe(struct call_request *request)
     g->resource.verb = CALL_READ;
     if (!g->id) {
         bool filters = n->machine.level >= FILTER_CLUSTER_VERSION &&
-                       call_authorize_item(request, g->resource) == ERR_PERMISSION_DENIED;
+                       call_authorize_list_item(request, g->resource) == ERR_PERMISSION_DENIED;
         q->reader = filters ? arena_copy(&g->call->arena, request->user) : SPAN_NONE;
     }
     if (q->reader.len && may_read_within(n, q->reader, keys, &n->turn))
@@ -175,8 +175,8 @@ static void run(struct call_request *request)
     call->rest->deliveries->with_users = n->machine.level >= MACHINE_LEVEL_OWNERS;
     buf_open(&own, &n->alloc);
     write_own_page(n, *call->rest->deliveries, &own);
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
-        const struct member *m = &replica_cluster(n)->members[i];
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
+        const struct member *m = &replica_members(n)->members[i];
         query_member(g, m->id, arena_copy(&call->arena, m->info.name), buf_all(&own));
     }
     buf_close(&own);

@@ -369,7 +369,7 @@ static void record_running_revision(struct resolved_subscriber *v)
     if (u->known && runs)
         delivery_acknowledge(subscription_get_delivery_table(n), u->known, runs, SPAN_NONE,
                              loop_wall_ms(n->loop));
-    secret_rotation_notify_new_subscription(u, runs, runs);
+    secret_rotation_send_missed_to_subscriber(u, runs, runs);
 }
 
 static uint64_t hash_waves(const struct rollout_view *rollouts)
@@ -506,8 +506,8 @@ static void serve(struct resolved_views *x, struct resolved_subscriber *v)
         return;
     }
     struct rollout_view rollouts =
-        rollout_make_client_view(rollout_active_set(config_get_rollout_index(n)), n->machine.kv,
-                                 kv_revision(n->machine.kv), u->stream->labels);
+        rollout_make_client_view(rollout_get_active_rollouts(config_get_rollout_index(n)),
+                                 n->machine.kv, kv_revision(n->machine.kv), u->stream->labels);
     struct cached_read *c = read_configs(x, v, user, &rollouts);
     if (needs_quorum(n, v, &c->read))
         fail(x, v, ERR_NO_LEADER, NULL);
@@ -580,7 +580,7 @@ static bool is_in_rollout(const struct snapshot *s, const struct rollout_set *se
     for (size_t i = 0; i < s->n_watchers && set->n && !is; i++) {
         struct span key, end;
         watch_range(s->watchers[i], &key, &end);
-        is = rollout_that_changes_key(set, key) != NULL;
+        is = rollout_find_active_by_changed_key(set, key) != NULL;
     }
     return is;
 }
@@ -603,7 +603,7 @@ void resolved_views_invalidate_on_kv_changes(struct node *n, const struct kv_cha
         snapshot_outdate(x, changed[i]);
     const struct rollout_set *before =
         rollouts_active_before_last_index_update(config_get_rollout_index(n));
-    const struct rollout_set *after = rollout_active_set(config_get_rollout_index(n));
+    const struct rollout_set *after = rollout_get_active_rollouts(config_get_rollout_index(n));
     if (before == after)
         return;
     /* The set of active rollouts has changed. Empty the cache of reads first, which frees the
@@ -636,7 +636,7 @@ void resolved_views_on_permissions_changed(struct node *n)
 static void fail_leaderless(struct resolved_views *x)
 {
     struct node *n = x->node;
-    int64_t now_ms = loop_now_ms(n->loop), lost_ms = replica_cluster(n)->leaderless_ms;
+    int64_t now_ms = loop_now_ms(n->loop), lost_ms = replica_members(n)->leaderless_ms;
     for (struct push_stream *s = n->state.streams->subscriptions->streams; s; s = s->next) {
         for (struct subscription *u = s->first; u; u = u->sibling) {
             struct resolved_subscriber *v = u->resolved;
@@ -661,7 +661,7 @@ void resolved_views_tick(struct node *n)
     }
 }
 
-void resolved_views_force_subscriber_update(struct subscription *subscription)
+void subscription_force_config_update_message(struct subscription *subscription)
 {
     subscription->resolved->forced = true;
     mark_due(views_of(subscription->stream->call->node), subscription->resolved);
@@ -682,7 +682,7 @@ bool subscription_awaits_resolved_config_update(const struct subscription *subsc
     return subscription->resolved && !ring_is_alone(&subscription->resolved->queue);
 }
 
-bool resolved_views_has_delayed_updates(const struct node *n)
+bool resolved_views_has_subscribers_awaiting_update(const struct node *n)
 {
     return !ring_is_alone(&views_of(n)->waiting);
 }
@@ -742,7 +742,7 @@ void resolved_views_subscribe(struct subscription *subscription, const struct pu
     v->subscription = subscription;
     v->runs = m->runs;
     v->since_ms = loop_now_ms(n->loop);
-    v->barrier = replica_cluster(n)->alone ? 0 : read_barrier_begin(n);
+    v->barrier = replica_members(n)->alone ? 0 : read_barrier_begin(n);
     ring_init(&v->queue, v);
     ring_init(&v->sharing, v);
     if (!views_of(n)->n_subscribers++)
@@ -753,7 +753,7 @@ void resolved_views_subscribe(struct subscription *subscription, const struct pu
         delivery_expect_acks(subscription->known);
     push_send_notice(subscription->stream, PUSH_SUBSCRIBED, &subscription->id,
                      kv_revision(n->machine.kv));
-    resolved_views_force_subscriber_update(subscription);
+    subscription_force_config_update_message(subscription);
 }
 
 void resolved_views_unsubscribe(struct subscription *subscription)

@@ -53,7 +53,7 @@ static void rotation_open(struct secret_rotation *r, struct node *n)
     r->world.permits = permits;
     /* During a rollout, assume that a config refers to the secret, because the reference index does
      * not cover the rollout's new values. */
-    r->referenced = rollout_active_set(config_get_rollout_index(n))->n > 0;
+    r->referenced = rollout_get_active_rollouts(config_get_rollout_index(n))->n > 0;
     arena_open(&r->arena, &n->alloc);
     map_open(&r->cache, &n->alloc);
 }
@@ -94,8 +94,8 @@ static const struct secret_changes *search(struct secret_rotation *r,
     if (!u.n_levels && !u.named.len)
         return &none;
     struct rollout_view view =
-        rollout_make_client_view(rollout_active_set(config_get_rollout_index(n)), n->machine.kv,
-                                 kv_revision(n->machine.kv), labels);
+        rollout_make_client_view(rollout_get_active_rollouts(config_get_rollout_index(n)),
+                                 n->machine.kv, kv_revision(n->machine.kv), labels);
     u.kv = n->machine.kv;
     u.world = &r->world;
     u.view = &view;
@@ -193,14 +193,14 @@ static void send_staggered(struct secret_rotation *r)
     struct node *n = r->node;
     struct notification *all = r->notifications.items;
     size_t count = r->notifications.n, applications = 0, member = 0;
-    size_t members = replica_cluster(n)->n ? replica_cluster(n)->n : 1;
+    size_t members = replica_members(n)->n ? replica_members(n)->n : 1;
     if (!count)
         return;
     qsort(all, count, sizeof(*all), by_application);
     for (size_t i = 0; i < count; i++)
         applications += !i || all[i].application != all[i - 1].application;
-    for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        member += replica_cluster(n)->members[i].id < n->header.member_id;
+    for (size_t i = 0; i < replica_members(n)->n; i++)
+        member += replica_members(n)->members[i].id < n->header.member_id;
     uint64_t offsets = applications * members, offset = member % members;
     for (size_t first = 0, end = 0; first < count; first = end, offset += members) {
         while (end < count && all[end].application == all[first].application)
@@ -242,7 +242,7 @@ static void visit_subscriptions(struct secret_rotation *r)
             if (c->revision && u->known)
                 delivery_secret_due(u->known, c->revision);
             if (c->revision && u->resolved)
-                resolved_views_force_subscriber_update(u);
+                subscription_force_config_update_message(u);
             if (c->revision && u->wants_secrets)
                 queue_for_subscription(r, u, c);
         }
@@ -299,8 +299,8 @@ static void close_after_resume(struct secret_rotation *r)
     rotation_close(r);
 }
 
-void secret_rotation_notify_new_subscription(struct subscription *subscription,
-                                             int64_t read_revision, int64_t running_revision)
+void secret_rotation_send_missed_to_subscriber(struct subscription *subscription,
+                                               int64_t read_revision, int64_t running_revision)
 {
     struct secret_rotation r;
     if (!may_use_secrets(subscription) ||

@@ -81,7 +81,7 @@ static void close(struct node *n)
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
-bool key_is_replicated_only_to_other_regions(const struct node *n, struct span key)
+bool key_is_replicated_but_not_to_this_region(const struct node *n, struct span key)
 {
     return n->machine.regions &&
            region_get_key_placement(n->machine.regions, key).may == REGION_ABSENT;

@@ -90,7 +90,7 @@ void watch_stream_end_if_ahead_of_store(struct node *n);
 bool stream_member_has_caught_up(struct node *n, uint64_t barrier);
 void watch_stream_stop_all(struct node *n, enum err e); /* ends every stream */
 /* True if the key is replicated between regions, but not to this region. */
-bool key_is_replicated_only_to_other_regions(const struct node *n, struct span key);
+bool key_is_replicated_but_not_to_this_region(const struct node *n, struct span key);
 /* Ends the watches on keys that are replicated among other regions but not to this one. */
 void watch_stream_end_absent(struct node *n);
 

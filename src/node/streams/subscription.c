@@ -116,11 +116,11 @@ static struct push_reconnect reconnect_hint(struct node *n, struct arena *arena)
 {
     struct span *urls = ARENA_ARRAY(arena, struct span, PUSH_ENDPOINTS_MAX);
     struct push_reconnect place = { .endpoints = urls };
-    size_t from = replica_cluster(n)->n
-                      ? (size_t)prng_below(&n->state.streams->prng, replica_cluster(n)->n)
+    size_t from = replica_members(n)->n
+                      ? (size_t)prng_below(&n->state.streams->prng, replica_members(n)->n)
                       : 0;
-    for (size_t i = 0; i < replica_cluster(n)->n; i++) {
-        const struct member *m = &replica_cluster(n)->members[(from + i) % replica_cluster(n)->n];
+    for (size_t i = 0; i < replica_members(n)->n; i++) {
+        const struct member *m = &replica_members(n)->members[(from + i) % replica_members(n)->n];
         struct span rest = m->info.client_url;
         if (m->id == n->header.member_id || !peers_connected(n, m->id))
             continue;
@@ -385,7 +385,7 @@ static void start_changes(struct subscription *u, const struct push_message *m)
             s->call, m->region)) { /* another region's revisions are meaningless here */
         push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
         push_send_notice(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
-        secret_rotation_notify_new_subscription(u, 0, 0);
+        secret_rotation_send_missed_to_subscriber(u, 0, 0);
         return;
     }
     int64_t runs = m->has_runs ? m->runs : m->has_revision ? m->revision : 0;
@@ -395,9 +395,9 @@ static void start_changes(struct subscription *u, const struct push_message *m)
         delivery_acknowledge(p->table, u->known, runs, SPAN_NONE, loop_wall_ms(n->loop));
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id,
                      m->has_revision ? m->revision : kv_revision(n->machine.kv));
-    secret_rotation_notify_new_subscription(u, m->revision, runs);
+    secret_rotation_send_missed_to_subscriber(u, m->revision, runs);
     if (m->has_revision)
-        subscription_resume(u, m);
+        subscription_resume_from_client_revision(u, m);
 }
 
 static void subscribe_to_keys(struct push_stream *s, const struct push_message *m)
@@ -488,7 +488,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
     s->subscribed = true;
-    enum err unavailable = region_require_complete_config_replica(n->machine.region);
+    enum err unavailable = region_check_has_complete_copy_of_configs(n->machine.region);
     if (m->topic == PUSH_OF_DELIVERIES)
         push_subscribe_to_delivery_stats(s, m);
     else if (m->topic == PUSH_OF_SERVICES)
@@ -785,7 +785,7 @@ static void on_call_ended(struct call *call)
 
 void subscription_end_absent(struct node *n)
 {
-    if (region_require_complete_config_replica(n->machine.region) != ERR_REGION_ABSENT)
+    if (region_check_has_complete_copy_of_configs(n->machine.region) != ERR_REGION_ABSENT)
         return;
     for (struct push_stream *s = n->state.streams->subscriptions->streams, *next; s; s = next) {
         next = s->next;

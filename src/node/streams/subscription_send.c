@@ -96,7 +96,8 @@ static void fall_behind(struct subscription *u, int64_t revision)
 }
 
 /* Resumes a subscription by first sending the changes after the client's revision. */
-void subscription_resume(struct subscription *subscription, const struct push_message *m)
+void subscription_resume_from_client_revision(struct subscription *subscription,
+                                              const struct push_message *m)
 {
     struct node *n = subscription->stream->call->node;
     const struct kv *kv = n->machine.kv;
@@ -234,11 +235,12 @@ static bool update_inheritance(struct node *n, struct view *v, int64_t revision)
 static struct rollout_delta newest_step(const struct node *n)
 {
     int64_t revision = kv_revision(n->machine.kv);
-    return (struct rollout_delta){ .before = rollouts_active_before_last_index_update(
-                                       config_get_rollout_index(n)),
-                                   .after = rollout_active_set(config_get_rollout_index(n)),
-                                   .from = revision - 1,
-                                   .revision = revision };
+    return (struct rollout_delta){
+        .before = rollouts_active_before_last_index_update(config_get_rollout_index(n)),
+        .after = rollout_get_active_rollouts(config_get_rollout_index(n)),
+        .from = revision - 1,
+        .revision = revision
+    };
 }
 
 /* Restarts the history replay of a lagging subscription at its current position, this time
@@ -454,7 +456,7 @@ bool subscription_any_blocked_on_send_queue(const struct node *n)
 {
     struct watch_stats stats;
     watch_stats(n->state.streams->subscriptions->hub, &stats);
-    return stats.waiting || resolved_views_has_delayed_updates(n);
+    return stats.waiting || resolved_views_has_subscribers_awaiting_update(n);
 }
 
 bool subscriptions_catch_up_step(struct node *n)

@@ -93,9 +93,9 @@ static struct said handle_message(struct push_stream *s, const struct push_messa
         said.err == ERR_RATE_LIMITED)
         request_resubscription(s, m);
     /* Until the leader has stored a shutdown, only this member knows of it. */
-    said.pending =
-        said.err == ERR_OK && m->ask == PUSH_LEAVE &&
-        rollout_tracks_client_process(rollout_active_set(config_get_rollout_index(n)), s->process);
+    said.pending = said.err == ERR_OK && m->ask == PUSH_LEAVE &&
+                   rollout_tracks_client_process(
+                       rollout_get_active_rollouts(config_get_rollout_index(n)), s->process);
     return said;
 }
 
@@ -257,9 +257,9 @@ void subscription_handle_sse_post(struct call *call)
         handle_locally(call, number);
         return;
     }
-    for (size_t i = 0; named && i < replica_cluster(n)->n; i++)
-        if (replica_cluster(n)->members[i].id == member) {
-            forward(call, &replica_cluster(n)->members[i], number);
+    for (size_t i = 0; named && i < replica_members(n)->n; i++)
+        if (replica_members(n)->members[i].id == member) {
+            forward(call, &replica_members(n)->members[i], number);
             return;
         }
     call_refuse_http(call, ERR_STREAM_NOT_FOUND, NULL);

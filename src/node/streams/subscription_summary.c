@@ -120,8 +120,8 @@ static void poll_all_members(struct node *n, struct summary *y)
     y->n = y->waiting = 0;
     buf_open(&own, &n->alloc);
     delivery_page_write(n->state.streams->subscriptions->table, &y->asks, &own);
-    for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        poll_member(n, y, &replica_cluster(n)->members[i], buf_all(&own));
+    for (size_t i = 0; i < replica_members(n)->n; i++)
+        poll_member(n, y, &replica_members(n)->members[i], buf_all(&own));
     buf_close(&own);
     if (!y->waiting)
         merge_and_send(n, y);

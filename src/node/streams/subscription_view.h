@@ -78,7 +78,8 @@ void subscriptions_init_catch_up_callbacks(struct subscriptions *subscriptions);
  * subscription id and, if the cluster is a region, the session token. */
 struct buf *subscription_begin_message(struct subscription *subscription,
                                        enum push_server_type type);
-void subscription_resume(struct subscription *subscription, const struct push_message *m);
+void subscription_resume_from_client_revision(struct subscription *subscription,
+                                              const struct push_message *m);
 /* Called every second. If a client's revision is newer than the store's, as after a restore, tells
  * the client to read everything again. */
 void subscriptions_reset_clients_ahead_of_store(struct node *n);

@@ -51,7 +51,7 @@ bool rollouts_may_affect_subscription_since(const struct node *n,
     const struct rollout_index *x = config_get_rollout_index(n);
     return scope->kind != DELIVERY_DRAFTS &&
            (rollout_active_set_mod_revision(x) > revision ||
-            rest_subscription_in_rollout(scope, rollout_active_set(x)));
+            rest_subscription_in_rollout(scope, rollout_get_active_rollouts(x)));
 }
 
 struct rollout_delta rollout_delta_between_revisions(const struct node *n, int64_t from_revision,

@@ -415,7 +415,7 @@ static void end_compacted(struct node *n, struct watcher *w)
 {
     struct watch_stream *s = w->owner;
     int64_t compacted = kv_compact_revision(n->machine.kv), id = w->id;
-    int64_t rejoined = catch_up_history_gap_revision(n, w);
+    int64_t rejoined = catch_up_rejoin_revision_if_history_is_lost(n, w);
     compacted = rejoined > compacted ? rejoined : compacted;
     n->metrics.watch_compacted++;
     if (s->etcd) {
@@ -540,7 +540,7 @@ static const char *refusal_reason(struct watch_stream *s, const struct request *
         s->unreadable |= 1U << s->next_id;
         e = ERR_OK;
     }
-    if (e == ERR_OK && s->etcd && key_is_replicated_only_to_other_regions(s->node, r->key))
+    if (e == ERR_OK && s->etcd && key_is_replicated_but_not_to_this_region(s->node, r->key))
         return err_native_text(ERR_REGION_ABSENT);
     /* An etcd stream carries many watches, so only the new watch is refused. */
     if (e == ERR_OK && s->etcd && call_admit_stream(s->call, request) != ERR_OK)
@@ -844,7 +844,7 @@ static void end_absent_watchers(struct watch_stream *s)
         int64_t id = w->id;
         next = w->link[1];
         watch_range(w, &key, &range_end);
-        if (!key_is_replicated_only_to_other_regions(n, key))
+        if (!key_is_replicated_but_not_to_this_region(n, key))
             continue;
         if (!s->etcd) {
             call_end(s->call, ERR_REGION_ABSENT);

@@ -56,8 +56,8 @@ bool vault_handle_key_export_request(struct vault_work *w)
     if (!check_exportable(w, &k))
         return false;
     bool is_public = !strcmp(w->names.word, "public-key");
-    vault_key_add_archived_versions(w, &k,
-                                    is_public ? VAULT_DISCLOSE_PUBLIC : VAULT_DISCLOSE_EXPORT);
+    vault_key_include_archived_versions_in_memory(
+        w, &k, is_public ? VAULT_DISCLOSE_PUBLIC : VAULT_DISCLOSE_EXPORT);
     json_t *keys = vault_copy_json(w, NULL);
     for (const struct secret_key *v = k.versions.items; v < k.versions.items + k.versions.n; v++) {
         const char *number = VAULT_TEXT(w, "%lld", (long long)v->number);
@@ -86,7 +86,7 @@ static void write_numbers(struct vault_work *w, const struct crypto_key_type *ty
                            ? ",\"ec_x\":#,\"ec_y\":#,\"ec_d\":#"
                            : ",\"rsa_key\":{\"N\":#,\"E\":#,\"D\":#,\"Primes\":[#,#],"
                              "\"Precomputed\":{\"Dp\":#,\"Dq\":#,\"Qinv\":#}}";
-    if (!crypto_format_key_components(type, key, form, b))
+    if (!crypto_expand_template_with_key_components(type, key, form, b))
         vault_check_err(w, ERR_CORRUPT);
 }
 
@@ -192,7 +192,7 @@ bool vault_handle_key_backup_request(struct vault_work *w)
                         json_pack("{sssI}", "time", vault_format_time(w, vault_now_ms(w)),
                                   "version", (json_int_t)k.latest));
     struct vault_key all = k;
-    vault_key_add_archived_versions(w, &all, VAULT_DISCLOSE_BACKUP);
+    vault_key_include_archived_versions_in_memory(w, &all, VAULT_DISCLOSE_BACKUP);
     all.latest = all.versions.items[all.versions.n - 1].number;
     if (has_gaps(&all))
         vault_warn(
@@ -350,6 +350,6 @@ bool vault_handle_key_restore_request(struct vault_work *w)
     if (!k.versions.n || k.oldest > k.latest || k.oldest < first)
         return VAULT_BAD(w, "the backup has no usable version");
     restore_minimums(&k, json_object_get(policy, "confman_minimums"));
-    vault_key_save_id_before_trimming_versions(w, &k, &replaced);
+    vault_key_pin_transit_key_id(w, &k, &replaced);
     return vault_key_save(w, &k);
 }

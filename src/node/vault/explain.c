@@ -111,7 +111,7 @@ static const char *find_names(struct vault_work *w, const struct policy_match *r
     }
     w->caller.token = token;
     out->names = names;
-    return can_i_join_quoted_names(names, out->n_names, w->arena);
+    return can_i_format_quoted_name_list(names, out->n_names, w->arena);
 }
 
 /* Returns the matched policy rule that explains a refusal. That is the first rule with an explicit

@@ -193,8 +193,9 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     if (l->user) {
         t->user = span_text(l->user);
         t->role = l->role ? span_text(l->role_key) : SPAN_NONE;
-        t->origin = l->by_password ? credential_describe_password_login(w->node, t->user, w->arena)
-                                   : (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
+        t->origin = l->by_password
+                        ? credential_build_password_login_origin(w->node, t->user, w->arena)
+                        : (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
         t->display = span_text(l->display ? l->display : w->mount.type);
         t->path = span_text(VAULT_TEXT(w, "%s/login", w->mount.path));
     } else {

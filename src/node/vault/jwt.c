@@ -155,7 +155,7 @@ static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *con
             ca);
     }
     if (p->fetch.err != ERR_OK || p->fetch.request.status != 200) {
-        p->problem = vault_log_fetch_error(w, &p->fetch);
+        p->problem = vault_log_auth_provider_http_error(w, &p->fetch);
     } else if (p->stage == FETCHING) {
         p->problem = cache_key_set(w, p, known);
     } else if (oidc_discovery_read(w->job_result, w->arena, &d) != ERR_OK ||
@@ -171,7 +171,7 @@ static bool fetch_keys(struct vault_work *w, struct jwt_progress *p, json_t *con
     return true;
 }
 
-const char *vault_log_fetch_error(struct vault_work *w, const struct vault_fetch *f)
+const char *vault_log_auth_provider_http_error(struct vault_work *w, const struct vault_fetch *f)
 {
     const char *why = f->err == ERR_OK            ? VAULT_TEXT(w, "status %d", f->request.status)
                       : f->err == ERR_BAD_REQUEST ? "only https, or http to this machine, is asked"

@@ -18,7 +18,7 @@ struct vault_fetch {
 bool vault_start_http_fetch(struct vault_work *w, struct vault_fetch *f, const char *url,
                             const char *ca_pem);
 /* Logs why an HTTP request failed, and returns that message. */
-const char *vault_log_fetch_error(struct vault_work *w, const struct vault_fetch *f);
+const char *vault_log_auth_provider_http_error(struct vault_work *w, const struct vault_fetch *f);
 struct span vault_trim_url_slash(const char *url); /* url without a trailing slash */
 
 /* Looks up the role that a login names, and sets l->role and l->role_key. */

@@ -49,7 +49,7 @@ bool vault_key_load(struct vault_work *w, const char *store_key, struct vault_ke
 struct vault_archived_versions vault_key_load_archived_versions(struct vault_work *w,
                                                                 const struct vault_key *k)
 {
-    struct archived_keyrings rings = key_archive_read(w->node, k->ring.at);
+    struct archived_keyrings rings = key_archive_read_keyrings(w->node, k->ring.at);
     struct vault_archived_versions out = {
         rings.n ? ARENA_ARRAY(w->arena, struct vault_key, rings.n) : NULL, 0
     };
@@ -109,8 +109,8 @@ static const char *missing_setting(struct vault_work *w, const struct vault_key 
     return NULL;
 }
 
-void vault_key_add_archived_versions(struct vault_work *w, struct vault_key *k,
-                                     enum vault_disclosure disclosure)
+void vault_key_include_archived_versions_in_memory(struct vault_work *w, struct vault_key *k,
+                                                   enum vault_disclosure disclosure)
 {
     const char *withheld = NULL;
     struct vault_archived_versions kept = vault_key_load_archived_versions(w, k);
@@ -249,8 +249,8 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k)
            VAULT_BAD(w, "the versions of a key take at most 1 MiB: trim the oldest");
 }
 
-void vault_key_save_id_before_trimming_versions(struct vault_work *w, struct vault_key *k,
-                                                const struct secret_keys *old_versions)
+void vault_key_pin_transit_key_id(struct vault_work *w, struct vault_key *k,
+                                  const struct secret_keys *old_versions)
 {
     if (w->node->machine.regions && old_versions->n)
         vault_set_string(
@@ -411,7 +411,7 @@ bool vault_handle_key_usage_request(struct vault_work *w)
     struct vault_key k;
     if (!load_existing(w, &k))
         return false;
-    vault_key_add_archived_versions(w, &k, VAULT_DISCLOSE_PUBLIC);
+    vault_key_include_archived_versions_in_memory(w, &k, VAULT_DISCLOSE_PUBLIC);
     json_t *counts = json_object();
     for (size_t i = 0; i < k.versions.n; i++) {
         const char *key = count_key(w, &k, k.versions.items[i].number);
@@ -450,7 +450,7 @@ static json_t *describe_versions(struct vault_work *w, const struct vault_key *k
 {
     json_t *out = json_object();
     struct vault_key all = *k;
-    vault_key_add_archived_versions(w, &all, VAULT_DISCLOSE_PUBLIC);
+    vault_key_include_archived_versions_in_memory(w, &all, VAULT_DISCLOSE_PUBLIC);
     const struct secret_key *end = all.versions.items + all.versions.n;
     for (const struct secret_key *v = all.versions.items; v < end; v++)
         if (v->number >= k->oldest)
@@ -574,14 +574,14 @@ bool vault_handle_key_trim_request(struct vault_work *w)
     if (!load_existing(w, &k))
         return false;
     struct vault_key all = k;
-    vault_key_add_archived_versions(w, &all, VAULT_DISCLOSE_PUBLIC);
+    vault_key_include_archived_versions_in_memory(w, &all, VAULT_DISCLOSE_PUBLIC);
     if (!version_of(&all, from) || from > k.oldest ||
         from > jsonr_get_integer(k.settings, "min_encryption_version"))
         return VAULT_BAD(w, "min_available_version must be a version that exists, and at most "
                             "min_decryption_version and min_encryption_version");
     if (from > k.latest)
         return VAULT_BAD(w, VAULT_KEY_RETIRED);
-    vault_key_save_id_before_trimming_versions(w, &k, &k.versions);
+    vault_key_pin_transit_key_id(w, &k, &k.versions);
     while (k.versions.items[0].number < from)
         k.versions.items++, k.versions.n--;
     vault_set_number(k.settings, "min_available_version", from);

@@ -54,8 +54,8 @@ struct vault_archived_versions vault_key_load_archived_versions(struct vault_wor
  * saved afterwards. A version is added only if it has the key type of `k` and a number that `k`
  * does not use. `disclosure` says how much of the key the response will reveal. Versions whose
  * settings forbid revealing that much are left out, with a warning. */
-void vault_key_add_archived_versions(struct vault_work *w, struct vault_key *k,
-                                     enum vault_disclosure disclosure);
+void vault_key_include_archived_versions_in_memory(struct vault_work *w, struct vault_key *k,
+                                                   enum vault_disclosure disclosure);
 /* Returns the lowest key version that is allowed to encrypt and sign. It can be higher than
  * k->latest, if a second home region rotated the key and then retired the older versions. */
 int64_t vault_key_min_encryption_version(const struct vault_key *k);
@@ -79,8 +79,8 @@ bool vault_key_save(struct vault_work *w, struct vault_key *k);
  *
  * Call this before a trim or a restore removes the first version. `old_versions` are the versions
  * before that change. Does nothing if the cluster has no region table. */
-void vault_key_save_id_before_trimming_versions(struct vault_work *w, struct vault_key *k,
-                                                const struct secret_keys *old_versions);
+void vault_key_pin_transit_key_id(struct vault_work *w, struct vault_key *k,
+                                  const struct secret_keys *old_versions);
 /* Validates the settings of a new key and assigns them to k. */
 bool vault_key_init_settings(struct vault_work *w, struct vault_key *k, json_t *settings);
 /* Generates the next version and saves the key. */

@@ -166,7 +166,7 @@ static bool on_review_result(struct vault_work *w, const struct vault_fetch *f, 
     json_t *status = json_object_get(vault_parse_json(w, w->job_result), "status");
     json_t *user = json_object_get(status, "user");
     if (f->err != ERR_OK || f->request.status / 100 != 2) {
-        vault_log_fetch_error(w, f);
+        vault_log_auth_provider_http_error(w, f);
         return f->err == ERR_OK && f->request.status / 100 == 4
                    ? reject_login(w, "permission denied")
                    : VAULT_FAIL(w, 503,

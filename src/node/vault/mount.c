@@ -644,7 +644,7 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
          * keys may still arrive. */
         struct secret_keys keys;
         if (seal_read_ring(w->node, span_text(ring), &keys) == ERR_OK)
-            key_archive_add_keys(w->node, w->txn, span_text(ring), &keys);
+            key_archive_add_encryption_keys_to_txn(w->node, w->txn, span_text(ring), &keys);
         vault_remove(w, ring);
         vault_remove(w, VAULT_TEXT(w, SECRET_SETTINGS "%s", m->store));
     }

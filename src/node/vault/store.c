@@ -165,7 +165,7 @@ void vault_destroy_archived_keys(struct vault_work *w, const char *prefix)
 {
     struct span end = end_of(w, prefix);
     size_t skip = strlen("confman/");
-    key_archive_delete_range(
+    key_archive_add_range_delete_to_txn(
         w->node, w->txn, span_text(VAULT_TEXT(w, KEYRING_KEPT "%s", prefix + skip)),
         span_text(VAULT_TEXT(w, KEYRING_KEPT "%.*s", SPAN_ARG(span_from(end, skip)))));
 }

@@ -62,7 +62,7 @@ bool vault_handle_health_request(struct vault_work *w)
     if (s.sealed)
         return set_health_status(w, "sealedcode", 503);
     if (status_is_ready_or_electing(w->node) &&
-        !region_explain_why_shared_keys_are_unusable(w->node))
+        !region_why_shared_crypto_keys_are_unusable(w->node))
         return set_health_status(w, "activecode", 200);
     json_object_set_new(out, "standby", json_true());
     json_object_set_new(out, "ha_connection_healthy", json_false());
@@ -150,7 +150,7 @@ bool vault_handle_leader_request(struct vault_work *w)
 
 bool vault_handle_ha_status_request(struct vault_work *w)
 {
-    const struct cluster *cluster = replica_cluster(w->node);
+    const struct cluster *cluster = replica_members(w->node);
     json_t *nodes = json_array();
     for (size_t i = 0; i < cluster->n; i++) {
         const struct peer_info *m = &cluster->members[i].info;

@@ -449,9 +449,9 @@ static enum err decode(struct docfile_reader *r, struct span file, struct buf *r
     }
     if (r->was_latin1 && !declared)
         r->out->warnings[r->out->n_warnings++] = "the file is not UTF-8, and is read as ISO 8859-1";
-    if (text_normalize_file(file, room, &r->text, &why, &line) != ERR_OK) {
-        r->out->why =
-            arena_format(r->arena, "line %zu, column %zu: %s", line, text_end_column(r->text), why);
+    if (text_normalize_to_utf8_and_lf(file, room, &r->text, &why, &line) != ERR_OK) {
+        r->out->why = arena_format(r->arena, "line %zu, column %zu: %s", line,
+                                   text_column_after_last_character(r->text), why);
         return ERR_BODY_NOT_JSON;
     }
     if (!r->text.len)

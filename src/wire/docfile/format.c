@@ -58,7 +58,7 @@ enum docfile_format docfile_format_of_text(struct span file, struct alloc *alloc
     struct buf room;
     struct span text;
     buf_open(&room, alloc);
-    if (text_normalize_file(file, &room, &text, &why, &line) != ERR_OK)
+    if (text_normalize_to_utf8_and_lf(file, &room, &text, &why, &line) != ERR_OK)
         text = SPAN_NONE; /* docfile_read reports the encoding error */
     while (text.len && text.data[0] <= ' ')
         text = span_from(text, 1);

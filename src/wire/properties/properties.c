@@ -119,7 +119,7 @@ static void write_escaped(struct buf *out, struct span text, bool is_name)
     }
 }
 
-void properties_write(struct buf *out, struct span name, struct span value)
+void properties_write_line(struct buf *out, struct span name, struct span value)
 {
     write_escaped(out, name, true);
     buf_u8(out, '=');

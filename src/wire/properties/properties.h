@@ -12,4 +12,4 @@ enum properties_result properties_parse_next(struct span *text, struct buf *name
 void properties_skip_comments(struct span *text);
 
 /* Appends a line that parses as exactly this name and value, which must be valid UTF-8. */
-void properties_write(struct buf *out, struct span name, struct span value);
+void properties_write_line(struct buf *out, struct span name, struct span value);

@@ -70,8 +70,8 @@ static void convert_newlines(struct span s, struct buf *out)
     }
 }
 
-enum err text_normalize_file(struct span in, struct buf *room, struct span *out, const char **why,
-                             size_t *line)
+enum err text_normalize_to_utf8_and_lf(struct span in, struct buf *room, struct span *out,
+                                       const char **why, size_t *line)
 {
     bool little = span_starts(in, span_of("\xff\xfe", 2));
     bool big = span_starts(in, span_of("\xfe\xff", 2));
@@ -104,7 +104,7 @@ void text_offset_to_line_column(struct span text, size_t offset, size_t *line, s
     }
 }
 
-size_t text_end_column(struct span text)
+size_t text_column_after_last_character(struct span text)
 {
     size_t column = 1;
     for (size_t i = text.len; i && text.data[i - 1] != '\n' && text.data[i - 1] != '\r'; i--)

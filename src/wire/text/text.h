@@ -11,10 +11,10 @@
  * ERR_BODY_NOT_JSON if the encoding is not recognized, for example a Windows code page. *why is
  * then a static message, *line is the first invalid line, counted from 1, and *out is the valid
  * text before the error. */
-enum err text_normalize_file(struct span in, struct buf *scratch, struct span *out,
-                             const char **why, size_t *line) MUST_CHECK;
+enum err text_normalize_to_utf8_and_lf(struct span in, struct buf *scratch, struct span *out,
+                                       const char **why, size_t *line) MUST_CHECK;
 
 /* Finds the line and the column, in characters, of a byte of UTF-8 text. Both count from 1. */
 void text_offset_to_line_column(struct span text, size_t offset, size_t *line, size_t *column);
 /* Returns the column just after the text. */
-size_t text_end_column(struct span text);
+size_t text_column_after_last_character(struct span text);

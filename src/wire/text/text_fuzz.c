@@ -14,12 +14,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     alloc_heap(&heap);
     buf_open(&room, &heap);
     buf_open(&again, &heap);
-    enum err e = text_normalize_file(span_of(data, size), &room, &once, &why, &line);
+    enum err e = text_normalize_to_utf8_and_lf(span_of(data, size), &room, &once, &why, &line);
     if (e != ERR_OK && (!why || !line))
         abort();
     /* Only one byte order mark is removed; a second one is ordinary text. */
     if (e == ERR_OK && !span_starts(once, span_of("\xef\xbb\xbf", 3)) &&
-        (text_normalize_file(once, &again, &twice, &why, &line) != ERR_OK ||
+        (text_normalize_to_utf8_and_lf(once, &again, &twice, &why, &line) != ERR_OK ||
          !span_equal(once, twice)))
         abort();
     buf_close(&room);

@@ -12,7 +12,7 @@ static bool normalizes_to(struct span in, const char *right, size_t at)
     size_t line = 0;
     alloc_heap(&heap);
     buf_open(&room, &heap);
-    enum err e = text_normalize_file(in, &room, &out, &why, &line);
+    enum err e = text_normalize_to_utf8_and_lf(in, &room, &out, &why, &line);
     bool ok = right ? e == ERR_OK && span_is(out, right) : e != ERR_OK && line == at && *why;
     buf_close(&room);
     return ok && heap.used == 0;

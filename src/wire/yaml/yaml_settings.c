@@ -84,11 +84,11 @@ bool yaml_read_settings(struct span file, struct arena *arena, struct yaml_item 
     buf_open(&room, arena->alloc);
     buf_open(&s.scalars, arena->alloc);
     bool good = file.len <= YAML_SETTINGS_BYTES_MAX &&
-                text_normalize_file(file, &room, &text, &why, &error->line) == ERR_OK;
+                text_normalize_to_utf8_and_lf(file, &room, &text, &why, &error->line) == ERR_OK;
     if (good) {
         good = yaml_read_dialect(text, &dialect, arena->alloc, error);
     } else {
-        error->column = text_end_column(text);
+        error->column = text_column_after_last_character(text);
         error->is_syntax = file.len <= YAML_SETTINGS_BYTES_MAX;
         snprintf(error->why, sizeof(error->why), "%s", why);
     }

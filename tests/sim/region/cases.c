@@ -225,7 +225,7 @@ static void old_origin_after_expulsion(void)
         .region = { .kind = REGION_DO_RECORD, .group = 1, .origin = old, .bytes = r->bytes }
     };
     HOLDS(site_request(A, send).outcome == REGION_ENDED);
-    HOLDS(region_count_log_records_that_will_never_apply(
+    HOLDS(region_count_permanently_lost_log_records(
               site_state(A), 1, region_applied_version_vector(site_state(C), 1)) == 1);
     settle();
     HOLDS(regions_local_region_removal_reason(site_table(C)) == REGION_END_REMOVED &&
@@ -613,7 +613,7 @@ static void joins_with_auth_and_seal(void)
         site_command(B, (struct region_command){ .kind = REGION_DO_CLOCK, .proof = i });
         HOLDS(!add_region(A, B));
         settle();
-        HOLDS(regions_last_proposal_rejection(site_table(A), &by) == answers[i]);
+        HOLDS(regions_why_proposed_table_was_rejected(site_table(A), &by) == answers[i]);
         if (i == 0)
             enable_auth(B);
     }

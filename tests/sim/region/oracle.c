@@ -346,7 +346,7 @@ static void trace_site(int i)
     trace("%c: origin %04x, out %d, renewing %d, proposal %d awaits %x, %zu tombstones", 'a' + i,
           (unsigned)regions_local_writer_id(t) & 0xffff, regions_local_region_removal_reason(t),
           regions_get_reason_for_new_writer_id(t), regions_proposed_table(t) != NULL,
-          regions_get_missing_acks_for_proposed_table(t), region_count_tombstones(site_state(i)));
+          regions_get_bitmask_of_missing_table_acks(t), region_count_tombstones(site_state(i)));
     for (uint32_t group = 1; group <= GROUPS; group++) {
         const struct version_vector *v = region_applied_version_vector(site_state(i), group);
         for (size_t j = 0; j < v->n; j++)

@@ -31,8 +31,8 @@ static bool vote(int i, int requester, struct message m)
     struct buf heads;
     buf_open(&heads, &world.heap);
     m.poll.heads = m.bytes;
-    bool votes = region_global_quorum_vote_if_caught_up(world.sites[i].sync, site_name(requester),
-                                                        &m.poll, &heads);
+    bool votes = region_global_quorum_answer_vote_request(world.sites[i].sync, site_name(requester),
+                                                          &m.poll, &heads);
     if (votes)
         send_message(i, requester,
                      (struct message){ .kind = VOTE, .bytes = buf_all(&heads), .poll = m.poll });
@@ -131,7 +131,7 @@ static void run_request(struct client *c)
         world.request = NULL;
         c->refused = c->write < 0 && (c->text[0] != '-' || c->saw >= 0);
     }
-    region_global_quorum_mark_request_executed(c->quorum, true, world.now_ms);
+    region_global_quorum_begin_confirmation(c->quorum, true, world.now_ms);
 }
 
 static void step(struct client *c)

@@ -291,7 +291,7 @@ void site_tick(int i)
     buf_open(&answer, &world.heap);
     for (int j = 0; j < world.n_sites; j++) {
         buf_reset(&answer);
-        while (anti_entropy_server_continue_request(s->sources[j], world.now_ms, &answer))
+        while (anti_entropy_server_continue_building_reply(s->sources[j], world.now_ms, &answer))
             ;
         if (answer.len)
             send_message(i, j, (struct message){ .kind = ANSWER, .bytes = buf_all(&answer) });

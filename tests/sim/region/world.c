@@ -196,7 +196,7 @@ static void deliver(int from, int to, struct message m)
             world.sites[from].pinned[to] = s->disk.known;
         anti_entropy_server_on_request(s->sources[from], m.bytes, world.now_ms);
     } else {
-        region_sync_store_reply_from_peer(s->sync, site_name(from), m.bytes);
+        region_sync_on_anti_entropy_reply(s->sync, site_name(from), m.bytes);
     }
 }
 
@@ -205,8 +205,8 @@ static uint64_t last_applied(const void *state, uint32_t group, uint64_t origin)
     return version_vector_get(region_applied_version_vector(state, group), origin);
 }
 
-/* Asks region_may_propose_remote_record as a leader does, both with and without other records
- * in flight. */
+/* Asks region_may_append_remote_record_to_raft_log as a leader does, both with and without other
+ * records in flight. */
 static enum region_admission admit(int to, const struct region_applied_record *w,
                                    const struct region_record *r)
 {
@@ -214,13 +214,13 @@ static enum region_admission admit(int to, const struct region_applied_record *w
     struct region_received_record a = {
         w->group, w->origin, w->chain, r, site_wall_ms(to), NULL, s
     };
-    enum region_admission idle = region_may_propose_remote_record(s, &a);
+    enum region_admission idle = region_may_append_remote_record_to_raft_log(s, &a);
     bool due = region_predict_outcome_of_applying_record(s, w->group, w->origin, w->chain, r) ==
                    REGION_APPLIED &&
                !region_clock_skew_wait_ms(s, r->hlc, a.wall_ms);
     a.proposed = last_applied;
     MUST(due == (idle == REGION_PROPOSE) &&
-             (!due || region_may_propose_remote_record(s, &a) == REGION_PROPOSE),
+             (!due || region_may_append_remote_record_to_raft_log(s, &a) == REGION_PROPOSE),
          "P16");
     return idle;
 }
@@ -239,8 +239,7 @@ static void stream(int from, int to, uint32_t group, struct region_record_id has
         struct region_record r;
         if (number == next && (!s || s->record.chain != region_get_checksum_of_applied_log(
                                                             site_state(to), group, has.origin))) {
-            region_sync_mark_peer_unable_to_stream_log(world.sites[to].sync, site_name(from),
-                                                       group);
+            region_sync_mark_peer_log_unavailable(world.sites[to].sync, site_name(from), group);
             if (via) {
                 region_relay_reset_and_back_off(&via->relay, world.now_ms);
                 via->source = -1;

@@ -159,7 +159,7 @@ enum err can_i_parse_request(const struct can_i_query *q, const char *verb, stru
     return rest_parse_request(http, arena, out, detail);
 }
 
-const char *can_i_join_quoted_names(const struct span *names, size_t n, struct arena *arena)
+const char *can_i_format_quoted_name_list(const struct span *names, size_t n, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, arena->alloc);

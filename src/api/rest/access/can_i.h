@@ -38,6 +38,6 @@ struct can_i_result {
 enum err can_i_parse_request(const struct can_i_query *q, const char *verb, struct arena *arena,
                              struct rest_call *out, const char **detail) MUST_CHECK;
 /* Returns the names in double quotes and separated by commas, for use in a message. */
-const char *can_i_join_quoted_names(const struct span *names, size_t n, struct arena *arena);
+const char *can_i_format_quoted_name_list(const struct span *names, size_t n, struct arena *arena);
 void can_i_encode_response(const struct can_i_query *q, const struct can_i_result *r,
                            struct arena *arena, struct http_answer *out);

@@ -47,7 +47,7 @@ void rest_time_series_add(struct rest_time_series *series, const char *name, con
     jsonw_array_end(&series->w);
 }
 
-void rest_time_series_respond(struct rest_time_series *series, struct http_answer *out)
+void rest_time_series_finish_json_response(struct rest_time_series *series, struct http_answer *out)
 {
     jsonw_object_end(&series->w);
     jsonw_object_end(&series->w);

@@ -11,4 +11,5 @@ struct rest_time_series *rest_time_series_begin(uint64_t member, int64_t step_ms
                                                 struct arena *arena);
 void rest_time_series_add(struct rest_time_series *series, const char *name, const double *values,
                           size_t n);
-void rest_time_series_respond(struct rest_time_series *series, struct http_answer *out);
+void rest_time_series_finish_json_response(struct rest_time_series *series,
+                                           struct http_answer *out);

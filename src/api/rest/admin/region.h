@@ -114,8 +114,8 @@ enum err session_parse_tokens(struct span text, struct arena *arena,
 /* Adds a copy of the token, merging it with the session's token for the same replication group.
  * Returns false if the session would exceed the maximum number of groups or of version vector
  * entries. */
-bool session_add_token(struct session_tokens *s, const struct session_token *t,
-                       struct arena *arena);
+bool session_merge_consistency_token(struct session_tokens *s, const struct session_token *t,
+                                     struct arena *arena);
 struct span session_encode_tokens(const struct session_tokens *s, struct arena *arena);
 
 /* ---- home regions ---- */
@@ -140,11 +140,11 @@ bool rest_request_modifies_state(const struct rest_call *c, const struct http_re
  * So if `a`, a response from the home region, describes a draft, this translates its fields
  * "revision" and "published_revision" to this region's numbers. If this region does not have that
  * version of the draft, "revision" becomes 0, which is not accepted as ?revision=. */
-void rest_translate_draft_revision_to_local(const struct rest_call *c, const struct kv *kv,
-                                            struct arena *arena, struct http_answer *a);
+void rest_translate_draft_revision_to_local_region(const struct rest_call *c, const struct kv *kv,
+                                                   struct arena *arena, struct http_answer *a);
 /* Prepares a request for forwarding to the home region. Revision numbers differ between regions, so
  * each revision in `http` is replaced by an equivalent version number or timestamp. If there is no
  * equivalent, returns ERR_PRECONDITION or ERR_REGION_ELSEWHERE and sets *detail. */
-enum err rest_rewrite_for_home_region(const struct rest_call *c, const struct kv *kv,
-                                      struct arena *arena, struct http_request *http,
-                                      const char **detail) MUST_CHECK;
+enum err rest_translate_revisions_for_home_region(const struct rest_call *c, const struct kv *kv,
+                                                  struct arena *arena, struct http_request *http,
+                                                  const char **detail) MUST_CHECK;

@@ -119,7 +119,7 @@ static void write_instances(struct jsonw *w, const struct search_item *item)
     jsonw_put_number(w, "instances", (int64_t)all);
 }
 
-struct span search_encode_item(const struct search_item *item, struct arena *arena)
+struct span search_encode_result_item_json(const struct search_item *item, struct arena *arena)
 {
     struct buf b;
     struct jsonw w;
@@ -148,8 +148,9 @@ struct span search_encode_item(const struct search_item *item, struct arena *are
     return arena_take(arena, &b);
 }
 
-void search_encode_page(const struct span *items, size_t n, enum search_kind kind,
-                        struct span next_page_cursor, struct arena *arena, struct http_answer *out)
+void search_build_json_results_page(const struct span *items, size_t n, enum search_kind kind,
+                                    struct span next_page_cursor, struct arena *arena,
+                                    struct http_answer *out)
 {
     struct jsonw *w = http_begin_json_response(arena);
     jsonw_put_array(w, "items");

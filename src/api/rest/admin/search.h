@@ -39,8 +39,9 @@ struct search_item {
     size_t instances[CATALOG_STATUSES]; /* a service's instance counts, by status */
 };
 
-struct span search_encode_item(const struct search_item *item, struct arena *arena);
+struct span search_encode_result_item_json(const struct search_item *item, struct arena *arena);
 /* Encodes a page of search results from items that are already encoded. If `next_page_cursor` is
  * not empty, the next page begins after it. */
-void search_encode_page(const struct span *items, size_t n, enum search_kind kind,
-                        struct span next_page_cursor, struct arena *arena, struct http_answer *out);
+void search_build_json_results_page(const struct span *items, size_t n, enum search_kind kind,
+                                    struct span next_page_cursor, struct arena *arena,
+                                    struct http_answer *out);

@@ -115,7 +115,7 @@ void rest_build_batch_response(const struct rest_call *call, const struct kv *kv
 {
     struct batch b;
     (void)reply;
-    if (!batch_find(kv, call->batch->id, arena, &b))
+    if (!batch_load_metadata_by_id(kv, call->batch->id, arena, &b))
         http_build_error(ERR_BATCH_NOT_FOUND, NULL, arena, out);
     else
         rest_respond_batches(&b, 1, false, 0, kv, arena, out);

@@ -23,14 +23,14 @@ static void sides_write(struct jsonw *w, const struct change *x, struct diff_bud
         from.value = kv_value(x->before);
         from.type = x->before->type;
         jsonw_put_object(w, "from");
-        config_write_value_and_type(w, from.value, from.type);
+        config_write_value_and_type_json(w, from.value, from.type);
         jsonw_put_number(w, "version", kv_version_counted_across_deletes(x->before));
         jsonw_put_number(w, "revision", x->before->mod_revision);
         jsonw_object_end(w);
     }
     if (!x->deletes) {
         jsonw_put_object(w, "to");
-        config_write_value_and_type(w, to.value, to.type);
+        config_write_value_and_type_json(w, to.value, to.type);
         jsonw_object_end(w);
     }
     change_write_diff(w, &from, &to, budget, arena);
@@ -59,7 +59,7 @@ static void counts_write(struct jsonw *w, const struct change_set *c, int64_t re
 
 void change_write_rollout_warning(struct jsonw *w, const struct change_set *c, struct arena *arena)
 {
-    long long id = change_set_find_rollout_of_unchanged_key(c, arena);
+    long long id = change_set_find_rollout_touching_noop_key(c, arena);
     if (id)
         jsonw_put_string(w, "warning",
                          arena_format(arena,

@@ -94,7 +94,7 @@ static void whole_write(struct jsonw *w, const struct rest_call *call, const str
     approvals_write(w, &c, kv, d, arena);
     events_write(w, d);
     jsonw_name(w, "changes");
-    config_write_parsed_json(w, d->changes);
+    config_write_jdoc_as_json(w, d->changes);
     conflicts_write(w, &c, kv, d, arena);
     for (size_t i = 0; i < c.n; i++) /* if_version was asked for then, not now */
         c.items[i].has_version = c.items[i].must_exist = false;
@@ -110,7 +110,8 @@ static void answer(const struct rest_call *call, const struct kv *kv, int status
 {
     struct draft d;
     if (!draft_find(kv, call->change->draft->id, arena, &d)) {
-        http_build_error(draft_not_found_error(call->change, arena), NULL, arena, out);
+        http_build_error(draft_get_not_found_or_denied_error(call->change, arena), NULL, arena,
+                         out);
         return;
     }
     enum err e = draft_authorize_view(call->change, &d, arena);

@@ -23,14 +23,14 @@ static void sides_write(struct jsonw *w, const struct kv_op *op, const struct kv
     if (now) {
         from = (struct change_side){ kv_value(now), now->type, true };
         jsonw_put_object(w, "from");
-        config_write_value_and_type(w, from.value, from.type);
+        config_write_value_and_type_json(w, from.value, from.type);
         jsonw_put_number(w, "version", version);
         jsonw_object_end(w);
     }
     if (to.there) {
         to = (struct change_side){ op->put.value, op->put.type, true };
         jsonw_put_object(w, "to");
-        config_write_value_and_type(w, to.value, to.type);
+        config_write_value_and_type_json(w, to.value, to.type);
         jsonw_object_end(w);
     }
     change_write_diff(w, &from, &to, &budget, arena);

@@ -151,7 +151,7 @@ static void read_first(struct rest_call *c, struct arena *arena)
     const struct import *m = c->change->import;
     if (m->flags && !m->replace) {
         if (m->document)
-            import_convert_to_changes(c->change, arena);
+            import_convert_file_to_changes(c->change, arena);
         change_read_first(c, arena);
         return;
     }
@@ -205,7 +205,7 @@ enum err rest_parse_import_file(const struct rest_call *call, struct span file, 
     enum err e = read_document(call, file, arena, detail);
     if (e != ERR_OK)
         return e;
-    import_convert_to_changes(c, arena);
+    import_convert_file_to_changes(c, arena);
     for (size_t i = 1; i < c->n && !c->n_faults; i++)
         if (span_equal(c->items[i - 1].key, c->items[i].key))
             change_set_add_error(c, ERR_KEY_DUPLICATE, c->items[i].pointer,

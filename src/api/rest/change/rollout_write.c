@@ -47,7 +47,7 @@ static void value_write(struct jsonw *w, const char *name, struct span value, ui
 {
     if (w->out->len + value.len <= CHANGE_ANSWER_BYTES_MAX) {
         jsonw_name(w, name);
-        config_write_value_without_type(w, value, type);
+        config_write_value_as_json(w, value, type);
     }
 }
 
@@ -145,7 +145,7 @@ static void waves_write(struct jsonw *w, const struct rollout *r, const struct r
 
 static void clients_write(struct jsonw *w, const struct rollout *r, const struct rollout_census *c)
 {
-    struct rollout_counts k = rollout_count_client_groups(&r->state, c);
+    struct rollout_counts k = rollout_count_client_groups_by_status(&r->state, c);
     struct rollout_client_group_counts zones[ZONES_LISTED_MAX];
     size_t n = rollout_count_client_groups_per_zone(&r->state, c, zones, ZONES_LISTED_MAX);
     jsonw_put_object(w, "clients");
@@ -208,7 +208,7 @@ static void copy_member(struct jsonw *w, const struct jdoc *o, const char *name)
     const struct jdoc *v = jdoc_get(o, name);
     if (v) {
         jsonw_name(w, name);
-        config_write_parsed_json(w, v);
+        config_write_jdoc_as_json(w, v);
     }
 }
 
@@ -263,7 +263,7 @@ void rest_respond_rollout(const struct rest_call *call, const struct rollout *r,
                           struct arena *arena, struct http_answer *out)
 {
     struct jsonw *w = http_begin_json_response(arena);
-    if (rollout_authorize_view(r, call->world, arena) != ERR_OK) {
+    if (rollout_check_read_permission(r, call->world, arena) != ERR_OK) {
         jsonw_put_number(w, "id", r->id);
         jsonw_put_text_if_set(w, "state", span_text(rollout_phase_name(r->state.phase)));
         http_finish_json_response(w, told->status, arena, out);
@@ -311,7 +311,7 @@ void rest_respond_rollout_list(const struct rest_call *call, const struct kv *kv
             r = rollout_get_with_effective_state(r, call->now_ms, &scratch);
         bytes += r ? r->text.len + state->value_size : 0;
         if (!r || !(ask->phases >> r->state.phase & 1) ||
-            rollout_authorize_view(r, call->world, &scratch) != ERR_OK)
+            rollout_check_read_permission(r, call->world, &scratch) != ERR_OK)
             continue;
         jsonw_object(w);
         head_write(w, call, r, arena);

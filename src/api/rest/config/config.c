@@ -138,7 +138,7 @@ static void resolved_answer(const struct rest_call *call, const struct kv *kv,
     buf_open(&b, arena->alloc);
     buf_open(&tag, arena->alloc);
     jsonw_open(&w, &b);
-    config_item_encode(&w, &item);
+    config_item_write_json(&w, &item);
     buf_format(&tag, "\"%016llx\"", (unsigned long long)hash_bytes(buf_all(&b), 0));
     struct span etag = arena_take(arena, &tag);
     if (call->has_tag && !r.revealed && span_equal(call->tag, etag)) {

@@ -158,9 +158,9 @@ struct writing {
 static void version_write(struct writing *g, const char *name, const struct kv_version *v)
 {
     struct jsonw *w = &g->w;
-    struct span by = kv_author(g->kv, v), why = change_log_get_message(g->kv, v);
+    struct span by = kv_author(g->kv, v), why = change_log_get_message_for_key_version(g->kv, v);
     jsonw_put_object(w, name);
-    config_write_value_and_type(w, kv_value(v), v->type);
+    config_write_value_and_type_json(w, kv_value(v), v->type);
     jsonw_put_number(w, "version", kv_version_counted_across_deletes(v));
     jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_put_time(w, "updated_at", kv_updated_ms(v));

@@ -11,7 +11,7 @@ static const struct jdoc *tree_of(const struct change_side *s, struct arena *are
     struct jsonw w;
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
-    config_write_value_without_type(&w, s->value, s->type);
+    config_write_value_as_json(&w, s->value, s->type);
     struct span text = arena_take(arena, &b);
     return jdoc_read(text, arena, &v, &fault) == ERR_OK ? v : NULL;
 }
@@ -26,11 +26,11 @@ static void op_write(struct jsonw *w, const struct diff_op *o)
     jsonw_put_text(w, "path", o->path);
     if (o->from) {
         jsonw_name(w, "from");
-        config_write_parsed_json(w, o->from);
+        config_write_jdoc_as_json(w, o->from);
     }
     if (o->to) {
         jsonw_name(w, "to");
-        config_write_parsed_json(w, o->to);
+        config_write_jdoc_as_json(w, o->to);
     }
     jsonw_object_end(w);
 }

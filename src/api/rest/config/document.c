@@ -309,7 +309,7 @@ static void write_properties(struct writer *w, const struct jdoc *parent, uint32
             write_properties(w, v, own, false);
         } else {
             claim_name(w, buf_all(&w->name), &w->sorted[own - 1]);
-            properties_write(w->out, buf_all(&w->name), property_value(v));
+            properties_write_line(w->out, buf_all(&w->name), property_value(v));
         }
         if (w->out->len > PROPERTIES_BYTES_MAX)
             w->err = ERR_VIEW_TOO_LARGE;
@@ -349,7 +349,7 @@ static void write_nested(struct writer *w)
         export_write_yaml_object(&root, w->out);
     } else {
         jsonw_open(&json, w->out);
-        config_write_parsed_json(&json, &root);
+        config_write_jdoc_as_json(&json, &root);
         buf_u8(w->out, '\n');
     }
 }

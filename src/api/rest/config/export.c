@@ -98,7 +98,7 @@ static bool needs_wrapper(const struct kv_version *v, struct arena *arena)
     return v->type == KV_JSON &&
            (memchr(text.data, '$', text.len) || memmem(text.data, text.len, "\\u0024", 6)) &&
            jdoc_read(text, arena, &tree, &fault) == ERR_OK &&
-           export_json_could_be_mistaken_for_binary(tree);
+           export_json_looks_like_bytes_wrapper(tree);
 }
 
 static void json_value(struct jsonw *w, const struct kv_version *v, struct arena *arena)
@@ -263,7 +263,7 @@ static void yaml_value(struct buf *out, const struct jdoc *v, int depth)
         return;
     }
     buf_u8(out, ' ');
-    config_write_parsed_json(&w, v);
+    config_write_jdoc_as_json(&w, v);
 }
 
 static void yaml_json(struct span json, struct arena *arena, struct buf *out)
@@ -275,7 +275,7 @@ static void yaml_json(struct span json, struct arena *arena, struct buf *out)
         buf_span(out, json);
         return;
     }
-    bool wrapped = export_json_could_be_mistaken_for_binary(tree);
+    bool wrapped = export_json_looks_like_bytes_wrapper(tree);
     if (wrapped)
         buf_text(out, "\n  \"$json\":");
     export_respell_exponents(tree, arena);

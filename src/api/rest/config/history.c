@@ -23,7 +23,8 @@ enum err rest_parse_history_request(const struct http_request *http, struct aren
 
 static void deletion_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v)
 {
-    struct span by = kv_author(kv, v), why = change_log_get_message(kv, v), environment, key;
+    struct span by = kv_author(kv, v), why = change_log_get_message_for_key_version(kv, v),
+                environment, key;
     config_split_key(kv_key(v), &environment, &key);
     jsonw_object(w);
     jsonw_put_text(w, "key", key);
@@ -55,7 +56,7 @@ void rest_build_history_response(const struct rest_call *call, const struct kv *
         if (items[i]->tombstone)
             deletion_write(w, kv, items[i]);
         else
-            config_item_load_and_encode(w, kv, NULL, items[i], SPAN_NONE);
+            config_item_load_and_encode_json(w, kv, NULL, items[i], SPAN_NONE);
     }
     jsonw_array_end(w);
     jsonw_put_number(w, "compact_revision",

@@ -29,7 +29,7 @@ void config_item_load_author_and_change_log(const struct kv *kv, struct config_i
     item->updated_by = kv_author(kv, item->version);
     if (item->mark.staged)
         return;
-    item->why = change_log_get_message(kv, item->version);
+    item->why = change_log_get_message_for_key_version(kv, item->version);
     item->has_birth =
         kv_get_creation_time_and_author(kv, item->version, &item->created_ms, &item->created_by);
 }
@@ -95,7 +95,7 @@ static void write_history(struct jsonw *w, const struct config_item *i)
     jsonw_put_text_if_set(w, "change_log", i->why);
 }
 
-void config_item_encode(struct jsonw *w, const struct config_item *i)
+void config_item_write_json(struct jsonw *w, const struct config_item *i)
 {
     struct span own, key;
     config_split_key(i->mark.key, &own, &key);
@@ -104,7 +104,7 @@ void config_item_encode(struct jsonw *w, const struct config_item *i)
     PUT(w, "environment", jsonw_text, i->environment.len ? i->environment : own);
     if (i->environment.len && !span_equal(i->environment, own))
         PUT(w, "from", jsonw_text, own);
-    config_write_value_and_type(w, i->value, i->type);
+    config_write_value_and_type_json(w, i->value, i->type);
     jsonw_put_string_if_set(w, "unresolved", i->unresolved);
     if (i->secret)
         jsonw_put_bool(w, "secret", true);
@@ -115,13 +115,13 @@ void config_item_encode(struct jsonw *w, const struct config_item *i)
     jsonw_object_end(w);
 }
 
-void config_item_load_and_encode(struct jsonw *w, const struct kv *kv,
-                                 const struct rollout_view *view, const struct kv_version *v,
-                                 struct span environment)
+void config_item_load_and_encode_json(struct jsonw *w, const struct kv *kv,
+                                      const struct rollout_view *view, const struct kv_version *v,
+                                      struct span environment)
 {
     struct config_item item;
     config_item_load(kv, view, v, environment, &item);
-    config_item_encode(w, &item);
+    config_item_write_json(w, &item);
 }
 
 /* ---- responses ---- */
@@ -135,7 +135,7 @@ static void write_items(const struct deferred *d, struct arena *scratch, struct 
     jsonw_open(&w, out);
     if (!x->is_page) {
         buf_room(out, ITEM_BYTES + x->items[0].value.len);
-        config_item_encode(&w, &x->items[0]);
+        config_item_write_json(&w, &x->items[0]);
         return;
     }
     /* Reserve space first, to avoid most of the copying as the buffer grows. */
@@ -143,7 +143,7 @@ static void write_items(const struct deferred *d, struct arena *scratch, struct 
     jsonw_object(&w);
     jsonw_put_array(&w, "items");
     for (size_t i = 0; i < x->n && out->len - start <= x->bytes_max; i++)
-        config_item_encode(&w, &x->items[i]);
+        config_item_write_json(&w, &x->items[i]);
     jsonw_array_end(&w);
     jsonw_put_number(&w, "revision", x->revision);
     jsonw_put_text_if_set(&w, "next_page_token", x->next_page_token);

@@ -31,11 +31,11 @@ void config_item_load_author_and_change_log(const struct kv *kv, struct config_i
  * item->unresolved holds the reason. */
 enum err config_item_resolve_references(struct resolve_context *r,
                                         struct config_item *item) MUST_CHECK;
-void config_item_encode(struct jsonw *w, const struct config_item *item);
-/* Calls config_item_load and then config_item_encode. */
-void config_item_load_and_encode(struct jsonw *w, const struct kv *kv,
-                                 const struct rollout_view *view, const struct kv_version *v,
-                                 struct span environment);
+void config_item_write_json(struct jsonw *w, const struct config_item *item);
+/* Calls config_item_load and then config_item_write_json. */
+void config_item_load_and_encode_json(struct jsonw *w, const struct kv *kv,
+                                      const struct rollout_view *view, const struct kv_version *v,
+                                      struct span environment);
 
 /* The body of a response: one config, or a page of a list. */
 struct config_items {

@@ -233,7 +233,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     /* For a typed key, such as a counter, the request was an operation such as an increment. The
      * client does not know the resulting value, so return it. */
     if (v->type != KV_BYTES)
-        config_write_value_and_type(w, kv_value(v), v->type);
+        config_write_value_and_type_json(w, kv_value(v), v->type);
     write_metadata(w, kv, v, version);
     http_finish_json_response(w, kv_is_creation(v) ? 201 : 200, arena, out);
     http_answer_add_header(out, "etag", version_tag(version, SPAN_NONE, arena));
@@ -295,7 +295,7 @@ void rest_build_keys_response(const struct rest_call *call, const struct kv *kv,
             bytes += last->value_size;
             jsonw_object(&w);
             jsonw_put_text(&w, "key", kv_key(last));
-            config_write_value_and_type(&w, kv_value(last), last->type);
+            config_write_value_and_type_json(&w, kv_value(last), last->type);
             write_metadata(&w, kv, last, rest_key_version(call, last));
             jsonw_object_end(&w);
         }

@@ -708,7 +708,7 @@ static void read_sources(struct source_reader *x, int64_t revision)
     const struct spring_ask *a = x->call->spring;
     struct spring_response *r = x->response = ARENA_NEW(x->arena, struct spring_response);
     *r = (struct spring_response){ .encoder = { .encode = spring_encode_config_server_response,
-                                                .close = spring_response_close },
+                                                .close = spring_response_free_encoder_state },
                                    .format = a->format,
                                    .placeholders = a->placeholders,
                                    .head = write_head(a, revision, x->arena),

@@ -475,7 +475,7 @@ static void write_nested(struct merging *m, json_t *merged)
     json_decref(root);
 }
 
-enum err spring_file_write(const struct spring_file *file, const char **detail)
+enum err spring_render_merged_config_file(const struct spring_file *file, const char **detail)
 {
     struct merging m = { .file = file, .lookup = json_object() };
     json_t *merged = merge(&m);

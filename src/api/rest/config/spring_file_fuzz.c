@@ -41,7 +41,7 @@ static void write_file(json_t *sources, enum spring_format format, struct arena 
     const char *detail;
     struct spring_file file = { format, format != SPRING_YAML, sources, BUDGET, arena, &out };
     buf_open(&out, arena->alloc);
-    enum err e = spring_file_write(&file, &detail);
+    enum err e = spring_render_merged_config_file(&file, &detail);
     CHECK(e == ERR_OK || detail);
     /* Validate the JSON only if it is all ASCII. Two names with invalid UTF-8 may be encoded alike,
      * which would give a duplicate field. */

@@ -24,7 +24,7 @@ TEST(spring_file_stops_when_the_budget_ends)
     spring_set_property(json_array_get(file.sources, 0), SPAN("a"), SPRING_TEXT, buf_all(&text),
                         &heap);
     for (file.budget = text.len / 2; file.budget < 3 * text.len; file.budget += text.len)
-        EXPECT(spring_file_write(&file, &detail) == ERR_ANSWER_TOO_LARGE);
+        EXPECT(spring_render_merged_config_file(&file, &detail) == ERR_ANSWER_TOO_LARGE);
     json_decref(file.sources);
     buf_close(&text);
     buf_close(&out);

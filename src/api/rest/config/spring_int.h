@@ -78,7 +78,7 @@ struct span spring_config_key_to_property_name(struct buf *name, struct span key
 bool spring_filter_matches_property(struct spring_filter f, struct span name, size_t *cost_bytes);
 struct encoded spring_encode_config_server_response(const struct encoder *e, size_t work_budget,
                                                     struct arena *arena);
-void spring_response_close(struct encoder *e);
+void spring_response_free_encoder_state(struct encoder *e);
 
 /* ---- spring_file.c ---- */
 
@@ -96,4 +96,5 @@ void spring_set_property(json_t *source, struct span name, enum spring_kind kind
                          struct alloc *alloc);
 /* Writes the merged file. Fails with ERR_ANSWER_TOO_LARGE, or with ERR_BAD_REQUEST if the format
  * cannot represent the properties. */
-enum err spring_file_write(const struct spring_file *file, const char **detail) MUST_CHECK;
+enum err spring_render_merged_config_file(const struct spring_file *file,
+                                          const char **detail) MUST_CHECK;

@@ -187,7 +187,7 @@ static void write_file(struct property_writer *x)
     }
     if (may_continue(x)) {
         file.budget = x->budget - x->work;
-        x->err = spring_file_write(&file, &x->detail);
+        x->err = spring_render_merged_config_file(&file, &x->detail);
     }
     json_decref(file.sources);
 }
@@ -211,7 +211,7 @@ struct encoded spring_encode_config_server_response(const struct encoder *e, siz
     return (struct encoded){ x.err, x.detail, arena_take(arena, &out) };
 }
 
-void spring_response_close(struct encoder *e)
+void spring_response_free_encoder_state(struct encoder *e)
 {
     const struct spring_response *r = (const struct spring_response *)e;
     for (size_t i = 0; i < r->n; i++) {

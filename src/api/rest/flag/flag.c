@@ -814,7 +814,7 @@ static void history_answer(struct answering *a, struct http_answer *out)
     struct jsonw *w = http_begin_json_response(a->arena);
     jsonw_put_array(w, "items");
     for (; i < n && i < FLAG_HISTORY_MAX && w->out->len < FLAG_HISTORY_BYTES; i++) {
-        struct span why = change_log_get_message(a->kv, items[i]);
+        struct span why = change_log_get_message_for_key_version(a->kv, items[i]);
         jsonw_object(w);
         flag_definition_write(w, a->kv, NULL, items[i]);
         jsonw_put_bool(w, "deleted", items[i]->tombstone);

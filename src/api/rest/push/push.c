@@ -458,7 +458,7 @@ static bool config_change(struct jsonw *w, const struct kv *kv, const struct del
     if (!effective(kv, s, KEYS_CONFIG, now, arena, &key, &v, &from))
         return false;
     if (v)
-        config_item_load_and_encode(w, kv, NULL, v, s->environment);
+        config_item_load_and_encode_json(w, kv, NULL, v, s->environment);
     else
         gone_write(w, "key", key, s->environment);
     return true;
@@ -611,7 +611,7 @@ static void step_key(struct stepping *x, struct span key)
     else if (s->kind == DELIVERY_FLAGS)
         flag_write(&x->w, after->kv, after, s, *name, level, v);
     else
-        config_item_load_and_encode(&x->w, after->kv, after, v, s->environment);
+        config_item_load_and_encode_json(&x->w, after->kv, after, v, s->environment);
 }
 
 static void step_set(struct stepping *x, const struct rollout_set *set)

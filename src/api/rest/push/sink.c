@@ -121,7 +121,7 @@ static void write_status(struct jsonw *w, const struct sink_status *s)
         const struct jdoc *v = jdoc_member(s->report, span_text(reported[i]));
         if (v) {
             jsonw_name(w, reported[i]);
-            config_write_parsed_json(w, v);
+            config_write_jdoc_as_json(w, v);
         }
     }
     jsonw_put_bool(w, "unchecked", s->unchecked);

@@ -61,7 +61,7 @@ static enum err visit_config(const struct push_view_reader *reader, struct resol
         return e;
     buf_reset(json);
     jsonw_open(&w, json);
-    config_item_encode(&w, &item);
+    config_item_write_json(&w, &item);
     struct push_view_config config = { .name = name,
                                        .json = buf_all(json),
                                        .hash = hash_item(&item, reader->seed),

@@ -68,7 +68,7 @@ static struct span event_text(const char *type, int64_t revision, const struct k
             jsonw_put_number(&w, "revision", revision);
             jsonw_object_end(&w);
         } else {
-            config_item_load_and_encode(&w, kv, NULL, v, SPAN_NONE);
+            config_item_load_and_encode_json(&w, kv, NULL, v, SPAN_NONE);
         }
     } else if (form == REST_SSE) {
         jsonw_put_number(&w, "revision", revision);

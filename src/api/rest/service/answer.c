@@ -639,8 +639,8 @@ void rest_respond_services(const struct rest_call *call, const struct service_vi
     out->encoder = t.copies ? &t.copies->encoder : NULL;
 }
 
-void rest_respond_registration(const struct service_request *request, struct arena *arena,
-                               struct http_answer *out)
+void rest_respond_service_registered(const struct service_request *request, struct arena *arena,
+                                     struct http_answer *out)
 {
     struct span id = rest_format_instance_id(request, arena);
     struct jsonw *w = http_begin_json_response(arena);

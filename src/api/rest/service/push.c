@@ -146,10 +146,10 @@ static size_t write_gone(struct jsonw *w, const char *prefix, struct span ns, st
     return gone;
 }
 
-bool push_encode_service_update(const struct catalog *c, const struct service_topic *t,
-                                int64_t revision, const struct service_sent_state *before,
-                                struct arena *scratch, struct arena *arena,
-                                struct service_sent_state *now, struct buf *out)
+bool push_encode_service_update_json(const struct catalog *c, const struct service_topic *t,
+                                     int64_t revision, const struct service_sent_state *before,
+                                     struct arena *scratch, struct arena *arena,
+                                     struct service_sent_state *now, struct buf *out)
 {
     const struct catalog_region *other =
         catalog_find_failover_region(c, t->regions, t->ns, t->service, NULL, 0);

@@ -98,8 +98,8 @@ const char *rest_fill_in_and_validate_registration(struct service_request *reque
 /* Returns the instance's id in the REST API: "NS/SERVICE/AGENT/ID". */
 struct span rest_format_instance_id(const struct service_request *request, struct arena *arena);
 /* Responds to a successful registration of a service instance. */
-void rest_respond_registration(const struct service_request *request, struct arena *arena,
-                               struct http_answer *out);
+void rest_respond_service_registered(const struct service_request *request, struct arena *arena,
+                                     struct http_answer *out);
 /* Responds to a read-only query of the service catalog. For Prometheus targets, the caller must run
  * out->encoder to get the body. */
 void rest_respond_services(const struct rest_call *call, const struct service_view *view,
@@ -128,7 +128,7 @@ struct service_topic {
  * instances that changed since `before`, or all healthy instances if `before` is NULL. *now is
  * allocated in `arena`; pass it as `before` next time. Returns false if there is nothing to send.
  */
-bool push_encode_service_update(const struct catalog *c, const struct service_topic *t,
-                                int64_t revision, const struct service_sent_state *before,
-                                struct arena *scratch, struct arena *arena,
-                                struct service_sent_state *now, struct buf *out);
+bool push_encode_service_update_json(const struct catalog *c, const struct service_topic *t,
+                                     int64_t revision, const struct service_sent_state *before,
+                                     struct arena *scratch, struct arena *arena,
+                                     struct service_sent_state *now, struct buf *out);
