@@ -247,6 +247,8 @@ void call_end(struct call *call, enum err e); /* ends the call with the status f
 /* Ends a gRPC call with this status. Must be called at most once. */
 void call_finish(struct call *call, int code, const char *text);
 void call_answer_http(struct call *call, const struct http_answer *a);
+/* Responds with the error in the protocol's format. `detail` may be NULL. For
+ * ERR_METHOD_NOT_ALLOWED it lists the allowed methods, and also becomes the Allow header. */
 void call_refuse_http(struct call *call, enum err e, const char *detail);
 /* To send a gRPC message, encode it into the buffer from call_message_begin, then call
  * call_message_end. */
