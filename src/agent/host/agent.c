@@ -308,7 +308,7 @@ static void on_stop_signal(void *context, int signal)
     a->stopping = true;
     process_notify("STOPPING=1");
     agent_close_all_clients(a);
-    agent_sync_wake_up(a);
+    agent_schedule_catalog_sync(a);
 }
 
 static void tick(void *context)
@@ -343,7 +343,7 @@ static bool start(struct agent *a)
 static void close_agent(struct agent *a)
 {
     agent_close_all_clients(a);
-    agent_sync_close(a);
+    agent_stop_catalog_sync(a);
     agent_free_queued_client_writes(a);
     while (a->entries.n)
         agent_registration_free(a->entries.items[a->entries.n - 1]);

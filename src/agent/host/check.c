@@ -91,7 +91,7 @@ static void set_status(struct agent_registration *e, enum catalog_status status,
     e->status_unsent = true;
     buf_reset(&e->output);
     buf_span(&e->output, output);
-    agent_sync_wake_up(e->agent);
+    agent_schedule_catalog_sync(e->agent);
 }
 
 /* Counts consecutive successes and failures of a check. The check's status changes only once the

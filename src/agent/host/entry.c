@@ -49,7 +49,7 @@ static struct agent_registration *new_entry(struct agent *a)
     buf_open(&e->reporter, &cli_heap);
     buf_open(&e->kept_tags, &cli_heap);
     VEC_PUSH(&a->entries, &cli_heap, e);
-    agent_sync_wake_up(a);
+    agent_schedule_catalog_sync(a);
     return e;
 }
 
@@ -88,7 +88,7 @@ static struct agent_registration *renew_check(struct agent_registration *e, bool
     if (!e->run && e->status != CATALOG_PASSING)
         agent_schedule_health_check(
             e); /* Run the check now, because the service may have just restarted. */
-    agent_sync_wake_up(e->agent);
+    agent_schedule_catalog_sync(e->agent);
     return e;
 }
 
@@ -150,7 +150,7 @@ void agent_registration_remove(struct agent_registration *e)
     for (size_t i = a->entries.n; e->is.kind == CONSUL_IS_SERVICE && i-- > 0;)
         if (agent_registration_belongs_to_service(a->entries.items[i], e->is.id))
             agent_registration_free(a->entries.items[i]);
-    agent_sync_wake_up(a);
+    agent_schedule_catalog_sync(a);
 }
 
 void agent_queue_deregistration_from_catalog(struct agent *a, enum consul_definition_kind kind,

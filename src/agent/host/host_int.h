@@ -473,8 +473,8 @@ struct agent_sync {
 };
 
 void agent_start_catalog_sync(struct agent *a);
-void agent_sync_close(struct agent *a);
-void agent_sync_wake_up(struct agent *a); /* Call when there may be something to send. */
+void agent_stop_catalog_sync(struct agent *a);
+void agent_schedule_catalog_sync(struct agent *a); /* Call when there may be something to send. */
 /* Sends the pending change of an entry. No other request may be in progress. */
 void agent_sync_send_registration(struct agent_registration *e);
 void agent_schedule_anti_entropy(struct agent *a, int64_t ms);

@@ -41,7 +41,7 @@ enum {
 static void proceed(void *context);
 static void beat(void *context);
 
-void agent_sync_wake_up(struct agent *a)
+void agent_schedule_catalog_sync(struct agent *a)
 {
     agent_set_timer(a, &a->sync.wake, 0, proceed, a);
 }
@@ -226,7 +226,7 @@ static void begin_comparison(void *context)
     }
     a->sync.renamed = false;
     a->sync.step = a->address[0] ? STEP_SELF : STEP_ADDRESS;
-    agent_sync_wake_up(a);
+    agent_schedule_catalog_sync(a);
 }
 
 void agent_schedule_anti_entropy(struct agent *a, int64_t ms)
@@ -474,7 +474,7 @@ static void on_step(struct upstream_request *x, const struct http1_response *r)
                                            : a->compare_ms + (int64_t)(loop_random() % 256) *
                                                                  a->compare_ms / 1024);
     }
-    agent_sync_wake_up(a);
+    agent_schedule_catalog_sync(a);
 }
 
 static void send_step(struct agent *a)
@@ -556,7 +556,7 @@ static void on_entry_sent(struct upstream_request *x, const struct http1_respons
     struct agent_registration *e =
         agent_registration_get_even_if_removed(a, a->sync.kind, a->sync.id);
     bool done = r && (r->status == 200 || (r->status == 404 && a->sync.removes));
-    agent_sync_wake_up(a);
+    agent_schedule_catalog_sync(a);
     if (e && handle_special_response(e, r))
         return;
     if (!done) {
@@ -585,7 +585,7 @@ static void on_service_listed(struct upstream_request *x, const struct http1_res
     struct agent *a = x->context;
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *listed = read_body(a, r, false);
-    agent_sync_wake_up(a);
+    agent_schedule_catalog_sync(a);
     if (!e)
         return;
     if (listed) {
@@ -619,7 +619,7 @@ static void on_checks_listed(struct upstream_request *x, const struct http1_resp
     struct agent *a = x->context;
     struct agent_registration *e = agent_registration_get(a, CONSUL_IS_SERVICE, a->sync.id);
     const struct jdoc *list = read_body(a, r, false);
-    agent_sync_wake_up(a);
+    agent_schedule_catalog_sync(a);
     if (!e || !list)
         return; /* The checks are read again at the next comparison with the catalog. */
     maintenance_mode_reconcile_service(a, e->is.id, list);
@@ -788,7 +788,7 @@ static void on_node_removed(struct upstream_request *x, const struct http1_respo
     }
     a->sync.keeps_node = true;
     a->sync.left = false;
-    agent_sync_wake_up(a);
+    agent_schedule_catalog_sync(a);
 }
 
 static void on_last_checks(struct upstream_request *x, const struct http1_response *r)
@@ -807,7 +807,7 @@ static void on_last_checks(struct upstream_request *x, const struct http1_respon
     }
     maintenance_mode_reconcile_with_catalog(a, r, checks);
     agent_reconcile_maintenance_with_catalog(a, NULL);
-    agent_sync_wake_up(a);
+    agent_schedule_catalog_sync(a);
 }
 
 /* Returns the next registration for which the agent must send a request during shutdown, or NULL.
@@ -914,7 +914,7 @@ void agent_start_catalog_sync(struct agent *a)
     beat(a);
 }
 
-void agent_sync_close(struct agent *a)
+void agent_stop_catalog_sync(struct agent *a)
 {
     agent_upstream_cancel_request(&a->sync.exchange);
     agent_upstream_cancel_request(&a->sync.heartbeat);

@@ -51,7 +51,7 @@ static void drop_first(struct agent *a)
     a->writes = w->next;
     a->n_writes--;
     free_write(w);
-    agent_sync_wake_up(a);
+    agent_schedule_catalog_sync(a);
 }
 
 void agent_free_queued_client_writes(struct agent *a)
@@ -493,5 +493,5 @@ void agent_queue_client_write(struct agent_client *c, const struct http_request 
     a->n_writes++;
     c->pending = w;
     c->cancel = forget_client;
-    agent_sync_wake_up(a);
+    agent_schedule_catalog_sync(a);
 }

@@ -172,7 +172,7 @@ static enum origin position_read(struct runner *r, const char *text)
     struct span position = span_of(text, strcspn(text, "+"));
     struct feed_cursor *cursor = &r->cursor;
     struct buf ours;
-    sink_format_feed_position_prefix(&r->target, &ours);
+    sink_format_cluster_and_scope_of_feed_cursor(&r->target, &ours);
     enum origin origin = position.len ? OTHER_CLUSTER : NO_POSITION;
     if (position.len >= ours.len && span_starts(position, span_text(r->target.cluster)))
         origin = span_starts(position, buf_all(&ours)) ? THIS_SINK : OTHER_SCOPE;
@@ -251,7 +251,7 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
     struct sink_target *t = &r->target;
     struct buf position;
     bool at_cursor = phase == PHASE_CHANGES || phase == PHASE_SNAPSHOT_END;
-    sink_format_feed_position_prefix(&r->target, &position);
+    sink_format_cluster_and_scope_of_feed_cursor(&r->target, &position);
     if (at_cursor)
         feed_cursor_format(&r->cursor, &position);
     else
@@ -478,7 +478,8 @@ static int mark_deleted(struct runner *r, const struct feed_cursor *position)
         tick(r, 0);
         arena_reset(&r->arena);
         status = r->stop_ms ? EXIT_UNREACHABLE
-                            : sink_read_deletions(&r->session, position, from, &r->arena, &page);
+                            : sink_read_keys_deleted_since_cursor(&r->session, position, from,
+                                                                  &r->arena, &page);
         for (size_t i = 0; status == EXIT_DONE && i < page.n; i++) {
             struct sink_entry *e = sink_entries_find(&r->target.content, &page.changes[i]);
             if (e)

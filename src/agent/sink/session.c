@@ -454,8 +454,9 @@ int sink_session_read_feed_page(struct sink_session *s, const struct feed_cursor
     return read_page(s, cursor, from, false, arena, out);
 }
 
-int sink_read_deletions(struct sink_session *s, const struct feed_cursor *cursor, struct span from,
-                        struct arena *arena, struct feed_page *out)
+int sink_read_keys_deleted_since_cursor(struct sink_session *s, const struct feed_cursor *cursor,
+                                        struct span from, struct arena *arena,
+                                        struct feed_page *out)
 {
     return read_page(s, cursor, &from, true, arena, out);
 }

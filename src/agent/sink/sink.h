@@ -134,7 +134,7 @@ void sink_copy_feed_position(char out[POSITION_MAX], struct span text);
 /* Opens the buffer `out` and writes the start of a feed position, "CLUSTER:SCOPE:". SCOPE is a
  * checksum of the settings that select the data (prefix, environments, flags), because changing
  * them requires a snapshot. */
-void sink_format_feed_position_prefix(const struct sink_target *t, struct buf *out);
+void sink_format_cluster_and_scope_of_feed_cursor(const struct sink_target *t, struct buf *out);
 /* Records the error that the feed position stored at the target is not the expected one. Returns
  * false. */
 bool sink_fail_with_feed_position_mismatch(struct sink_target *t);
@@ -206,8 +206,9 @@ int sink_session_read_feed_page(struct sink_session *s, const struct feed_cursor
 /* Reads a page of the names that were deleted after the cursor, even if the cursor's revision is
  * compacted. Returns SESSION_COMPACTED if the cursor is not from this cluster's history, or if the
  * server's release lacks this request. */
-int sink_read_deletions(struct sink_session *s, const struct feed_cursor *cursor, struct span from,
-                        struct arena *arena, struct feed_page *out);
+int sink_read_keys_deleted_since_cursor(struct sink_session *s, const struct feed_cursor *cursor,
+                                        struct span from, struct arena *arena,
+                                        struct feed_page *out);
 
 int sink_run(const struct options *o, const struct sink_settings *settings, struct arena *arena);
 int sink_verify_target_matches_cluster(const struct options *o,

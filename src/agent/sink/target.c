@@ -44,7 +44,7 @@ void sink_copy_feed_position(char out[POSITION_MAX], struct span text)
     snprintf(out, POSITION_MAX, "%.*s", SPAN_ARG(text));
 }
 
-void sink_format_feed_position_prefix(const struct sink_target *t, struct buf *out)
+void sink_format_cluster_and_scope_of_feed_cursor(const struct sink_target *t, struct buf *out)
 {
     const struct sink_settings *s = t->settings;
     uint32_t scope = crc32c(s->flags, s->prefix, strlen(s->prefix));
@@ -115,7 +115,7 @@ struct sink_entry *sink_record_message_read_back_from_target(struct sink_target 
 {
     sink_parse_message_version(message, c);
     struct sink_entry *e = sink_entries_upsert_from_change(&t->content, c);
-    e->digest = message.len ? sink_message_digest(message) : 0;
+    e->digest = message.len ? sink_hash_message_for_comparison(message) : 0;
     return e;
 }
 
@@ -124,7 +124,7 @@ uint64_t sink_hash_feed_change(struct sink_target *t, const struct feed_change *
     struct buf message;
     buf_open(&message, &t->heap);
     sink_encode_change_as_json(c, &message);
-    uint64_t digest = sink_message_digest(buf_all(&message));
+    uint64_t digest = sink_hash_message_for_comparison(buf_all(&message));
     buf_close(&message);
     return digest;
 }

@@ -543,7 +543,8 @@ static bool node_has_content(const struct catalog_agent *a)
     return a->itself != NULL;
 }
 
-bool consul_node_is_visible(const struct consul_response_writer *t, const struct catalog_agent *a)
+bool consul_node_is_visible_to_caller(const struct consul_response_writer *t,
+                                      const struct catalog_agent *a)
 {
     return node_has_content(a) && can_read_node(t, a);
 }
@@ -554,7 +555,7 @@ static const struct catalog_agent *next_node(struct consul_response_writer *t,
     const struct catalog_agent *a;
     do
         a = consul_response_is_within_limits(t) ? catalog_next_agent(walk) : NULL;
-    while (a && !(consul_node_is_visible(t, a) && consul_node_meta_matches(t, a)));
+    while (a && !(consul_node_is_visible_to_caller(t, a) && consul_node_meta_matches(t, a)));
     return a;
 }
 
@@ -588,7 +589,7 @@ const struct catalog_agent *consul_find_requested_node(const struct consul_respo
         return catalog_find_agent(t->view->catalog, t->call->name_space, t->view->agent);
     const struct catalog_agent *a =
         catalog_find_node(t->view->catalog, t->call->name_space, t->call->name);
-    return a && consul_node_is_visible(t, a) ? a : NULL;
+    return a && consul_node_is_visible_to_caller(t, a) ? a : NULL;
 }
 
 static void answer_catalog_node(struct consul_response_writer *t)

@@ -150,7 +150,8 @@ bool consul_node_response_includes_instance(const struct consul_response_writer 
 bool consul_may_read_node_record(const struct consul_response_writer *t,
                                  const struct catalog_agent *a);
 /* True if the node has a visible instance or a record, and the caller may read the node. */
-bool consul_node_is_visible(const struct consul_response_writer *t, const struct catalog_agent *a);
+bool consul_node_is_visible_to_caller(const struct consul_response_writer *t,
+                                      const struct catalog_agent *a);
 /* Writes the checks of the node, and of those of its instances that the caller may read. */
 void consul_write_node_and_service_checks_json(struct consul_response_writer *t,
                                                const struct catalog_agent *a);

@@ -155,7 +155,7 @@ static void add_nodes(struct snapshot_builder *b)
     struct catalog_iterator walk;
     catalog_iterate_agents(b->reader.view->catalog, c->name_space, &walk);
     for (const struct catalog_agent *a; (a = catalog_next_agent(&walk)) != NULL;) {
-        if (!consul_node_is_visible(&b->reader, a))
+        if (!consul_node_is_visible_to_caller(&b->reader, a))
             continue;
         struct catalog_agent *copy = catalog_copy_agent(&b->copier, a);
         if (c->op == CONSUL_HEALTH_STATE)

@@ -224,7 +224,7 @@ TEST(eureka_delta_restores_an_old_instance_whose_deregistration_is_dropped)
     EXPECT(provisional_writes_add_write(p, &write, &(struct provisional_origin){ 0 }) == ERR_OK);
     EXPECT(delta_contains(&w, &view, "DELETED"));
     provisional_writes_remove_committed(
-        p, catalog_build_key("", write.ns, SPAN_NONE, write.agent, id, &w.arena), 1);
+        p, catalog_build_instance_store_key("", write.ns, SPAN_NONE, write.agent, id, &w.arena), 1);
     catalog_expire_provisional_value_history(c, 2);
     EXPECT(delta_contains(&w, &view, "<instance>") && !delta_contains(&w, &view, "DELETED"));
     catalog_expire_provisional_value_history(c, 2);

@@ -102,7 +102,8 @@ static bool token_read(struct span text, struct arena *arena, struct session_tok
            !f.rest.len && crc == crc32c(0, bytes.data, bytes.len - sizeof(crc));
 }
 
-enum err session_parse_tokens(struct span text, struct arena *arena, struct session_tokens *s)
+enum err session_parse_consistency_tokens(struct span text, struct arena *arena,
+                                          struct session_tokens *s)
 {
     if (text.len > SESSION_BYTES_MAX)
         return ERR_SESSION_TOKEN;
@@ -119,7 +120,7 @@ enum err session_parse_tokens(struct span text, struct arena *arena, struct sess
     return ERR_OK;
 }
 
-struct span session_encode_tokens(const struct session_tokens *s, struct arena *arena)
+struct span session_encode_consistency_tokens(const struct session_tokens *s, struct arena *arena)
 {
     struct buf bytes, text;
     buf_open(&bytes, arena->alloc);

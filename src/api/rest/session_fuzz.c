@@ -9,11 +9,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 static void round_trip(struct span text, struct arena *arena)
 {
     struct session_tokens first = { 0 }, second = { 0 };
-    if (session_parse_tokens(text, arena, &first) != ERR_OK)
+    if (session_parse_consistency_tokens(text, arena, &first) != ERR_OK)
         return;
-    text = session_encode_tokens(&first, arena);
-    CHECK(session_parse_tokens(text, arena, &second) == ERR_OK);
-    CHECK(span_equal(text, session_encode_tokens(&second, arena)));
+    text = session_encode_consistency_tokens(&first, arena);
+    CHECK(session_parse_consistency_tokens(text, arena, &second) == ERR_OK);
+    CHECK(span_equal(text, session_encode_consistency_tokens(&second, arena)));
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

@@ -27,8 +27,8 @@ static bool next_field(struct span *object, struct span *name, struct span *valu
     struct pb_field f;
     if (!object->len || !pb_next(object, &f) || f.tag != (1 << 3 | PB_BYTES))
         return false;
-    *name = xds_find_field(f.bytes, 1);
-    *value = xds_find_field(f.bytes, 2);
+    *name = xds_find_protobuf_bytes_field(f.bytes, 1);
+    *value = xds_find_protobuf_bytes_field(f.bytes, 2);
     return true;
 }
 
@@ -39,8 +39,8 @@ static const char *read_upstreams(struct span object, struct arena *arena, struc
         return "node.metadata.confman.upstreams has more than 1024 services";
     c->upstreams = ARENA_ARRAY(arena, struct xds_upstream, n + 1);
     for (struct span name, value; next_field(&object, &name, &value);) {
-        struct xds_upstream u = { .address =
-                                      arena_copy(arena, xds_find_field(value, VALUE_STRING)) };
+        struct xds_upstream u = { .address = arena_copy(
+                                      arena, xds_find_protobuf_bytes_field(value, VALUE_STRING)) };
         if (!mesh_parse_service_name(name, c->name.ns, arena, &u.name) ||
             !xds_encode_address(arena, u.address).len)
             return "node.metadata.confman.upstreams must map [NAMESPACE/]SERVICE to \"IP:PORT\"";
@@ -76,11 +76,12 @@ static const char *read_setting(struct span name, struct span value, struct aren
                    : "node.metadata.confman: identity and tracing are true or false";
     }
     if (span_is(name, "upstreams"))
-        return read_upstreams(xds_find_field(value, VALUE_STRUCT), arena, c);
+        return read_upstreams(xds_find_protobuf_bytes_field(value, VALUE_STRUCT), arena, c);
     for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++) {
         if (!span_is(name, texts[i].name))
             continue;
-        struct span text = *texts[i].text = arena_copy(arena, xds_find_field(value, VALUE_STRING));
+        struct span text = *texts[i].text =
+            arena_copy(arena, xds_find_protobuf_bytes_field(value, VALUE_STRING));
         if (texts[i].address && !xds_encode_address(arena, text).len)
             return "node.metadata.confman: app, inbound and proxy must be \"IP:PORT\"";
         return text.len > XDS_NAME_MAX ? "node.metadata.confman: a path is over 512 bytes" : NULL;
@@ -95,19 +96,21 @@ static struct span copy_truncated(struct arena *arena, struct span text)
 
 const char *xds_parse_client_node(struct span node, struct arena *arena, struct xds_client *out)
 {
-    struct span metadata = xds_find_field(node, 3), ours = SPAN_NONE, name, value;
+    struct span metadata = xds_find_protobuf_bytes_field(node, 3), ours = SPAN_NONE, name, value;
     const char *why = NULL;
-    out->id = copy_truncated(arena, xds_find_field(node, 1));
-    out->zone = copy_truncated(arena, xds_find_field(xds_find_field(node, 4), 2));
-    out->agent = copy_truncated(arena, xds_find_field(node, 6));
+    out->id = copy_truncated(arena, xds_find_protobuf_bytes_field(node, 1));
+    out->zone = copy_truncated(
+        arena, xds_find_protobuf_bytes_field(xds_find_protobuf_bytes_field(node, 4), 2));
+    out->agent = copy_truncated(arena, xds_find_protobuf_bytes_field(node, 6));
     out->grpc = span_starts(out->agent, SPAN("gRPC"));
-    bool named = mesh_parse_service_name(copy_truncated(arena, xds_find_field(node, 2)), SPAN_NONE,
-                                         arena, &out->name);
+    bool named =
+        mesh_parse_service_name(copy_truncated(arena, xds_find_protobuf_bytes_field(node, 2)),
+                                SPAN_NONE, arena, &out->name);
     if (!named)
         out->name = (struct mesh_name){ SPAN("default"), SPAN("unnamed") };
     while (next_field(&metadata, &name, &value))
         if (span_is(name, "confman"))
-            ours = xds_find_field(value, VALUE_STRUCT);
+            ours = xds_find_protobuf_bytes_field(value, VALUE_STRUCT);
     while (!why && next_field(&ours, &name, &value))
         why = read_setting(name, value, arena, out);
     if (!why && out->identity && !named)

@@ -30,7 +30,7 @@ struct span xds_format_cluster_name(struct xds_builder *m, const struct xds_serv
 {
     struct span subset = WHEN(target->subset >= 0, service->traffic.subsets[target->subset].name);
     bool tls = m->client->grpc && m->client->identity &&
-               xds_lookup_service_and_record_use(m, target->to, true)->meshed;
+               xds_lookup_service_and_track_dependency(m, target->to, true)->meshed;
     return arena_format_span(m->arena, "%.*s/%.*s%s%.*s%s", SPAN_ARG(target->to.ns),
                              SPAN_ARG(target->to.service), subset.len ? "#" : "", SPAN_ARG(subset),
                              tls ? "@tls" : "");
@@ -44,7 +44,7 @@ void xds_list_cluster_names(struct xds_builder *m, struct xds_list *out)
         xds_list_append(m->arena, out, SPAN(XDS_OUTSIDE));
     for (size_t i = 0; i < m->client->n_upstreams; i++) {
         const struct xds_service *v =
-            xds_lookup_service_and_record_use(m, m->client->upstreams[i].name, true);
+            xds_lookup_service_and_track_dependency(m, m->client->upstreams[i].name, true);
         /* Always list the Envoy cluster for the whole service, even if no route uses it. Otherwise
          * a change of routes could remove it while it has requests in flight. */
         xds_list_append(m->arena, out, mesh_format_name("", v->name, m->arena));
@@ -111,7 +111,7 @@ static struct span app_cluster(struct xds_builder *m)
 {
     struct arena *a = m->arena;
     const struct mesh_traffic *t =
-        &xds_lookup_service_and_record_use(m, m->client->name, false)->traffic;
+        &xds_lookup_service_and_track_dependency(m, m->client->name, false)->traffic;
     struct span endpoint = MSG(endpoint, 1, MSG(address, 1, xds_encode_address(a, m->client->app)));
     return ALL(TEXT(name, 1, XDS_APP), DURATION(connect_timeout, 4, CONNECT_MS), breaker(a, t),
                MSG(load_assignment, 33, TEXT(cluster_name, 1, XDS_APP),
@@ -156,7 +156,7 @@ struct span xds_build_cluster(struct xds_builder *m, struct span name)
     if (!xds_parse_cluster_name(name, &target))
         return SPAN_NONE;
     const struct mesh_traffic *t =
-        &xds_lookup_service_and_record_use(m, target.name, true)->traffic;
+        &xds_lookup_service_and_track_dependency(m, target.name, true)->traffic;
     unsigned policy = t->pick == MESH_PICK_HASH ? RING_HASH : ROUND_ROBIN;
     if (t->pick == MESH_PICK_LEAST && !grpc)
         policy = LEAST_REQUEST;

@@ -151,7 +151,7 @@ struct span xds_build_endpoints(struct xds_builder *m, struct span name)
     size_t kept = 0;
     if (!xds_parse_cluster_name(name, &t))
         return SPAN_NONE;
-    struct xds_service *v = xds_lookup_service_and_record_use(m, t.name, true);
+    struct xds_service *v = xds_lookup_service_and_track_dependency(m, t.name, true);
     struct selection c = { .ports = t.tls ? MESH_PORTS : PLAIN_PORTS,
                            .zone = WHEN(v->traffic.zones != MESH_ZONES_IGNORE, m->client->zone) };
     if (m->client->identity && !m->client->grpc)

@@ -15,7 +15,7 @@ struct span xds_encode_varint(struct arena *a, uint32_t field_number, uint64_t v
 struct span xds_encode_double(struct arena *a, uint32_t field_number, double value);
 struct span xds_encode_duration(struct arena *a, uint32_t field_number, uint64_t ms);
 /* Returns the last length-delimited field with this number, or an empty span. */
-struct span xds_find_field(struct span message, uint32_t field_number);
+struct span xds_find_protobuf_bytes_field(struct span message, uint32_t field_number);
 const char *xds_type_url(enum xds_type type);
 
 #define MSG(name, number, ...)                                                                     \

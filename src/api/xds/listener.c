@@ -192,7 +192,7 @@ static struct span inbound_chain(struct xds_builder *m)
 {
     struct arena *a = m->arena;
     const struct mesh_traffic *t =
-        &xds_lookup_service_and_record_use(m, m->client->name, false)->traffic;
+        &xds_lookup_service_and_track_dependency(m, m->client->name, false)->traffic;
     bool tcp = t->protocol == MESH_TCP && !m->client->grpc;
     struct span tls = MSG(transport_socket, 6, xds_encode_server_tls(m, tcp));
     if (!tcp)
@@ -209,7 +209,7 @@ static struct span inbound_chain(struct xds_builder *m)
 static struct span outbound_chain(struct xds_builder *m, struct mesh_name to)
 {
     struct arena *a = m->arena;
-    const struct xds_service *v = xds_lookup_service_and_record_use(m, to, true);
+    const struct xds_service *v = xds_lookup_service_and_track_dependency(m, to, true);
     struct span name = mesh_format_name("", to, a);
     if (v->traffic.protocol != MESH_TCP)
         return http_filter(m, name, SPAN_NONE);
@@ -222,7 +222,7 @@ static struct span outbound_chain(struct xds_builder *m, struct mesh_name to)
 static struct span proxy_chain(struct xds_builder *m)
 {
     struct arena *a = m->arena;
-    xds_lookup_service_and_record_use(m, m->client->name, false);
+    xds_lookup_service_and_track_dependency(m, m->client->name, false);
     return http_filter(
         m, SPAN(XDS_PROXY),
         MSG(http_filters, 5, TEXT(name, 1, "envoy.filters.http.dynamic_forward_proxy"),
@@ -256,7 +256,7 @@ static struct span grpc_listener(struct xds_builder *m, struct span name)
                         inbound_chain(m));
     if (!mesh_parse_service_name(host, m->client->name.ns, a, &to))
         return SPAN_NONE;
-    xds_lookup_service_and_record_use(m, to, true);
+    xds_lookup_service_and_track_dependency(m, to, true);
     return ALL(BYTES(name, 1, name), MSG(api_listener, 19,
                                          ANY(api_listener, 1, MANAGER,
                                              manager(a, mesh_format_name("", to, a), SPAN_NONE))));

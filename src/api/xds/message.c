@@ -50,7 +50,7 @@ void xds_list_append(struct arena *a, struct xds_list *list, struct span item)
     list->items[list->n++] = item;
 }
 
-struct span xds_find_field(struct span message, uint32_t field_number)
+struct span xds_find_protobuf_bytes_field(struct span message, uint32_t field_number)
 {
     struct span found = SPAN_NONE;
     for (struct pb_field f; message.len && pb_next(&message, &f);)
@@ -103,12 +103,13 @@ static bool read_list(struct span message, uint32_t number, size_t bytes_max, st
 bool xds_decode_request(struct span message, bool delta, struct arena *arena,
                         struct xds_request *out)
 {
-    struct span status = xds_find_field(message, delta ? 7 : 6);
-    *out = (struct xds_request){ .type = type_of(xds_find_field(message, delta ? 2 : 4)),
-                                 .node = xds_find_field(message, delta ? 1 : 2),
-                                 .nonce = xds_find_field(message, delta ? 6 : 5),
+    struct span status = xds_find_protobuf_bytes_field(message, delta ? 7 : 6);
+    *out = (struct xds_request){ .type =
+                                     type_of(xds_find_protobuf_bytes_field(message, delta ? 2 : 4)),
+                                 .node = xds_find_protobuf_bytes_field(message, delta ? 1 : 2),
+                                 .nonce = xds_find_protobuf_bytes_field(message, delta ? 6 : 5),
                                  .rejects = status.data != NULL,
-                                 .reason = xds_find_field(status, 2) };
+                                 .reason = xds_find_protobuf_bytes_field(status, 2) };
     return read_list(message, 3, XDS_NAME_MAX, arena, &out->names) &&
            (!delta || (read_list(message, 4, XDS_NAME_MAX, arena, &out->dropped) &&
                        read_list(message, 5, 2 * XDS_NAME_MAX, arena, &out->initial)));
@@ -131,9 +132,9 @@ struct span xds_encode_request(const struct xds_request *r, struct arena *a)
 
 bool xds_decode_response(struct span message, struct arena *arena, struct xds_response *out)
 {
-    *out = (struct xds_response){ .type = type_of(xds_find_field(message, 4)),
-                                  .version = xds_find_field(message, 1),
-                                  .nonce = xds_find_field(message, 5) };
+    *out = (struct xds_response){ .type = type_of(xds_find_protobuf_bytes_field(message, 4)),
+                                  .version = xds_find_protobuf_bytes_field(message, 1),
+                                  .nonce = xds_find_protobuf_bytes_field(message, 5) };
     return read_list(message, 2, SIZE_MAX, arena, &out->resources) && out->type < XDS_TYPES;
 }
 
@@ -145,7 +146,7 @@ struct span xds_encode_response(const struct xds_response *r, struct arena *a)
 
 struct span xds_resource_name(struct span encoded_resource)
 {
-    return xds_find_field(xds_find_field(encoded_resource, 2), 1);
+    return xds_find_protobuf_bytes_field(xds_find_protobuf_bytes_field(encoded_resource, 2), 1);
 }
 
 static struct span secret(struct arena *a, const char *name, struct span body)

@@ -108,7 +108,7 @@ static struct span action(struct xds_builder *m, const struct xds_service *v,
 static struct span virtual_host(struct xds_builder *m, struct mesh_name name, struct span more)
 {
     struct arena *a = m->arena;
-    const struct xds_service *v = xds_lookup_service_and_record_use(m, name, true);
+    const struct xds_service *v = xds_lookup_service_and_track_dependency(m, name, true);
     struct xds_list routes = { 0 };
     for (size_t i = 0; i < v->traffic.n_routes; i++)
         xds_list_append(
@@ -154,7 +154,7 @@ static struct span proxy_routes(struct xds_builder *m)
     struct arena *a = m->arena;
     struct xds_list hosts = { 0 };
     struct tree taken = { .type = &xds_by_name };
-    xds_lookup_service_and_record_use(m, m->client->name, false);
+    xds_lookup_service_and_track_dependency(m, m->client->name, false);
     for (size_t i = 0; i < m->client->n_upstreams; i++) {
         struct mesh_name name = m->client->upstreams[i].name;
         struct span domains = domain(a, &taken, ALL(name.service, SPAN("."), name.ns));

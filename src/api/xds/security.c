@@ -130,7 +130,7 @@ static struct span policies(struct xds_builder *m, const struct mesh_rules *rule
 static bool load_rules(struct xds_builder *m, struct mesh_caller_rules *out,
                        struct xds_source sources[MESH_LISTS])
 {
-    xds_lookup_service_and_record_use(m, m->client->name, false);
+    xds_lookup_service_and_track_dependency(m, m->client->name, false);
     if (!m->use || !m->use->permitted_rules)
         return false;
     xds_load_authorization_rules(m->world->kv, m->client->name, m->arena, out, sources);

@@ -132,9 +132,10 @@ static void apply_delta_request(struct xds_session *s, const struct xds_request 
     update_subscriptions(s, r->type, &r->dropped, false);
     update_subscriptions(s, r->type, &r->names, true);
     for (size_t i = 0; i < r->initial.n && !w->asked; i++) {
-        struct xds_session_resource *e =
-            xds_find_or_add_resource(s, r->type, xds_find_field(r->initial.items[i], 1));
-        if (!number_digits(xds_find_field(r->initial.items[i], 2), &e->hash) || !e->hash)
+        struct xds_session_resource *e = xds_find_or_add_resource(
+            s, r->type, xds_find_protobuf_bytes_field(r->initial.items[i], 1));
+        if (!number_digits(xds_find_protobuf_bytes_field(r->initial.items[i], 2), &e->hash) ||
+            !e->hash)
             e->hash = 1;
         /* Resend endpoints even if the reconnecting client has the current version. Envoy does not
          * use a new or changed cluster until it receives the endpoints ("warming"), and the

@@ -38,8 +38,8 @@ static struct xds_service_reference *use_of(struct xds_builder *m, struct mesh_n
     return u;
 }
 
-struct xds_service *xds_lookup_service_and_record_use(struct xds_builder *m, struct mesh_name name,
-                                                      bool is_upstream)
+struct xds_service *xds_lookup_service_and_track_dependency(struct xds_builder *m,
+                                                            struct mesh_name name, bool is_upstream)
 {
     struct xds_service_reference *u = use_of(m, name);
     if (u) {
@@ -210,7 +210,7 @@ static bool is_resolving(struct xds_builder *m, const struct xds_session_resourc
 {
     struct xds_target t;
     return !e->use && e->subscribed && xds_parse_cluster_name(e->named.name, &t) &&
-           xds_lookup_service_and_record_use(m, t.name, true)->resolving;
+           xds_lookup_service_and_track_dependency(m, t.name, true)->resolving;
 }
 
 /* True if this service's endpoints are left out of the current response. Either the service has not

@@ -157,8 +157,9 @@ struct xds_builder {
 
 /* Looks up a service and records that the session uses it. A service that the client is not allowed
  * to read appears to have no instances and no config. */
-struct xds_service *xds_lookup_service_and_record_use(struct xds_builder *m, struct mesh_name name,
-                                                      bool is_upstream);
+struct xds_service *xds_lookup_service_and_track_dependency(struct xds_builder *m,
+                                                            struct mesh_name name,
+                                                            bool is_upstream);
 
 /* A parsed cluster name: "NS/SERVICE", then an optional "#SUBSET", then "@tls" if a gRPC client
  * must use mutual TLS. */

@@ -25,7 +25,7 @@ static enum docfile_format inspect(const struct options *o, enum docfile_format 
     if (good && !option_text(o, "format") && (format == DOCFILE_YAML || format == DOCFILE_JSON) &&
         docfile_is_configmap(file.root)) {
         format = DOCFILE_CONFIGMAP;
-    } else if (good && !docfile_reject_kubernetes_secret(&file)) {
+    } else if (good && !docfile_check_for_kubernetes_secret(&file)) {
         cli_print_file_parse_warnings(o->args[0], &file);
         if (file.n_respelled)
             cli_error(EXIT_DONE, "to keep such values as they are written, quote them or add "

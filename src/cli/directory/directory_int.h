@@ -362,7 +362,7 @@ void directory_warn_if_configs_violate_schema(struct directory_command *r,
 /* ---- limits.c ---- */
 
 /* Reports a change that exceeds a limit on the number of objects, or on the nesting of quotas. */
-void directory_check_count_and_nesting_limits(struct directory_command *r);
+void directory_check_object_count_and_quota_nesting(struct directory_command *r);
 
 /* ---- permissions.c ---- */
 

@@ -126,7 +126,7 @@ int directory_check_references_still_resolve(struct directory_command *r,
         directory_warn(r, "the change of a parent has too many dependents to check all of those "
                           "outside the directory; their references may no longer resolve");
     plan_simulation_open(&s, r);
-    plan_simulation_add_configs(&s, &d->configs);
+    plan_simulation_add_configs_to_validate(&s, &d->configs);
     bool *was_unresolved = ARENA_ARRAY(&s.arena, bool, s.values.n + 1);
     simulate_all(&s, false);
     for (size_t i = 0; i < s.values.n; i++)

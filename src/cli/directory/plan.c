@@ -148,7 +148,7 @@ int directory_build_plan(struct directory_command *r)
         return directory_exit_status_for_errors(r);
     directory_split_plan_into_steps(r);
     directory_warn_if_undo_violates_schema(r);
-    directory_check_count_and_nesting_limits(r);
+    directory_check_object_count_and_quota_nesting(r);
     return directory_exit_status_for_errors(r);
 }
 
@@ -756,7 +756,7 @@ int directory_run_validate_command(const struct options *o, struct arena *arena)
         /* Without a server connection, every object counts as new. */
         directory_compute_changes(&r);
         directory_validate_changes(&r);
-        directory_check_count_and_nesting_limits(&r);
+        directory_check_object_count_and_quota_nesting(&r);
         status = directory_exit_status_for_errors(&r);
     }
     cli_copy_error_messages_to(NULL);

@@ -404,7 +404,8 @@ void plan_simulation_open(struct plan_simulation *s, struct directory_command *r
     remove_duplicates(s);
 }
 
-void plan_simulation_add_configs(struct plan_simulation *s, const struct directory_objects *configs)
+void plan_simulation_add_configs_to_validate(struct plan_simulation *s,
+                                             const struct directory_objects *configs)
 {
     for (size_t i = 0; i < configs->n; i++) {
         const struct managed_object *x = &configs->items[i];

@@ -48,8 +48,8 @@ struct plan_simulation {
      * own code can evaluate them. */
     struct kv *kv;
     struct map parsed;
-    /* Configs added by plan_simulation_add_configs. If the directory does not define one, its value
-     * is fetched from the cluster. */
+    /* Configs added by plan_simulation_add_configs_to_validate. If the directory does not define
+     * one, its value is fetched from the cluster. */
     struct directory_objects outside;
     VEC(struct environment_node *) environments;
     /* the values that some order of the changes could make invalid */
@@ -65,8 +65,8 @@ struct plan_simulation {
 
 void plan_simulation_open(struct plan_simulation *s, struct directory_command *r);
 /* Adds configs to s->values, so that they are validated too. They need not be in the directory. */
-void plan_simulation_add_configs(struct plan_simulation *s,
-                                 const struct directory_objects *configs);
+void plan_simulation_add_configs_to_validate(struct plan_simulation *s,
+                                             const struct directory_objects *configs);
 void plan_simulation_close(struct plan_simulation *s);
 void plan_simulation_set_change_applied(struct plan_simulation *s, struct planned_change *c,
                                         bool applied);

@@ -242,7 +242,7 @@ static const char *take_document(void *context, struct span json)
                 flatten(r, root, &name, document);
     /* A Kubernetes Secret gets a warning here instead of the usual error, because Spring serves
      * such a file like any other. */
-    if (fits && docfile_reject_kubernetes_secret(&(struct docfile){ .root = root }))
+    if (fits && docfile_check_for_kubernetes_secret(&(struct docfile){ .root = root }))
         cli_error(EXIT_DONE, "warning: a file of the repository has a Kubernetes Secret, whose "
                              "values become unencrypted configs");
     buf_close(&name);

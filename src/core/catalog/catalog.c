@@ -432,8 +432,8 @@ static const struct kv_version *read_version(struct catalog *c, const struct kv 
                                              enum catalog_key_kind kind,
                                              const struct catalog_key_parts *p, int64_t *revision)
 {
-    struct span key =
-        catalog_build_key(catalog_prefixes[kind], p->ns, p->service, p->agent, p->id, &c->spare);
+    struct span key = catalog_build_instance_store_key(catalog_prefixes[kind], p->ns, p->service,
+                                                       p->agent, p->id, &c->spare);
     const struct kv_version *v = kv_get(kv, key, 0);
     if (v && v->mod_revision > *revision)
         *revision = v->mod_revision;
@@ -480,8 +480,8 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
     touch_all(c, p, l.revision);
 }
 
-void catalog_reindex_instance(struct catalog *c, const struct kv *kv,
-                              const struct catalog_key_parts *p)
+void catalog_reload_instance_from_store(struct catalog *c, const struct kv *kv,
+                                        const struct catalog_key_parts *p)
 {
     refresh(c, kv, p, 0);
     touch_ns(c, catalog_find_or_add_namespace(c, p->ns))->lists = true;

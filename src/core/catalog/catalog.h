@@ -519,7 +519,7 @@ bool catalog_should_store_check_output(const struct catalog *c, const struct cat
 uint64_t catalog_pick_prober_to_confirm_timeout(const struct catalog *c,
                                                 const struct catalog_instance *i,
                                                 uint64_t first_prober);
-bool catalog_is_prober(const struct catalog *c, uint64_t member);
+bool catalog_member_runs_health_probes(const struct catalog *c, uint64_t member);
 
 /* A member's probe result for one check. When decoded, the spans point into the input. */
 struct catalog_probe_report {
@@ -618,8 +618,9 @@ uint64_t catalog_blocking_query_index(const struct catalog *c, struct span ns, s
 /* Returns a name in the form used in keys: lower case and escaped. */
 struct span catalog_escape_name(struct span name, struct arena *arena);
 /* Builds a key. prefix is CATALOG_SERVICES, CATALOG_HEALTH or CATALOG_MAINTENANCES. */
-struct span catalog_build_key(const char *prefix, struct span ns, struct span service,
-                              struct span agent, struct span id, struct arena *arena);
+struct span catalog_build_instance_store_key(const char *prefix, struct span ns,
+                                             struct span service, struct span agent, struct span id,
+                                             struct arena *arena);
 bool catalog_parse_key(struct span key, const char *prefix, struct catalog_key_parts *out);
 /* Parses an IP address; an IPv4-mapped IPv6 address becomes IPv4. Returns false for a host name or
  * empty text. */
@@ -802,10 +803,9 @@ bool catalog_write_instance_belongs_to_other_service(const struct catalog *c,
                                                      struct arena *arena);
 /* Returns the instance that the write refers to, or NULL. For CATALOG_CHECK_REMOVE and
  * CATALOG_CHECK_UPDATE, sets *check_index to the check's index. */
-const struct catalog_instance *catalog_find_instance_for_write(const struct catalog *c,
-                                                               const struct catalog_write *w,
-                                                               size_t *check_index,
-                                                               struct arena *arena);
+const struct catalog_instance *
+catalog_find_instance_targeted_by_write(const struct catalog *c, const struct catalog_write *w,
+                                        size_t *check_index, struct arena *arena);
 struct catalog_key_parts catalog_get_store_key_parts_for_write(const struct catalog *c,
                                                                const struct catalog_write *w,
                                                                struct arena *arena);

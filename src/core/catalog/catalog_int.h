@@ -62,7 +62,7 @@ void catalog_encode_health(const struct catalog_record *r, const struct catalog_
 bool catalog_is_tombstone(struct span value);
 /* The value stored when maintenance ends. The key is not deleted, so that it keeps a revision. */
 #define CATALOG_NOT_MAINTAINED "{\"on\":false}"
-void catalog_encode_maintenance(struct span reason, struct buf *out);
+void catalog_encode_maintenance_mode_json(struct span reason, struct buf *out);
 /* True if the value turns maintenance on. reason may be NULL. */
 bool catalog_decode_maintenance(struct span value, struct arena *arena, struct span *reason);
 
@@ -183,8 +183,8 @@ struct catalog {
 };
 
 /* catalog.c */
-void catalog_reindex_instance(struct catalog *c, const struct kv *kv,
-                              const struct catalog_key_parts *p);
+void catalog_reload_instance_from_store(struct catalog *c, const struct kv *kv,
+                                        const struct catalog_key_parts *p);
 struct catalog_agent *catalog_find_or_add_agent(struct catalog *c, struct catalog_ns *ns,
                                                 struct span address_or_name);
 /* Frees the agent if it has no instance and no record of its own, and is not a cluster member. */

@@ -89,9 +89,11 @@ static enum err deregister(const struct catalog_write_context *x, const struct c
     struct span id = catalog_instance_id(i);
     enum err e = catalog_build_deregister_txn(x, id, out);
     if (e == ERR_OK)
-        txn_require_mod_revision(
-            out, catalog_build_key(CATALOG_HEALTH, x->ns, i->service->key, x->agent, id, x->arena),
-            i->health ? i->health->mod_revision : 0);
+        txn_require_mod_revision(out,
+                                 catalog_build_instance_store_key(CATALOG_HEALTH, x->ns,
+                                                                  i->service->key, x->agent, id,
+                                                                  x->arena),
+                                 i->health ? i->health->mod_revision : 0);
     return e;
 }
 

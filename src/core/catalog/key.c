@@ -33,8 +33,9 @@ struct span catalog_escape_name(struct span name, struct arena *arena)
     return span_of(out, catalog_escape_name_into(name, out));
 }
 
-struct span catalog_build_key(const char *prefix, struct span ns, struct span service,
-                              struct span agent, struct span id, struct arena *arena)
+struct span catalog_build_instance_store_key(const char *prefix, struct span ns,
+                                             struct span service, struct span agent, struct span id,
+                                             struct arena *arena)
 {
     const struct span parts[] = { span_text(prefix), ns, service, agent, id };
     size_t len = 3;

@@ -476,7 +476,7 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct kv_vers
     struct catalog_key_parts p;
     CHECK(catalog_classify_key(kv_key(v), &p) != CATALOG_KEY_KINDS);
     if (kv)
-        catalog_reindex_instance(c, kv, &p);
+        catalog_reload_instance_from_store(c, kv, &p);
 }
 
 void catalog_reindex_uncommitted_values(struct catalog *c, const struct kv *kv,

@@ -51,7 +51,8 @@ static void open_draft(const struct catalog_write_context *x, struct span servic
 {
     *d = (struct draft){ .there = false };
     for (int i = 0; i < 3; i++) {
-        d->key[i] = catalog_build_key(catalog_prefixes[i], x->ns, service, x->agent, id, x->arena);
+        d->key[i] = catalog_build_instance_store_key(catalog_prefixes[i], x->ns, service, x->agent,
+                                                     id, x->arena);
         d->was[i] = catalog_get_key_from_overlay_or_store(x->catalog, x->kv, d->key[i]);
     }
     d->there = d->was[RECORD] && catalog_decode_record(kv_value(d->was[RECORD]), x->arena, &d->r);
@@ -458,7 +459,7 @@ static struct span maintenance_value(const struct catalog_write_context *x, bool
     if (!on)
         return SPAN(CATALOG_NOT_MAINTAINED);
     buf_open(&b, x->arena->alloc);
-    catalog_encode_maintenance(reason, &b);
+    catalog_encode_maintenance_mode_json(reason, &b);
     return arena_take(x->arena, &b);
 }
 

@@ -150,7 +150,7 @@ uint64_t catalog_pick_prober_to_confirm_timeout(const struct catalog *c,
     return id ? id : first_prober;
 }
 
-bool catalog_is_prober(const struct catalog *c, uint64_t member)
+bool catalog_member_runs_health_probes(const struct catalog *c, uint64_t member)
 {
     for (size_t k = 0; k < c->probers.n; k++)
         if (c->probers.items[k].id == member)

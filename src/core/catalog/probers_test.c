@@ -79,14 +79,15 @@ TEST(catalog_probers_share)
            !catalog_get_prober_list(w.c)->revision);
     catalog_set_local_member_id(w.c, 2);
     assign(&w, true, true, true);
-    EXPECT(catalog_get_prober_list(w.c)->revision > 0 && catalog_is_prober(w.c, 0xa1) &&
-           !catalog_is_prober(w.c, 9));
+    EXPECT(catalog_get_prober_list(w.c)->revision > 0 &&
+           catalog_member_runs_health_probes(w.c, 0xa1) &&
+           !catalog_member_runs_health_probes(w.c, 9));
     for (int i = 0; i < N; i++) {
         before[i] = catalog_get_probing_member(w.c, s->instances.items[i]);
         count[before[i] & 3]++;
         uint64_t second =
             catalog_pick_prober_to_confirm_timeout(w.c, s->instances.items[i], before[i]);
-        EXPECT(second != before[i] && catalog_is_prober(w.c, second));
+        EXPECT(second != before[i] && catalog_member_runs_health_probes(w.c, second));
     }
     for (int i = 1; i < 4; i++)
         EXPECT(count[i] > N / 4 && count[i] < N * 5 / 12);

@@ -24,8 +24,8 @@ struct span provisional_writes_build_store_key_for_op(enum catalog_op op,
     const char *prefix = op == CATALOG_MAINTAIN       ? CATALOG_MAINTENANCES
                          : op == CATALOG_CHECK_UPDATE ? CATALOG_HEALTH
                                                       : CATALOG_SERVICES;
-    return catalog_build_key(prefix, key_parts->ns, key_parts->service, key_parts->agent,
-                             key_parts->id, arena);
+    return catalog_build_instance_store_key(prefix, key_parts->ns, key_parts->service,
+                                            key_parts->agent, key_parts->id, arena);
 }
 
 int64_t provisional_writes_get_committed_key_revision(const struct provisional *p, struct span key)
@@ -38,7 +38,7 @@ int64_t provisional_writes_get_committed_key_revision(const struct provisional *
 
 static struct span name_of(struct provisional *p, const struct catalog_key_parts *at)
 {
-    return catalog_build_key("", at->ns, SPAN_NONE, at->agent, at->id, &p->scratch);
+    return catalog_build_instance_store_key("", at->ns, SPAN_NONE, at->agent, at->id, &p->scratch);
 }
 
 struct provisional_instance_writes *

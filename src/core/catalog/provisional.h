@@ -113,26 +113,28 @@ uint64_t provisional_writes_encode_pending(const struct provisional *p, uint64_t
  * lacks. Each encoded write carries its age. `since_ms` is the time since the list was encoded, and
  * is added to that age. Set `estimated` if `since_ms` was measured with a wall clock. On
  * ERR_CORRUPT or ERR_JOURNAL_FULL, the writes before the error are kept. */
-enum err provisional_writes_load_entries(struct provisional *p, struct span in, int64_t since_ms,
-                                         bool estimated) MUST_CHECK;
+enum err provisional_writes_decode_and_add_pending(struct provisional *p, struct span in,
+                                                   int64_t since_ms, bool estimated) MUST_CHECK;
 
 /* ---- when each committed client write was accepted ---- */
 
 /* Records when a client's registry write was accepted, so that it can be ordered against writes
  * accepted without a quorum. Call it once the write has committed or turned out to change nothing.
  * If `write_ages_out` is not NULL, appends a report of the write's age for the other members. */
-void provisional_writes_record_write_accept_time(struct provisional *p, enum catalog_op op,
-                                                 const struct catalog_key_parts *key_parts,
-                                                 int64_t accepted_ms, struct buf *write_ages_out);
+void provisional_writes_record_committed_write_time(struct provisional *p, enum catalog_op op,
+                                                    const struct catalog_key_parts *key_parts,
+                                                    int64_t accepted_ms,
+                                                    struct buf *write_ages_out);
 /* Records the time at which a client's update of a TTL check was accepted. */
 void provisional_writes_record_ttl_update_time(struct provisional *p, const struct catalog_write *w,
                                                const struct catalog_key_parts *key_parts,
                                                int64_t accepted_ms, struct buf *write_ages_out);
 /* Records the time at which a client's write defined or replaced checks or maintenance. w->record
  * may be NULL. */
-void provisional_writes_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
-                                               const struct catalog_key_parts *key_parts,
-                                               int64_t accepted_ms);
+void provisional_writes_record_health_check_edit_time(struct provisional *p,
+                                                      const struct catalog_write *w,
+                                                      const struct catalog_key_parts *key_parts,
+                                                      int64_t accepted_ms);
 /* Makes the next merge into the store cover only the pending writes that exist now. Call it before
  * requesting the Raft read index for that merge. The merge checks each write's permissions again,
  * and this order ensures that the check sees every revocation that was acknowledged before the
@@ -143,14 +145,14 @@ void provisional_writes_select_pending_for_commit(struct provisional *p);
  * appends a request to `peer_request`, which asks the other members how long ago they accepted each
  * possibly conflicting write. */
 void provisional_writes_begin_commit(struct provisional *p, struct buf *peer_request);
-void provisional_writes_encode_write_ages_for_peer(const struct provisional *p, struct span request,
-                                                   struct buf *out);
+void provisional_writes_encode_accept_time_reply(const struct provisional *p, struct span request,
+                                                 struct buf *out);
 /* Processes another member's response to the request from
  * provisional_writes_begin_commit, which says how long ago each conflicting write was
  * accepted. `response_age_ms` is the time that has passed since that member computed the
  * response. */
-void provisional_writes_on_peer_write_age_response(struct provisional *p, struct span response,
-                                                   int64_t response_age_ms);
+void provisional_writes_on_accept_time_reply(struct provisional *p, struct span response,
+                                             int64_t response_age_ms);
 
 /* ---- merging ---- */
 

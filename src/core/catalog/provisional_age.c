@@ -116,9 +116,10 @@ bool provisional_health_status_is_superseded(const struct provisional *p,
     return differs;
 }
 
-void provisional_writes_record_check_edit_time(struct provisional *p, const struct catalog_write *w,
-                                               const struct catalog_key_parts *key_parts,
-                                               int64_t accepted_ms)
+void provisional_writes_record_health_check_edit_time(struct provisional *p,
+                                                      const struct catalog_write *w,
+                                                      const struct catalog_key_parts *key_parts,
+                                                      int64_t accepted_ms)
 {
     struct provisional_write_time a = { accepted_ms, true };
     if (w->op == CATALOG_CHECK_ADD)
@@ -201,9 +202,9 @@ static void write_age(const struct provisional *p, uint64_t id, struct buf *out)
     buf_u8(out, a.exact);
 }
 
-void provisional_writes_record_write_accept_time(struct provisional *p, enum catalog_op op,
-                                                 const struct catalog_key_parts *key_parts,
-                                                 int64_t accepted_ms, struct buf *write_ages_out)
+void provisional_writes_record_committed_write_time(struct provisional *p, enum catalog_op op,
+                                                    const struct catalog_key_parts *key_parts,
+                                                    int64_t accepted_ms, struct buf *write_ages_out)
 {
     if (!provisional_writes_op_is_last_writer_wins(op))
         return;
@@ -265,15 +266,15 @@ void provisional_writes_begin_commit(struct provisional *p, struct buf *peer_req
     }
 }
 
-void provisional_writes_encode_write_ages_for_peer(const struct provisional *p,
-                                                   struct span question, struct buf *out)
+void provisional_writes_encode_accept_time_reply(const struct provisional *p, struct span question,
+                                                 struct buf *out)
 {
     for (uint64_t id; span_u64(&question, &id);)
         write_age(p, id, out);
 }
 
-void provisional_writes_on_peer_write_age_response(struct provisional *p, struct span answer,
-                                                   int64_t response_age_ms)
+void provisional_writes_on_accept_time_reply(struct provisional *p, struct span answer,
+                                             int64_t response_age_ms)
 {
     struct decoder t = { .rest = answer };
     while (t.rest.len) {

@@ -64,8 +64,9 @@ static bool read_record(struct decoder *t, struct provisional_write *b)
 static bool is_valid_key(const struct catalog_key_parts *at, struct arena *arena)
 {
     struct catalog_key_parts back;
-    return catalog_parse_key(catalog_build_key("", at->ns, at->service, at->agent, at->id, arena),
-                             "", &back) &&
+    return catalog_parse_key(
+               catalog_build_instance_store_key("", at->ns, at->service, at->agent, at->id, arena),
+               "", &back) &&
            span_equal(back.id, at->id);
 }
 
@@ -119,8 +120,8 @@ uint64_t provisional_writes_encode_pending(const struct provisional *p, uint64_t
     return e ? e->number - 1 : p->stats.newest;
 }
 
-enum err provisional_writes_load_entries(struct provisional *p, struct span in, int64_t since_ms,
-                                         bool estimated)
+enum err provisional_writes_decode_and_add_pending(struct provisional *p, struct span in,
+                                                   int64_t since_ms, bool estimated)
 {
     struct decoder t = { .rest = in };
     enum err e = ERR_OK;

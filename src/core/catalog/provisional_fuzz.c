@@ -30,12 +30,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct catalog *c = catalog_open(&heap);
     struct provisional *p = provisional_writes_open(c, 1);
     provisional_writes_set_store_and_clocks(p, (struct provisional_context){ kv, 1000, 1000 });
-    enum err e = provisional_writes_load_entries(p, span_of(data, size), 0, false);
+    enum err e = provisional_writes_decode_and_add_pending(p, span_of(data, size), 0, false);
     CHECK(e == ERR_OK || e == ERR_CORRUPT || e == ERR_JOURNAL_FULL);
     provisional_writes_encode_pending(p, 0, SIZE_MAX, &saved);
-    CHECK(provisional_writes_load_entries(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
-    provisional_writes_on_peer_write_age_response(p, span_of(data, size), 0);
-    provisional_writes_encode_write_ages_for_peer(p, span_of(data, size), &saved);
+    CHECK(provisional_writes_decode_and_add_pending(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
+    provisional_writes_on_accept_time_reply(p, span_of(data, size), 0);
+    provisional_writes_encode_accept_time_reply(p, span_of(data, size), &saved);
     buf_reset(&saved);
     provisional_writes_select_pending_for_commit(p);
     provisional_writes_begin_commit(p, &saved);

@@ -149,8 +149,8 @@ static bool is_deregistration(const struct provisional_entry *e, const struct ca
 }
 
 struct provisional_history
-provisional_writes_read_instance_history(struct provisional *p, const struct provisional_entry *e,
-                                         const struct catalog_key_parts *key_parts)
+provisional_writes_read_committed_history(struct provisional *p, const struct provisional_entry *e,
+                                          const struct catalog_key_parts *key_parts)
 {
     struct catalog_key_parts now = provisional_writes_resolve_committed_service(p, *key_parts);
     const struct kv_version *v = committed(p, CATALOG_REGISTER, &now), *before;

@@ -193,8 +193,8 @@ struct provisional_history {
     bool health_changed;
 };
 struct provisional_history
-provisional_writes_read_instance_history(struct provisional *p, const struct provisional_entry *e,
-                                         const struct catalog_key_parts *key_parts);
+provisional_writes_read_committed_history(struct provisional *p, const struct provisional_entry *e,
+                                          const struct catalog_key_parts *key_parts);
 /* Returns `key_parts` with its service name replaced by the one that the instance has in the
  * committed store. The names differ if the same instance ID was registered again under another
  * service. */

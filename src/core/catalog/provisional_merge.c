@@ -125,7 +125,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
         return false;
     if (provisional_health_check_write_is_superseded(p, e, b, registered))
         return true;
-    struct provisional_history h = provisional_writes_read_instance_history(p, e, &b->place);
+    struct provisional_history h = provisional_writes_read_committed_history(p, e, &b->place);
     struct span record =
         provisional_writes_build_store_key_for_op(CATALOG_REGISTER, &b->place, &p->scratch);
     if (e->op == CATALOG_MAINTAIN)
@@ -150,7 +150,7 @@ static bool is_outdated(struct provisional *p, const struct provisional_instance
 static bool is_within_ttl(struct provisional *p, const struct provisional_instance_writes *g,
                           const struct provisional_entry *e, const struct provisional_write *b)
 {
-    struct provisional_history h = provisional_writes_read_instance_history(p, e, &b->place);
+    struct provisional_history h = provisional_writes_read_committed_history(p, e, &b->place);
     const struct catalog_check *c = catalog_record_find_check(&h.record, b->write.check_id);
     for (size_t i = 0; g->entries.items[i] != e; i++) {
         if (g->entries.items[i]->op != CATALOG_CHECK_ADD)
@@ -170,7 +170,7 @@ static bool is_within_ttl(struct provisional *p, const struct provisional_instan
 static bool survives_registration(struct provisional *p, const struct provisional_entry *e,
                                   const struct provisional_write *b)
 {
-    struct provisional_history h = provisional_writes_read_instance_history(p, e, &b->place);
+    struct provisional_history h = provisional_writes_read_committed_history(p, e, &b->place);
     const struct catalog_check *c = catalog_record_find_check(&h.record, b->write.check_id);
     return c && (b->write.status == c->initial || b->write.status == CATALOG_CRITICAL);
 }
@@ -472,7 +472,7 @@ static void merge_registration(struct provisional *p, struct provisional_instanc
         e->fate = PROVISIONAL_LOSES;
         return;
     }
-    struct provisional_history h = provisional_writes_read_instance_history(p, e, committed);
+    struct provisional_history h = provisional_writes_read_committed_history(p, e, committed);
     struct provisional_write later = { .place = b->place, .write.id = b->write.id };
     apply(p, g, e, b, true);
     if (e->fate != PROVISIONAL_WINS || b->write.anew)
@@ -625,8 +625,8 @@ static bool write_shadow(const struct provisional *p, const struct catalog_overl
     CHECK(kind != CATALOG_KEY_KINDS);
     for (int k = 0; k < CATALOG_KEY_KINDS; k++)
         if (!guard_key(p,
-                       catalog_build_key(catalog_prefixes[k], at.ns, at.service, at.agent, at.id,
-                                         t->arena),
+                       catalog_build_instance_store_key(catalog_prefixes[k], at.ns, at.service,
+                                                        at.agent, at.id, t->arena),
                        t))
             return false;
     if (!s->version->value_size) {

@@ -150,8 +150,8 @@ static void begin_round(struct member *m, struct member *peer)
     buf_open(&ages, &m->heap);
     provisional_writes_select_pending_for_commit(journal(m));
     provisional_writes_begin_commit(m->p, &request);
-    provisional_writes_encode_write_ages_for_peer(journal(peer), buf_all(&request), &ages);
-    provisional_writes_on_peer_write_age_response(m->p, buf_all(&ages), 0);
+    provisional_writes_encode_accept_time_reply(journal(peer), buf_all(&request), &ages);
+    provisional_writes_on_accept_time_reply(m->p, buf_all(&ages), 0);
     buf_close(&request);
     buf_close(&ages);
 }
@@ -195,7 +195,8 @@ static enum err copy_journal(struct member *from, struct member *to, int64_t age
     struct buf copy;
     buf_open(&copy, &from->heap);
     provisional_writes_encode_pending(journal(from), 0, SIZE_MAX, &copy);
-    enum err e = provisional_writes_load_entries(journal(to), buf_all(&copy), age_ms, restarted);
+    enum err e =
+        provisional_writes_decode_and_add_pending(journal(to), buf_all(&copy), age_ms, restarted);
     buf_close(&copy);
     return e;
 }
@@ -340,8 +341,9 @@ TEST(provisional_history_is_limited_and_expires)
         for (uint8_t i = 0; i < 40; i++) {
             struct catalog_overlay_entry *list = NULL;
             uint8_t id[] = { 'a' + i / 10, '0' + i % 10 };
-            struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), SPAN("web"),
-                                                SPAN("10.0.0.1"), span_of(id, 2), &m.arena);
+            struct span key =
+                catalog_build_instance_store_key(CATALOG_SERVICES, SPAN(CATALOG_NS), SPAN("web"),
+                                                 SPAN("10.0.0.1"), span_of(id, 2), &m.arena);
             for (int repeat = 0; repeat < 2; repeat++)
                 catalog_overlay_put_uncommitted_value(m.c, &x, &list, key,
                                                       span_of(value, sizeof(value)));

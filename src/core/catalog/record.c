@@ -527,7 +527,7 @@ void catalog_encode_health(const struct catalog_record *r, const struct catalog_
     buf_u8(out, '}');
 }
 
-void catalog_encode_maintenance(struct span reason, struct buf *out)
+void catalog_encode_maintenance_mode_json(struct span reason, struct buf *out)
 {
     struct writer o = { .b = out };
     buf_u8(out, '{');

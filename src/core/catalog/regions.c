@@ -39,7 +39,8 @@ static struct span piece_key(const struct catalog_chunk_id *p, uint32_t number, 
 {
     char text[NUMBER_TEXT_MAX];
     struct span digits = span_of(text, number_text(number, text));
-    return catalog_build_key(CATALOG_PIECES, p->region, p->ns, p->service, digits, arena);
+    return catalog_build_instance_store_key(CATALOG_PIECES, p->region, p->ns, p->service, digits,
+                                            arena);
 }
 
 /* ---- publishing ---- */
@@ -147,8 +148,8 @@ size_t catalog_build_service_export_kv_ops(const struct catalog *c, const struct
     size_t count = 0;
     if (!n) {
         ops->type = KV_OP_DELETE;
-        ops->del.key = catalog_build_key(CATALOG_PIECES, service->region, service->ns,
-                                         service->service, SPAN(""), arena);
+        ops->del.key = catalog_build_instance_store_key(
+            CATALOG_PIECES, service->region, service->ns, service->service, SPAN(""), arena);
         ops->del.range_end = kv_prefix_end(ops->del.key, arena);
         return kv_count(kv, ops->del.key, ops->del.range_end) > 0;
     }
@@ -200,8 +201,8 @@ static bool next_entry(struct decoder *f, const struct catalog_chunk_id *p, stru
     out->record = decoder_read_length_prefixed(f, 2 * CATALOG_RECORD_MAX);
     out->agent = agent;
     out->is_node = !id.len;
-    out->key = catalog_build_key(CATALOG_SERVICES, p->ns, id.len ? p->service : SPAN(""), agent, id,
-                                 f->arena);
+    out->key = catalog_build_instance_store_key(
+        CATALOG_SERVICES, p->ns, id.len ? p->service : SPAN(""), agent, id, f->arena);
     return !f->bad;
 }
 
@@ -217,7 +218,7 @@ static void set_maintenance(struct kv *kv, const struct entry *e, bool on, struc
         return;
     }
     buf_open(&value, arena->alloc);
-    catalog_encode_maintenance(SPAN_NONE, &value);
+    catalog_encode_maintenance_mode_json(SPAN_NONE, &value);
     CHECK(kv_put(kv, &(struct kv_put){ .key = key, .value = buf_all(&value) }, &result) == ERR_OK);
     buf_close(&value);
 }
@@ -279,8 +280,9 @@ static void update_nodes(struct catalog_mirror *m, const struct catalog_chunk_id
     struct kv_delete_result deleted;
     struct entry e;
     for (struct decoder f = entries_of(before, arena); next_entry(&f, p, &e);) {
-        struct kv_delete node = { .key = catalog_build_key(CATALOG_SERVICES, p->ns, SPAN(""),
-                                                           e.agent, SPAN(""), arena) };
+        struct kv_delete node = { .key = catalog_build_instance_store_key(CATALOG_SERVICES, p->ns,
+                                                                          SPAN(""), e.agent,
+                                                                          SPAN(""), arena) };
         if (!node_is_used(m, p->ns, e.agent, revision))
             CHECK(kv_delete(m->kv, &node, arena, &deleted) == ERR_OK);
     }
@@ -294,8 +296,8 @@ void catalog_mirror_apply_remote_region_change(struct catalog_mirror *m,
                                                struct span old_value, struct span new_value,
                                                int64_t revision, struct arena *arena)
 {
-    struct kv_put list = { .key = catalog_build_key(CATALOG_LISTS, chunk_id->ns, SPAN(""), SPAN(""),
-                                                    SPAN(""), arena) };
+    struct kv_put list = { .key = catalog_build_instance_store_key(
+                               CATALOG_LISTS, chunk_id->ns, SPAN(""), SPAN(""), SPAN(""), arena) };
     int64_t piece = (int64_t)chunk_id->number + 1, behind = revision - 1 - kv_revision(m->kv);
     struct kv_delete_result deleted;
     struct kv_put_result listed;

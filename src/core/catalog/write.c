@@ -3,10 +3,9 @@
 #include "base/check.h"
 #include "core/catalog/catalog_int.h"
 
-const struct catalog_instance *catalog_find_instance_for_write(const struct catalog *c,
-                                                               const struct catalog_write *w,
-                                                               size_t *check_index,
-                                                               struct arena *arena)
+const struct catalog_instance *
+catalog_find_instance_targeted_by_write(const struct catalog *c, const struct catalog_write *w,
+                                        size_t *check_index, struct arena *arena)
 {
     const struct catalog_agent *agent = catalog_find_agent(c, w->ns, w->agent);
     if (!agent)
@@ -23,7 +22,7 @@ bool catalog_write_instance_belongs_to_other_service(const struct catalog *c,
     size_t at;
     if (!w->service.len || w->op == CATALOG_REGISTER || w->op == CATALOG_PUT)
         return false;
-    const struct catalog_instance *i = catalog_find_instance_for_write(c, w, &at, arena);
+    const struct catalog_instance *i = catalog_find_instance_targeted_by_write(c, w, &at, arena);
     return i && i->service && !span_equal(i->service->key, catalog_escape_name(w->service, arena));
 }
 
@@ -32,7 +31,7 @@ struct catalog_key_parts catalog_get_store_key_parts_for_write(const struct cata
                                                                struct arena *arena)
 {
     size_t at;
-    const struct catalog_instance *i = catalog_find_instance_for_write(c, w, &at, arena);
+    const struct catalog_instance *i = catalog_find_instance_targeted_by_write(c, w, &at, arena);
     struct catalog_key_parts p = { catalog_escape_name(w->ns, arena), SPAN_NONE, w->agent, w->id };
     if (w->op == CATALOG_REGISTER || (w->op == CATALOG_PUT && w->record))
         p.service = catalog_escape_name(w->record->name, arena);
@@ -52,7 +51,7 @@ static enum err plan_check_update(const struct catalog_write_context *x,
 {
     size_t at = 0;
     const struct catalog_instance *i =
-        catalog_find_instance_for_write(x->catalog, w, &at, x->arena);
+        catalog_find_instance_targeted_by_write(x->catalog, w, &at, x->arena);
     out->n_ops = out->n_compares = 0;
     if (!i || !(i->ttls >> at & 1))
         return ERR_CHECK_NOT_FOUND;
@@ -67,12 +66,12 @@ static enum err require_old_copy_unchanged(const struct catalog_write_context *x
     struct span service = catalog_escape_name(w->record->name, x->arena);
     if (out->n_compares + 2 > TXN_MAX)
         return ERR_CHANGES;
-    txn_require_unchanged(
-        out, x->kv,
-        catalog_build_key(CATALOG_SERVICES, x->ns, service, w->moved_from, w->id, x->arena));
-    txn_require_unchanged(
-        out, x->kv,
-        catalog_build_key(CATALOG_MAINTENANCES, x->ns, service, w->moved_from, w->id, x->arena));
+    txn_require_unchanged(out, x->kv,
+                          catalog_build_instance_store_key(CATALOG_SERVICES, x->ns, service,
+                                                           w->moved_from, w->id, x->arena));
+    txn_require_unchanged(out, x->kv,
+                          catalog_build_instance_store_key(CATALOG_MAINTENANCES, x->ns, service,
+                                                           w->moved_from, w->id, x->arena));
     return ERR_OK;
 }
 
@@ -100,8 +99,8 @@ static enum err plan_deregister(const struct catalog_write_context *x,
     if (e != ERR_OK || !w->moved_to.len)
         return e;
     struct span service = catalog_escape_name(w->service, x->arena);
-    struct span key =
-        catalog_build_key(CATALOG_SERVICES, x->ns, service, w->moved_to, w->id, x->arena);
+    struct span key = catalog_build_instance_store_key(CATALOG_SERVICES, x->ns, service,
+                                                       w->moved_to, w->id, x->arena);
     const struct kv_version *v = catalog_get_key_from_overlay_or_store(x->catalog, x->kv, key);
     txn_require_unchanged(out, x->kv, key);
     return v && !catalog_is_tombstone(kv_value(v)) ? ERR_OK : ERR_INSTANCE_NOT_FOUND;

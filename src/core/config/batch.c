@@ -288,9 +288,9 @@ static size_t step_size(const struct change *items, size_t n)
     return i;
 }
 
-size_t batch_build_txn_to_stage_next_changes(const struct batch *b, int64_t revision, int64_t step,
-                                             const struct change *items, size_t n,
-                                             struct arena *arena, struct kv_txn *out)
+size_t batch_build_txn_to_store_next_step(const struct batch *b, int64_t revision, int64_t step,
+                                          const struct change *items, size_t n, struct arena *arena,
+                                          struct kv_txn *out)
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     struct buf data;
@@ -416,9 +416,9 @@ static bool read_written_key(struct span *data, struct change *x)
     return good && is_batch_writable(x->key);
 }
 
-bool batch_for_each_written_key(const struct kv_version *completed_step,
-                                void (*visit)(void *context, struct span key, bool deleted),
-                                void *context)
+bool batch_for_each_key_written_by_step(const struct kv_version *completed_step,
+                                        void (*visit)(void *context, struct span key, bool deleted),
+                                        void *context)
 {
     struct span data = kv_value(completed_step);
     struct change x;
@@ -618,7 +618,7 @@ void batch_quota_check_open(struct batch_quota_check *q, const struct batch *b,
      * stored. */
     batch_build_txn_to_store_metadata(b, arena, &txn);
     if (m->level >= MACHINE_LEVEL_GUARDS)
-        config_txn_invalidate_concurrent_writes(&txn, arena);
+        config_txn_force_concurrent_writes_to_retry(&txn, arena);
     for (size_t i = 0; i < txn.n_success; i++)
         plan_op(q, m->kv, &txn.success[i]);
 }

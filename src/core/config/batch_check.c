@@ -70,8 +70,8 @@ static void check_input(void *context, struct span key)
                      c->batch, environment_record_key(c->arena, environment));
 }
 
-bool batch_value_was_changed_by_others(const struct impact *m, const struct impact_value *v,
-                                       struct arena *arena)
+bool batch_config_may_have_changed_concurrently(const struct impact *m,
+                                                const struct impact_value *v, struct arena *arena)
 {
     const struct impact_environment *e = v->environment;
     struct input_check c = { .batch = m->txn->pending, .arena = arena };
@@ -131,5 +131,6 @@ bool batch_was_undone(const struct batch *b, const struct kv *kv, struct arena *
     if (kv_range(kv, &first, arena, &found) != ERR_OK || !found.n)
         return false;
     struct completed_step step = { .kv = kv, .revision = found.items[0]->mod_revision };
-    return batch_for_each_written_key(found.items[0], count_key, &step) && step.lost && !step.kept;
+    return batch_for_each_key_written_by_step(found.items[0], count_key, &step) && step.lost &&
+           !step.kept;
 }

@@ -62,8 +62,8 @@ static bool store(struct batch *b, bool deletes)
     bool good = write(&txn, "ann");
     int64_t revision = kv_revision(kv);
     for (size_t at = 0; good && at < MANY;) {
-        at += batch_build_txn_to_stage_next_changes(b, revision, step++, items + at, MANY - at,
-                                                    &arena, &txn);
+        at += batch_build_txn_to_store_next_step(b, revision, step++, items + at, MANY - at, &arena,
+                                                 &txn);
         good = write(&txn, "ann");
     }
     return good && batch_load_metadata_by_id(kv, b->id, &arena, b) &&

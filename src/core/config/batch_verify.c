@@ -208,7 +208,7 @@ static size_t load_affected_chain(struct verifier *v, struct span environment, s
 
 static void next_environment(struct verifier *v, struct batch_verification *at)
 {
-    struct kv_range range = environment_records_range(v->arena);
+    struct kv_range range = environment_get_key_range_of_all_records(v->arena);
     struct kv_range_result found;
     range.key = ARENA_JOIN(v->arena, keys_prefix(KEYS_ENV), buf_all(&at->heir), SPAN("\0"));
     range.limit = 1;

@@ -41,8 +41,8 @@ void change_set_add_error(struct change_set *c, enum err e, struct span pointer,
     (void)add_error(c, e, pointer, detail);
 }
 
-struct span change_format_json_pointer(const struct change_set *c, size_t index, const char *field,
-                                       struct arena *arena)
+struct span change_set_json_pointer_to_change_field(const struct change_set *c, size_t index,
+                                                    const char *field, struct arena *arena)
 {
     return arena_format_span(arena, "%s/%zu%s%s", c->list_at, index, field ? "/" : "",
                              field ? field : "");
@@ -287,8 +287,8 @@ void change_set_drop_noops(struct change_set *c, const struct kv *kv, struct are
     drop_unchanged(c, kv, REWRITE_NEVER, arena);
 }
 
-void change_set_drop_noops_unless_rollout_ends(struct change_set *c, const struct kv *kv,
-                                               struct arena *arena)
+void change_set_drop_noops_except_keys_in_rollout(struct change_set *c, const struct kv *kv,
+                                                  struct arena *arena)
 {
     drop_unchanged(c, kv, REWRITE_FOR_ROLLOUTS, arena);
 }

@@ -17,7 +17,8 @@ struct change_parser {
 static void add_field_error(struct change_parser *r, const char *member, const char *detail)
 {
     change_set_add_error(r->c, ERR_BAD_REQUEST,
-                         change_format_json_pointer(r->c, r->at, member, r->arena), detail);
+                         change_set_json_pointer_to_change_field(r->c, r->at, member, r->arena),
+                         detail);
 }
 
 /* Returns a string field, or `otherwise` if the field is missing or is not a string. */
@@ -223,7 +224,7 @@ static void read_item(struct change_parser *r)
     struct span op = string_field(r, "op", SPAN("set")),
                 kind = string_field(r, "kind", SPAN("config"));
     const struct kind *k = NULL;
-    r->x->pointer = change_format_json_pointer(r->c, r->at, NULL, r->arena);
+    r->x->pointer = change_set_json_pointer_to_change_field(r->c, r->at, NULL, r->arena);
     r->x->deletes = span_is(op, "delete");
     r->x->must_exist = r->x->deletes;
     for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++)

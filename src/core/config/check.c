@@ -378,7 +378,7 @@ static bool batch_has_checked(struct validator *c, const struct kv_version *sche
 {
     struct pending_writes *batch = c->impact.txn->pending;
     return batch && !batch_key_changed_since_batch_was_planned(batch, kv_key(schema)) &&
-           !batch_value_was_changed_by_others(&c->impact, v, c->scratch);
+           !batch_config_may_have_changed_concurrently(&c->impact, v, c->scratch);
 }
 
 static void enforce_schemas(struct validator *c, const struct impact_value *v)
@@ -617,7 +617,7 @@ static void report_reach(struct validator *c)
     if (c->impact.values && !c->faults->reaches.len &&
         (c->err == ERR_GUARD_APPROVALS || c->err == ERR_GUARD_ROLLOUT ||
          c->err == ERR_GUARD_DELETES || c->err == ERR_GUARD_SIZE))
-        c->faults->reaches = impact_to_json(&c->impact, c->arena);
+        c->faults->reaches = impact_affected_environments_and_guards_json(&c->impact, c->arena);
 }
 
 /* ---- transactions ---- */
@@ -626,7 +626,7 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
 {
     size_t n = txn->n_compares, fixed = CONFIG_RULE_COMPARES, more = 0;
     bool fenced = c->world->guards_11 && (c->guards || c->schemas);
-    bool links = flag_acl_must_invalidate_concurrent_writes(c->prerequisites);
+    bool links = flag_acl_must_force_concurrent_writes_to_retry(c->prerequisites);
     struct kv_compare ranges[CONFIG_RULE_COMPARES + 1 + PARENT_COMPARES_MAX];
     ranges[0] = config_build_prefix_unchanged_precondition(c->kv, KEYS_SCHEMA);
     ranges[1] = config_build_prefix_unchanged_precondition(c->kv, KEYS_GUARD);
@@ -652,8 +652,8 @@ static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_
         memcpy(all, txn->compares, n * sizeof(*all));
     memcpy(all + n, ranges, fixed * sizeof(*all));
     if (fenced) {
-        more =
-            impact_build_conflict_checks_for_txn(&c->impact, txn, all + n + fixed, room, c->arena);
+        more = impact_build_race_detecting_txn_compares(&c->impact, txn, all + n + fixed, room,
+                                                        c->arena);
     } else if (!read_set_build_compares(&c->seen, c->world, c->kv, all + n + fixed, room, &more)) {
         struct span text = SPAN("what it refers to is too much to be watched while "
                                 "it is written: write fewer configs at once");

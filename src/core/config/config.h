@@ -92,7 +92,7 @@ bool environment_inherits_key(const struct kv *kv, struct span name, struct span
 struct span environment_record_key(struct arena *arena, struct span name);
 /* Returns SPAN_NONE if the record names no parent. */
 struct span environment_parse_parent(struct span record, struct arena *arena);
-struct kv_range environment_records_range(struct arena *arena);
+struct kv_range environment_get_key_range_of_all_records(struct arena *arena);
 /* Iterates over the environments that have configs. *from is the cursor and starts empty. */
 bool environment_next_name(const struct kv *kv, struct span *from, struct arena *arena,
                            struct span *name);
@@ -470,8 +470,8 @@ void change_set_add_error(struct change_set *c, enum err e, struct span pointer,
                           const char *detail);
 /* Returns the JSON Pointer "<list_at>/<index>/<field>". The last part is omitted if field is
  * NULL. */
-struct span change_format_json_pointer(const struct change_set *c, size_t index, const char *field,
-                                       struct arena *arena);
+struct span change_set_json_pointer_to_change_field(const struct change_set *c, size_t index,
+                                                    const char *field, struct arena *arena);
 /* Parses c->list into items. Invalid items are recorded as errors, which are reported after the
  * keys have been read. */
 void change_set_parse_items(struct change_set *c, struct arena *arena);
@@ -643,7 +643,7 @@ void config_txn_require_no_import_or_reference_change(const struct kv *kv, struc
 /* Adds a put of the key "confman/fence" to the transaction of an import, rollback or undo.
  * Concurrent writes compare that key, and so notice that this transaction committed first
  * (fence.c). */
-void config_txn_invalidate_concurrent_writes(struct kv_txn *txn, struct arena *arena);
+void config_txn_force_concurrent_writes_to_retry(struct kv_txn *txn, struct arena *arena);
 /* Returns the number of changes still to be written. */
 int64_t batch_changes_remaining(const struct kv *kv, int64_t id, struct arena *arena);
 struct span batch_state_name(enum batch_state state);
@@ -661,9 +661,9 @@ void batch_build_txn_to_start(const struct batch *b, const struct kv *kv, struct
 /* Builds the transaction that stores the leading items as the batch's next step, and returns how
  * many items it used. The transaction fails if the batch's metadata is no longer at
  * `revision`. */
-size_t batch_build_txn_to_stage_next_changes(const struct batch *b, int64_t revision, int64_t step,
-                                             const struct change *items, size_t n,
-                                             struct arena *arena, struct kv_txn *out);
+size_t batch_build_txn_to_store_next_step(const struct batch *b, int64_t revision, int64_t step,
+                                          const struct change *items, size_t n, struct arena *arena,
+                                          struct kv_txn *out);
 /* Lists up to max pending steps, starting at key `from` (empty for the first). Returns the
  * count. */
 size_t batch_list_pending_steps(const struct kv *kv, int64_t id, struct span from, size_t max,

@@ -293,8 +293,8 @@ struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena 
 /* Removes the changes that would only write a key's current value again, like
  * change_set_drop_noops. It keeps such a change if a running rollout is changing the key, because a
  * direct write to that key ends the rollout. */
-void change_set_drop_noops_unless_rollout_ends(struct change_set *c, const struct kv *kv,
-                                               struct arena *arena);
+void change_set_drop_noops_except_keys_in_rollout(struct change_set *c, const struct kv *kv,
+                                                  struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.
  * Call change_set_drop_noops first. */
 void change_set_build_txn(struct change_set *c, struct arena *arena, struct change_outcome *out);
@@ -352,9 +352,9 @@ enum err draft_authorize_edit(const struct change_set *c, const struct kv *kv,
 
 /* Calls the callback for each key that a completed batch step wrote. Returns false if the step's
  * record is malformed. */
-bool batch_for_each_written_key(const struct kv_version *completed_step,
-                                void (*visit)(void *context, struct span key, bool deleted),
-                                void *context);
+bool batch_for_each_key_written_by_step(const struct kv_version *completed_step,
+                                        void (*visit)(void *context, struct span key, bool deleted),
+                                        void *context);
 
 /* ---- change_read.c ---- */
 

@@ -593,7 +593,7 @@ static void check_publishable(struct change_set *c, struct draft *d, const struc
 static void publish(struct change_set *c, struct draft *d, const struct kv *kv, struct arena *arena)
 {
     check_publishable(c, d, kv, arena);
-    change_set_drop_noops_unless_rollout_ends(c, kv, arena);
+    change_set_drop_noops_except_keys_in_rollout(c, kv, arena);
     require_draft_unchanged(c, d, arena);
     put_state(c, d, DRAFT_PUBLISHED, 0, SPAN_NONE, arena);
 }

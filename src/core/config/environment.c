@@ -181,7 +181,7 @@ bool environment_next_name(const struct kv *kv, struct span *from, struct arena 
 
 /* ---- records ---- */
 
-struct kv_range environment_records_range(struct arena *arena)
+struct kv_range environment_get_key_range_of_all_records(struct arena *arena)
 {
     struct kv_range all = { .key = keys_prefix(KEYS_ENV), .limit = ENVIRONMENTS_MAX };
     all.range_end = kv_prefix_end(all.key, arena);
@@ -192,7 +192,7 @@ struct kv_range environment_records_range(struct arena *arena)
 static struct span *names_after(const struct kv *kv, const struct kv_txn *txn, struct arena *arena,
                                 size_t *n)
 {
-    struct kv_range all = environment_records_range(arena);
+    struct kv_range all = environment_get_key_range_of_all_records(arena);
     struct kv_range_result r;
     enum err e = kv_range(kv, &all, arena, &r);
     CHECK(e == ERR_OK);

@@ -110,7 +110,7 @@ static void append_put(struct kv_txn *txn, enum kv_type type, struct arena *aren
     txn->success = ops;
 }
 
-void config_txn_invalidate_concurrent_writes(struct kv_txn *txn, struct arena *arena)
+void config_txn_force_concurrent_writes_to_retry(struct kv_txn *txn, struct arena *arena)
 {
     append_put(txn, FENCE_IMPORT_TYPE, arena);
 }
@@ -123,18 +123,18 @@ static size_t add_compares(const struct impact *m, struct kv_compare *out, size_
     return m->structural ? 1 + compare_reads(m, out + 1, room - 1, arena) : 1;
 }
 
-size_t impact_build_conflict_checks_for_txn(const struct impact *m, struct kv_txn *txn,
-                                            struct kv_compare *out, size_t capacity,
-                                            struct arena *arena)
+size_t impact_build_race_detecting_txn_compares(const struct impact *m, struct kv_txn *txn,
+                                                struct kv_compare *out, size_t capacity,
+                                                struct arena *arena)
 {
     if (m->structural)
         append_put(txn, KV_BYTES, arena);
     return add_compares(m, out, capacity, arena);
 }
 
-void impact_build_conflict_checks_for_raw_write(const struct impact *m, struct span deleted,
-                                                struct span deleted_end, struct request_fence *out,
-                                                struct arena *arena)
+void impact_build_race_detecting_raw_write_compares(const struct impact *m, struct span deleted,
+                                                    struct span deleted_end,
+                                                    struct request_fence *out, struct arena *arena)
 {
     struct kv_compare *all = ARENA_ARRAY(arena, struct kv_compare, KV_OPS_MAX);
     size_t n = 0;

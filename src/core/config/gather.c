@@ -267,7 +267,8 @@ static void check_step_key(void *context, struct span key, bool deleted)
 static bool step_was_copied(const struct kv *kv, const struct kv_version *done)
 {
     struct step_check s = { kv, done->mod_revision, true };
-    return done->stamped && batch_for_each_written_key(done, check_step_key, &s) && s.unchanged;
+    return done->stamped && batch_for_each_key_written_by_step(done, check_step_key, &s) &&
+           s.unchanged;
 }
 
 static bool may_undo(struct batch_planner *g)
@@ -298,7 +299,7 @@ static bool undo_step(struct batch_planner *g)
             return false;
         }
         g->undone_revision = page.items[i]->mod_revision;
-        if (!batch_for_each_written_key(page.items[i], undo_key, g))
+        if (!batch_for_each_key_written_by_step(page.items[i], undo_key, g))
             g->err = ERR_CONFLICT;
     }
     if (g->err != ERR_OK)

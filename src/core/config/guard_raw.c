@@ -221,7 +221,7 @@ enum guard_raw_verdict guard_check_raw_write(const struct config_callbacks *call
      * be safe, make such a write conflict with concurrent writes (fence.c). */
     m.structural |= w.deletes || w.branches;
     if (fence)
-        impact_build_conflict_checks_for_raw_write(&m, w.deleted, w.deleted_end, fence, arena);
+        impact_build_race_detecting_raw_write_compares(&m, w.deleted, w.deleted_end, fence, arena);
     return verdict;
 }
 

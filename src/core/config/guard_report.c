@@ -177,7 +177,7 @@ static void write_environment(struct jsonw *w, struct span name,
     jsonw_object_end(w);
 }
 
-struct span impact_to_json(struct impact *m, struct arena *arena)
+struct span impact_affected_environments_and_guards_json(struct impact *m, struct arena *arena)
 {
     struct arena kept, scratch;
     struct map reached;
@@ -212,7 +212,7 @@ struct span impact_to_json(struct impact *m, struct arena *arena)
 
 static void write_reach(struct jsonw *w, struct impact *m)
 {
-    jsonw_put_raw(w, "reaches", impact_to_json(m, m->arena));
+    jsonw_put_raw(w, "reaches", impact_affected_environments_and_guards_json(m, m->arena));
     if (m->over)
         jsonw_put_bool(w, "reaches_truncated", true);
 }

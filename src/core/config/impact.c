@@ -547,7 +547,7 @@ static void load_environments(struct impact *m)
     int64_t count = kv_count(m->kv, records, keys_prefix_end(KEYS_ENV));
     struct kv_range range =
         only.len ? (struct kv_range){ .key = environment_record_key(&m->scratch, only) }
-                 : environment_records_range(&m->scratch);
+                 : environment_get_key_range_of_all_records(&m->scratch);
     struct kv_range_result found;
     range.limit = IMPACT_ENVIRONMENTS_MAX;
     enum err e = kv_range(m->kv, &range, &m->scratch, &found);
@@ -571,7 +571,7 @@ void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_
         if (span_starts(key, records))
             environment_of(m, span_from(key, records.len));
     }
-    impact_begin_spring_client_analysis(m);
+    impact_add_spring_views_of_guarded_environments(m);
     for (size_t i = first_op; i < end_op && !m->over; i++) {
         struct span key = written_key(&m->txn->success[i]);
         if (impact_analysis_applies_to_key(key))
@@ -583,7 +583,7 @@ void impact_find_values_affected_by_txn(struct impact *m, size_t first_op, size_
         v->queued = false;
         follow(m, v);
     }
-    impact_finish_spring_client_analysis(m);
+    impact_add_values_affected_for_spring_clients(m);
     arena_close(&m->scratch);
     map_close(&m->by_name);
     map_close(&m->environments_by_name);

@@ -199,8 +199,8 @@ struct impact_value *impact_find_or_add_affected_value(struct impact *m, enum re
 /* ---- impact_spring.c: effects on Spring clients, computed before and after the main analysis
  * ---- */
 
-void impact_begin_spring_client_analysis(struct impact *m);
-void impact_finish_spring_client_analysis(struct impact *m);
+void impact_add_spring_views_of_guarded_environments(struct impact *m);
+void impact_add_values_affected_for_spring_clients(struct impact *m);
 /* True if the config name ends with a slash, as in "shop/". Such a config holds an object of Spring
  * properties for a whole application. A Spring client gets it from every ancestor environment, not
  * only the nearest, with the references resolved in the client's environment. */
@@ -437,7 +437,7 @@ const char *guard_merge_required_rollout_plans(struct impact *m, struct rollout_
 /* True if the caller is allowed to see the name of the iterator's current guard. */
 bool guard_is_visible_to_caller(const struct impact *m, const struct guard_iterator *iterator);
 /* Returns the JSON array of the environments and guards that the transaction affects. */
-struct span impact_to_json(struct impact *m, struct arena *arena);
+struct span impact_affected_environments_and_guards_json(struct impact *m, struct arena *arena);
 
 /* ---- fence.c ---- */
 
@@ -451,11 +451,11 @@ enum { FENCE_COMPARES_MIN = 2 };
  * `m`, and returns their number. `capacity` is at least FENCE_COMPARES_MIN. If m->structural is
  * set, also adds a put of the key "confman/fence", which makes the compares of concurrent writes
  * fail (fence.c). */
-size_t impact_build_conflict_checks_for_txn(const struct impact *m, struct kv_txn *txn,
-                                            struct kv_compare *out, size_t capacity,
-                                            struct arena *arena);
-/* Like impact_build_conflict_checks_for_txn, for a raw write. deleted..deleted_end must cover all
- * ranges that the write deletes. The compares also fail if a key is created in that range. */
-void impact_build_conflict_checks_for_raw_write(const struct impact *m, struct span deleted,
-                                                struct span deleted_end, struct request_fence *out,
+size_t impact_build_race_detecting_txn_compares(const struct impact *m, struct kv_txn *txn,
+                                                struct kv_compare *out, size_t capacity,
                                                 struct arena *arena);
+/* Like impact_build_race_detecting_txn_compares, for a raw write. deleted..deleted_end must cover
+ * all ranges that the write deletes. The compares also fail if a key is created in that range. */
+void impact_build_race_detecting_raw_write_compares(const struct impact *m, struct span deleted,
+                                                    struct span deleted_end,
+                                                    struct request_fence *out, struct arena *arena);

@@ -109,7 +109,7 @@ static struct level *level_of(struct prerequisite_checker *c, struct span name)
  * environments. */
 static struct level *load_levels(struct prerequisite_checker *c, struct span name)
 {
-    struct kv_range all = environment_records_range(&c->scratch);
+    struct kv_range all = environment_get_key_range_of_all_records(&c->scratch);
     struct kv_range_result found = { 0 };
     all.limit = IMPACT_ENVIRONMENTS_MAX;
     if (!c->all_loaded &&
@@ -462,7 +462,7 @@ bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
     return denied;
 }
 
-bool flag_acl_must_invalidate_concurrent_writes(const struct prerequisite_checker *c)
+bool flag_acl_must_force_concurrent_writes_to_retry(const struct prerequisite_checker *c)
 {
     return c && c->links_unreadable && c->world->guards_11;
 }

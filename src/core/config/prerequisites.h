@@ -16,7 +16,7 @@ bool flag_put_uses_unauthorized_prerequisite(struct prerequisite_checker *c,
  * writes fail their compare and be validated again (fence.c). That is necessary if the write
  * changes an environment's parent, and thereby connects flags to an ancestor or descendant
  * environment that the caller cannot read. `c` may be NULL. */
-bool flag_acl_must_invalidate_concurrent_writes(const struct prerequisite_checker *c);
+bool flag_acl_must_force_concurrent_writes_to_retry(const struct prerequisite_checker *c);
 enum { PARENT_COMPARES_MAX = 32 };
 /* Builds the transaction compares that keep the permission check on a flag's prerequisites valid
  * until commit. They detect a race between a flag write and a change of an environment's parent.

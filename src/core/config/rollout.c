@@ -508,7 +508,7 @@ static const char *check_mixes_in(const struct rollout_plan *p, const struct spa
 static const char *check_shared_rules(const struct rollout_plan *p, const struct span *mixes,
                                       const struct kv *kv, struct arena *arena)
 {
-    struct kv_range range = environment_records_range(arena);
+    struct kv_range range = environment_get_key_range_of_all_records(arena);
     struct kv_range_result declared;
     const char *why = NULL;
     CHECK(kv_range(kv, &range, arena, &declared) == ERR_OK);

@@ -529,8 +529,8 @@ static enum err apply_region(struct apply *a)
                                     a->machine->level >= MACHINE_LEVEL_FAILOVER);
     region_enable_key_version_reuse_prevention(a->machine->region,
                                                a->machine->level >= MACHINE_LEVEL_ERAS);
-    region_enable_trimming_of_stored_conflicts(a->machine->region,
-                                               a->machine->level >= MACHINE_LEVEL_CONFLICTS);
+    region_enable_secret_erasure_in_conflicts(a->machine->region,
+                                              a->machine->level >= MACHINE_LEVEL_CONFLICTS);
     region_enable_data_loss_recovery_features(a->machine->region,
                                               a->machine->level >= MACHINE_LEVEL_RECOVERY);
     bool replaces = replaces_shared_keys(a->machine, &a->request->region);

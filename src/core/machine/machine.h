@@ -89,7 +89,7 @@ enum {
     MACHINE_LEVEL_WAVE_LIMITS = 20,   /* see struct rollout_selection */
     MACHINE_LEVEL_ERAS =
         20, /* transit key versions jump; see region_enable_key_version_reuse_prevention */
-    MACHINE_LEVEL_CONFLICTS = 21, /* see region_enable_trimming_of_stored_conflicts */
+    MACHINE_LEVEL_CONFLICTS = 21, /* see region_enable_secret_erasure_in_conflicts */
     MACHINE_LEVEL_CLOCKS = 22,    /* see region_enable_clock_correction */
     MACHINE_LEVEL_LOGINS = 22,    /* a login may carry an auth_password_fingerprint */
     MACHINE_LEVEL_DENYLISTS = 22, /* see region_enable_revocation_surviving_log_discard */
@@ -105,7 +105,7 @@ enum {
     MACHINE_LEVEL_HOME_TIES = 28, /* see region_enable_home_region_tiebreak */
     /* See region_enable_keeping_tombstones_in_anti_entropy. */
     MACHINE_LEVEL_PAST_DELETIONS = 28,
-    MACHINE_LEVEL_CANCELS = 28, /* see region_enable_revoking_after_canceled_restamp */
+    MACHINE_LEVEL_CANCELS = 28, /* see region_enable_revoke_on_clock_correction_cancel */
     MACHINE_LEVEL_PURGES = 29,  /* see MACHINE_REJOIN_KEY */
     MACHINE_LEVEL_DRAINS = 29,  /* a drained region can publish its services */
     MACHINE_LEVEL_HIDDEN = 29,  /* see region_enable_saving_anti_entropy_losing_writes */

@@ -79,7 +79,7 @@ void machine_enable_supported_replication_features(struct machine *m)
     region_enable_disk_rollback_handling(m->region, m->level >= MACHINE_LEVEL_REWINDS);
     region_enable_failover_features(m->region, m->level >= MACHINE_LEVEL_FAILOVER);
     region_enable_key_version_reuse_prevention(m->region, m->level >= MACHINE_LEVEL_ERAS);
-    region_enable_trimming_of_stored_conflicts(m->region, m->level >= MACHINE_LEVEL_CONFLICTS);
+    region_enable_secret_erasure_in_conflicts(m->region, m->level >= MACHINE_LEVEL_CONFLICTS);
     region_enable_clock_correction(m->region, m->level >= MACHINE_LEVEL_CLOCKS);
     region_enable_revocation_surviving_log_discard(m->region, m->level >= MACHINE_LEVEL_DENYLISTS);
     region_enable_recovery_from_multiple_restores(m->region, m->level >= MACHINE_LEVEL_RESTORES);
@@ -89,7 +89,7 @@ void machine_enable_supported_replication_features(struct machine *m)
     region_enable_home_region_tiebreak(m->region, m->level >= MACHINE_LEVEL_HOME_TIES);
     region_enable_keeping_tombstones_in_anti_entropy(m->region,
                                                      m->level >= MACHINE_LEVEL_PAST_DELETIONS);
-    region_enable_revoking_after_canceled_restamp(m->region, m->level >= MACHINE_LEVEL_CANCELS);
+    region_enable_revoke_on_clock_correction_cancel(m->region, m->level >= MACHINE_LEVEL_CANCELS);
     region_enable_saving_anti_entropy_losing_writes(m->region, m->level >= MACHINE_LEVEL_HIDDEN);
     region_enable_rejecting_crdt_puts_during_resync(m->region,
                                                     m->level >= MACHINE_LEVEL_CRDT_COPIES);

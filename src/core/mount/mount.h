@@ -61,8 +61,8 @@ const struct mount *mount_next_by_storage_name(const struct mount_table *t,
 const struct mount *mount_find_storage_conflict(const struct mount_table *t, const char *type,
                                                 const char *storage_name);
 /* True if m and an auth method of another type keep their roles or users under the same keys. */
-bool mount_auth_method_storage_collides(const struct mount *m, const char *other_type,
-                                        const char *storage_name);
+bool mount_auth_methods_would_share_storage_keys(const struct mount *m, const char *other_type,
+                                                 const char *storage_name);
 /* Returns a mount whose record is at, above or below the path, or NULL. */
 const struct mount *mount_find_overlapping_path(const struct mount_table *t, const char *path);
 /* True if a stored mount uses the path or the storage name of this built-in mount. */

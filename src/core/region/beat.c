@@ -17,7 +17,8 @@ bool sync_local_region_can_serve_as_copy_source(const struct region_state *s, ui
      * keys that already existed under it must be replicated first. Until then they have no
      * replicated version, so anti-entropy would not send their history. */
     for (size_t i = 0; i < t->n_rules; i++)
-        if (t->rules[i].group == group && region_must_send_initial_sync(s->table, &t->rules[i]))
+        if (t->rules[i].group == group &&
+            region_must_send_existing_keys_of_shared_prefix(s->table, &t->rules[i]))
             return false;
     return true;
 }
@@ -479,7 +480,7 @@ static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct 
     if (group == AUTH_GROUP && !revocation_is_enforced_by_local_region(*y->state) &&
         regions_get_key_version_range_index((*y->state)->table, REGION_OWN_RULE) &&
         !version_vector_dominates(&(*y->state)->groups[group].stable, v) &&
-        revocation_any_awaits_home_enforcement(*y->state, &y->enforced))
+        revocation_any_not_yet_enforced_by_home_region(*y->state, &y->enforced))
         lower_to(v, y->alloc, &y->enforced);
     return all;
 }

@@ -184,7 +184,7 @@ static enum err do_move(struct execution *x)
     if (region_home_move_decode(x->c->bytes, &m) != ERR_OK)
         return ERR_BAD_REQUEST;
     buf_reset(&s->scratch);
-    enum err err = regions_prepare_home_move(s->table, &m, &home, &group, &s->scratch);
+    enum err err = regions_build_op_to_change_home_region(s->table, &m, &home, &group, &s->scratch);
     if (err)
         return err;
     /* Do not take over as the home region while catching up. Anti-entropy can deliver the handover
@@ -287,7 +287,7 @@ static enum err end_comparison(struct execution *x)
     version_vector_copy(&before, x->s->alloc, &x->s->groups[AUTH_GROUP].applied);
     const struct region_table *t = state_table(x->s);
     bool joins = regions_local_region_is_joining_group(x->s->table, x->c->group);
-    enum err err = anti_entropy_finish_merge(x->s, x->c, x->arena);
+    enum err err = anti_entropy_finish_merging_remote_entries(x->s, x->c, x->arena);
     if (!err && joins)
         key_version_range_init_for_newly_shared_prefixes(x->s, x->now_ms);
     for (size_t i = 0; !err && joins && i < t->n_rules; i++)
@@ -313,7 +313,7 @@ static enum err do_merge(struct execution *x)
 {
     switch (x->c->kind) {
     case REGION_DO_COMPARE:
-        return anti_entropy_begin_merge(x->s, x->c, x->arena);
+        return anti_entropy_begin_merging_remote_entries(x->s, x->c, x->arena);
     case REGION_DO_ENTRY:
         return anti_entropy_merge_entry(x->s, x->c);
     case REGION_DO_JOINED:

@@ -484,7 +484,7 @@ static struct region_entry replacement_entry(struct region_sync *y, const struct
      * prefix's sharing rule changed, every region that shared the prefix once had it, so the key
      * must have been deleted there. That is not a conflict. Store a tombstone, so that no conflict
      * is recorded; reshare.c removes the tombstone later. */
-    if (region_entry_replicated_before_sharing_change(*y->state, &here) && c->theirs.n &&
+    if (region_entry_predates_replication_rule_change(*y->state, &here) && c->theirs.n &&
         !region_prefix_data_may_be_from_backup(*y->state,
                                                region_entry_find_prefix_rule(*y->state, &here))) {
         next.there = THERE_DELETED;
@@ -625,7 +625,7 @@ static void finish(struct region_sync *y, struct comparison *c)
     }
 }
 
-bool anti_entropy_client_continue_comparison(struct region_sync *sync)
+bool anti_entropy_client_continue_comparing_with_peer(struct region_sync *sync)
 {
     static enum progress (*const phases[PHASES])(struct region_sync *, struct comparison *) = {
         step_opened,      step_begun,           step_save_strays,   step_hashing, step_digested,

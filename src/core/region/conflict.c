@@ -91,7 +91,7 @@ static bool takes_effect(const struct region_state *s, const struct region_entry
         return true;
     if (s->denylist_rules && lost->space == REGION_KEY && region_is_denylist_key(lost->key))
         return !denylist_value_revokes_more_than_current(lost->value, won->value, 0);
-    if (secret_conflict_loser_has_only_revocations(s, lost, won))
+    if (secret_losing_write_made_only_revocations(s, lost, won))
         return true;
     if (lost->there != THERE_VALUE)
         return (won->there != THERE_VALUE && !may_be_undone) || entry_is_marker(lost) ||

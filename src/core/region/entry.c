@@ -143,7 +143,7 @@ uint64_t region_home_generation_when_entry_written(const struct region_state *s,
 {
     if (e->space == REGION_PART)
         return 0;
-    return regions_get_home_region_generation_at_record(
+    return regions_count_key_home_moves_as_of_record(
         s->table, e->space == REGION_KEY ? e->key : REGION_OWN_RULE, e->origin, e->number);
 }
 

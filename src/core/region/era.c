@@ -227,7 +227,7 @@ void key_version_range_restore_after_sharing_change(struct region_state *s,
     const struct regions *r = s->table;
     const struct region_prefix_rule *rule =
         saved.prefix.len ? rule_with_eras(r, saved.prefix) : NULL;
-    if (!rule || !region_must_send_initial_sync(r, rule) || r->renewing ||
+    if (!rule || !region_must_send_existing_keys_of_shared_prefix(r, rule) || r->renewing ||
         regions_local_region_is_joining_group(r, rule->group))
         return;
     for (uint64_t turn = 1; turn <= saved.takeovers; turn++)
@@ -282,7 +282,8 @@ void key_version_range_init_for_newly_shared_prefixes(struct region_state *s, in
     const struct region_table *t = state_table(s);
     for (size_t i = 0; s->era_rules && !r->renewing && i < t->n_rules; i++) {
         const struct region_prefix_rule *rule = &t->rules[i];
-        if (rule->kind != REGION_HOME || !region_must_send_initial_sync(r, rule) ||
+        if (rule->kind != REGION_HOME ||
+            !region_must_send_existing_keys_of_shared_prefix(r, rule) ||
             regions_local_region_is_joining_group(r, rule->group) ||
             regions_get_key_version_range_index(r, rule->prefix) ||
             !span_equal(regions_get_home_region_status(r, rule).region, regions_local_name(r)))
@@ -307,8 +308,8 @@ static bool has_overtaken_forced_move(const struct regions *r, struct home_gener
     const struct prefix_home *h = &r->homes.items[rival.home];
     const struct prefix_home *forced =
         region_find_home_of_prefix(r, marker_name(home_prefix(h), bytes));
-    uint64_t earlier = regions_get_home_region_generation_at_record(
-        r, home_prefix(h), h->mark.origin, h->mark.number - 1);
+    uint64_t earlier = regions_count_key_home_moves_as_of_record(r, home_prefix(h), h->mark.origin,
+                                                                 h->mark.number - 1);
     return forced && forced->mark.origin == rival.origin && forced->mark.number == rival.number &&
            earlier && earlier + 1 == h->turn;
 }
@@ -327,7 +328,8 @@ static struct region_op build_tie_break(struct region_state *s, struct home_gene
     bool is_takeover;
     buf_reset(&s->scratch);
     if (has_overtaken_forced_move(r, rival) &&
-        regions_prepare_home_move(r, &move, &is_takeover, &group, &s->scratch) == ERR_OK)
+        regions_build_op_to_change_home_region(r, &move, &is_takeover, &group, &s->scratch) ==
+            ERR_OK)
         return (struct region_op){ .kind = REGION_OP_HAND,
                                    .body = arena_copy(&s->out, buf_all(&s->scratch)) };
     return takeover_of(r, move.prefix, rival.turn + 1, &s->out);

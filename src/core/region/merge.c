@@ -104,7 +104,7 @@ int64_t region_max_compactable_revision(const struct region_state *s)
     return compacted > s->settled_revision ? compacted : s->settled_revision;
 }
 
-void anti_entropy_abort_merge(struct region_state *s, uint32_t group)
+void anti_entropy_abort_merging_remote_entries(struct region_state *s, uint32_t group)
 {
     struct group *g = &s->groups[group];
     g->comparison = g->entries = 0;
@@ -112,8 +112,9 @@ void anti_entropy_abort_merge(struct region_state *s, uint32_t group)
     buf_shrink(&g->heads, 0);
 }
 
-enum err anti_entropy_begin_merge(struct region_state *s, const struct region_command *c,
-                                  struct arena *arena)
+enum err anti_entropy_begin_merging_remote_entries(struct region_state *s,
+                                                   const struct region_command *c,
+                                                   struct arena *arena)
 {
     struct group *g = &s->groups[c->group];
     struct replication_positions heads;
@@ -122,7 +123,7 @@ enum err anti_entropy_begin_merge(struct region_state *s, const struct region_co
         return ERR_REGION_PENDING;
     if (!has_unsettled_group(s))
         s->settled_revision = kv_revision(s->kv);
-    anti_entropy_abort_merge(s, c->group);
+    anti_entropy_abort_merging_remote_entries(s, c->group);
     if (!c->chain)
         return ERR_OK;
     g->comparison = c->chain;
@@ -142,8 +143,9 @@ enum err anti_entropy_begin_merge(struct region_state *s, const struct region_co
     return ERR_OK;
 }
 
-enum err anti_entropy_finish_merge(struct region_state *s, const struct region_command *c,
-                                   struct arena *arena)
+enum err anti_entropy_finish_merging_remote_entries(struct region_state *s,
+                                                    const struct region_command *c,
+                                                    struct arena *arena)
 {
     struct group *g = &s->groups[c->group];
     struct replication_positions heads;
@@ -165,7 +167,7 @@ enum err anti_entropy_finish_merge(struct region_state *s, const struct region_c
      * have. The source has already dropped the tombstones that those records created, so the data
      * that we copied from it lacks them too. */
     region_advance_fully_replicated_positions(s, c->group, &heads.stable);
-    anti_entropy_abort_merge(s, c->group);
+    anti_entropy_abort_merging_remote_entries(s, c->group);
     regions_mark_local_region_joined(s->table, c->group);
     g->voids = false;
     s->jumps++;
@@ -236,7 +238,7 @@ static void replace(struct region_state *s, uint32_t group, const struct region_
     /* Record no conflict if our entry `here` was replicated before the prefix's sharing rule last
      * changed. Every region had `here` when the rule changed, so the other region's entry `theirs`
      * is either the same write or a later one, and not a concurrent one. */
-    bool superseded = theirs->there && region_entry_replicated_before_sharing_change(s, here);
+    bool superseded = theirs->there && region_entry_predates_replication_rule_change(s, here);
     anti_entropy_back_up_entry_before_overwrite(s, group, here, theirs);
     region_store_replicated_entry(s, group, theirs);
     if (conflict ||

@@ -20,8 +20,9 @@ static bool contains(struct span text, struct span part)
     return text.len && memmem(text.data, text.len, part.data, part.len);
 }
 
-struct span mount_build_revocation_key_from_uuid(const struct region_state *s,
-                                                 const struct region_entry *e, struct arena *arena)
+struct span mount_build_key_to_track_tightened_settings(const struct region_state *s,
+                                                        const struct region_entry *e,
+                                                        struct arena *arena)
 {
     if (!s->era_rules || e->space != REGION_KEY || !span_starts(e->key, SPAN(MOUNT_RECORDS)))
         return SPAN_NONE;

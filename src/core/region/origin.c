@@ -39,7 +39,7 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin,
         version_vector_set(&g->stable, s->alloc, origin, to.number);
     region_undo_home_moves_after_record(s->table, group, origin, to.number);
     region_table_mark_group_needs_catch_up(s->table, group);
-    anti_entropy_abort_merge(s, group);
+    anti_entropy_abort_merging_remote_entries(s, group);
     g->voids = g->voids || fate != FATE_REISSUE;
     s->jumps++;
     s->rewinds++;
@@ -149,7 +149,7 @@ void region_reconfigure_replication_for_new_table(struct region_state *s,
                                                   struct state_before_table_change before)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
-        anti_entropy_abort_merge(s, group);
+        anti_entropy_abort_merging_remote_entries(s, group);
         /* Schedule tombstone collection. Some tombstones are kept only while a region is removed,
          * and the new table may have added that region back. */
         s->groups[group].unswept |= s->rewind_rules;

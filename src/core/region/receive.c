@@ -187,7 +187,7 @@ static void receive_op(struct region_state *s, const struct region_command *c,
         e.there = e.value.len ? THERE_VALUE : THERE_DELETED;
     } else {
         if (op->kind == REGION_OP_ORIGIN ||
-            !region_home_move_predates_sharing_change(s->table, op->body, c->group, r->hlc))
+            !region_home_move_is_for_outdated_prefix_rule(s->table, op->body, c->group, r->hlc))
             region_apply_home_change_op(s, op,
                                         (struct region_record_stamp){ e.hlc, e.origin, e.number });
         return;

@@ -11,7 +11,7 @@ void region_stop_rereplicating_entries(struct region_sync *sync)
     region_snapshot_close(sync->reissuing);
     sync->reissuing = NULL;
     sync->reissue_group = 1;
-    clock_correction_clear_write_queue(sync);
+    clock_correction_clear_retimestamp_queue(sync);
 }
 
 static void reissue(struct region_sync *y, const struct region_entry *e)
@@ -45,10 +45,10 @@ static bool visit_entry(void *context, const struct region_entry *e)
 {
     struct region_sync *y = context;
     const struct regions *t = (*y->state)->table;
-    if (t->reissuing
-            ? e->fate == FATE_REISSUE && !may_undo_revocation(t, e)
-            : e->fate == FATE_UNSTAMPED && !entry_is_conflict(e) &&
-                  region_must_send_initial_sync(t, region_entry_find_prefix_rule(*y->state, e)))
+    if (t->reissuing ? e->fate == FATE_REISSUE && !may_undo_revocation(t, e)
+                     : e->fate == FATE_UNSTAMPED && !entry_is_conflict(e) &&
+                           region_must_send_existing_keys_of_shared_prefix(
+                               t, region_entry_find_prefix_rule(*y->state, e)))
         reissue(y, e);
     return y->pending < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
 }
@@ -102,7 +102,7 @@ static bool reissue_markers(struct region_sync *y, const struct region_state *s)
 static bool reissue_abandoned_branch(struct region_sync *y, const struct region_state *s)
 {
     bool restamps = s->table->renewing == REGION_END_RESTAMPED;
-    if (!y->reissuing && (restamps ? clock_correction_propose_new_write_timestamps(y)
+    if (!y->reissuing && (restamps ? clock_correction_propose_corrected_timestamps(y)
                                    : y->reissue_group == AUTH_GROUP && reissue_markers(y, s)))
         return true;
     for (; y->reissue_group <= REGION_GROUPS_MAX; y->reissue_group++)

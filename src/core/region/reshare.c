@@ -49,7 +49,7 @@ bool region_key_existed_before_prefix_was_shared(const struct region_state *s,
             (!rule->previous_group && !span_equal(rule->founder, regions_local_name(s->table))));
 }
 
-bool region_entry_replicated_before_sharing_change(const struct region_state *s,
+bool region_entry_predates_replication_rule_change(const struct region_state *s,
                                                    const struct region_entry *e)
 {
     const struct region_prefix_rule *rule =
@@ -96,7 +96,7 @@ bool region_resent_entry_is_older_than_local(const struct region_state *s,
                                              const struct region_entry *resent,
                                              const struct region_entry *local)
 {
-    return region_entry_replicated_before_sharing_change(s, local) &&
+    return region_entry_predates_replication_rule_change(s, local) &&
            is_copy(s, region_entry_find_prefix_rule(s, resent), resent) &&
            resent->time_ms < local->time_ms;
 }
@@ -346,7 +346,7 @@ void region_delete_leftover_key_after_sharing_change(struct region_state *s, uin
     if (outdated && region_key_existed_before_prefix_was_shared(s, &here))
         return;
     if ((listed && !founder_has_newer_keys(s, rule)) ||
-        !region_entry_replicated_before_sharing_change(s, &here))
+        !region_entry_predates_replication_rule_change(s, &here))
         region_store_write_conflict(s, rule->group, &here, &none, NULL);
     s->counts.repaired += stray && listed && !region_is_catching_up(s, rule->group);
 }

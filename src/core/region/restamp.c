@@ -196,7 +196,7 @@ void clock_correction_queue_write_to_retimestamp(struct region_sync *sync,
         tree_insert(&sync->restamp.queue, w, &w->node);
 }
 
-bool clock_correction_propose_new_write_timestamps(struct region_sync *sync)
+bool clock_correction_propose_corrected_timestamps(struct region_sync *sync)
 {
     struct restamp *r = &sync->restamp;
     bool any = r->queue.root != NULL;
@@ -220,7 +220,7 @@ bool clock_correction_propose_new_write_timestamps(struct region_sync *sync)
     return any;
 }
 
-void clock_correction_clear_write_queue(struct region_sync *sync)
+void clock_correction_clear_retimestamp_queue(struct region_sync *sync)
 {
     tree_walk(&sync->restamp.queue, free_write, sync->alloc);
     sync->restamp.queue.root = NULL;
@@ -242,8 +242,8 @@ static uint64_t next_timestamp(struct regions *r, uint64_t old, uint64_t propose
     return old < r->restamp_hlc ? old : r->restamp_hlc;
 }
 
-bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group,
-                                          struct region_entry *e, uint64_t hlc, int64_t now_ms)
+bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
+                                        struct region_entry *e, uint64_t hlc, int64_t now_ms)
 {
     struct region_entry rival;
     if (!s->clock_rules || !hlc) {

@@ -616,8 +616,9 @@ bool revocation_marker_tightens_vault_settings(const struct region_state *s,
     return kind_of(s, e) != OTHER && span_starts(key_suffix, SPAN("{"));
 }
 
-bool acl_restriction_apply_to_entry(const struct region_state *s, struct region_entry *e,
-                                    struct span restriction, struct arena *arena)
+bool acl_apply_tightened_vault_settings_to_entry(const struct region_state *s,
+                                                 struct region_entry *e, struct span restriction,
+                                                 struct arena *arena)
 {
     json_t *record = read_record(s, e, arena), *changes = record ? read_object(restriction) : NULL;
     bool changed = changes && repeat_changes(s, kind_of(s, e), record, changes);
@@ -657,7 +658,7 @@ bool acl_vault_record_still_allows_revoked_access(const struct region_state *s,
     struct region_entry copy = *c->entry;
     struct arena arena;
     arena_open_small(&arena, s->alloc);
-    bool violated = acl_restriction_apply_to_entry(s, &copy, restriction, &arena);
+    bool violated = acl_apply_tightened_vault_settings_to_entry(s, &copy, restriction, &arena);
     arena_close(&arena);
     return violated;
 }

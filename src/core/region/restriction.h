@@ -34,8 +34,9 @@ bool revocation_marker_tightens_vault_settings(const struct region_state *s,
                                                struct span key_suffix);
 /* Applies `restriction`, a JSON description of tightened Vault settings, to the value of the entry
  * `e`. Returns true if the value changed. */
-bool acl_restriction_apply_to_entry(const struct region_state *s, struct region_entry *e,
-                                    struct span restriction, struct arena *arena);
+bool acl_apply_tightened_vault_settings_to_entry(const struct region_state *s,
+                                                 struct region_entry *e, struct span restriction,
+                                                 struct arena *arena);
 
 /* Caches the parsed Vault policy of `entry` while it is checked against many restrictions. A
  * restriction is the access-reducing part of an edit, and they accumulate while a region is

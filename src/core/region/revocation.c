@@ -120,7 +120,7 @@ static void find_markers_for(const struct region_state *s, const struct region_e
     if (e->space == REGION_USER)
         find_markers(s, REGION_USER, SPAN_NONE, NULL, out);
     arena_open_small(&arena, s->alloc);
-    struct span mount = mount_build_revocation_key_from_uuid(s, e, &arena);
+    struct span mount = mount_build_key_to_track_tightened_settings(s, e, &arena);
     if (mount.len)
         find_markers(s, REGION_KEY, mount, NULL, out);
     arena_close(&arena);
@@ -236,7 +236,7 @@ static void note_restrictions(struct region_state *s, const struct region_entry 
                          acl_describe_access_reduced_by_write(s, before, after, arena) };
     if (m.replacement.len)
         add_marker(s, &m);
-    m.key = mount_build_revocation_key_from_uuid(s, after, arena);
+    m.key = mount_build_key_to_track_tightened_settings(s, after, arena);
     if (m.replacement.len && m.key.len && !mount_entry_was_created_by_vault_remount(before, after))
         add_marker(s, &m);
 }
@@ -252,9 +252,9 @@ static void add_parent_marker(struct region_state *s, struct revocation_parent p
     s->markers.items[0] = name;
 }
 
-void revocation_track_access_removed_by_local_write(struct region_state *s,
-                                                    const struct region_entry *before,
-                                                    const struct region_entry *after)
+void revocation_queue_markers_for_local_write(struct region_state *s,
+                                              const struct region_entry *before,
+                                              const struct region_entry *after)
 {
     struct arena arena;
     struct revocation_parent mount;
@@ -271,7 +271,8 @@ void revocation_track_access_removed_by_local_write(struct region_state *s,
         add_marker(s, &(struct marker){ REGION_KEY, after->key,
                                         grant_revocation_id_for_secret_settings(before, &arena),
                                         SPAN_NONE });
-    if (s->cascade_rules && revocation_find_mount_disabled_by_write(s, after, &arena, &mount))
+    if (s->cascade_rules &&
+        revocation_get_vault_mount_if_write_disabled_it(s, after, &arena, &mount))
         add_parent_marker(s, mount);
     arena_close(&arena);
 }
@@ -468,7 +469,7 @@ static void overwrite(struct region_state *s, const struct region_entry *lost,
         keys_find_reserved_prefix(lost->key) == KEYS_POLICY)
         reserve_policy_name(s, next, lost->value);
     region_set_entry_timestamp_and_record_id(s, AUTH_GROUP, region_next_hlc(s), next);
-    revocation_track_access_removed_by_local_write(s, lost, next);
+    revocation_queue_markers_for_local_write(s, lost, next);
     region_store_replicated_entry(s, AUTH_GROUP, next);
     struct region_op op = region_build_replication_op_for_entry(next);
     region_replicate_user_and_role_changes(s, next->hlc, &op, 1, &about);
@@ -515,7 +516,7 @@ static bool remove_revoked(const struct region_state *s, struct region_entry *e,
         if (is_restriction(s, &m)) {
             if (!acl_vault_record_still_allows_revoked_access(s, &check, m.replacement))
                 continue;
-            restricted |= acl_restriction_apply_to_entry(s, e, m.replacement, arena);
+            restricted |= acl_apply_tightened_vault_settings_to_entry(s, e, m.replacement, arena);
             acl_restriction_checker_clear_cache(&check);
         }
         replacements[i] = m.replacement;
@@ -571,9 +572,9 @@ void revocation_erase_destroyed_secret_versions(const struct region_state *s,
     VEC_CLOSE(&markers.list, s->alloc);
 }
 
-bool secret_conflict_loser_has_only_revocations(const struct region_state *s,
-                                                const struct region_entry *loser,
-                                                const struct region_entry *winner)
+bool secret_losing_write_made_only_revocations(const struct region_state *s,
+                                               const struct region_entry *loser,
+                                               const struct region_entry *winner)
 {
     struct region_entry result = *winner, cause = { 0 };
     struct arena arena;
@@ -652,7 +653,7 @@ static void enforce_on_children(struct region_state *s, struct revocation_parent
     if (!s->cascade_rules)
         return;
     arena_open_small(&arena, s->alloc);
-    revocation_list_keys_of_mount_or_approle(s, p, &arena, &children);
+    revocation_find_keys_under_mount_or_approle(s, p, &arena, &children);
     for (size_t i = 0; i < children.keys.n; i++)
         enforce_on_entry(s, REGION_KEY, children.keys.items[i], before);
     VEC_CLOSE(&children.keys, s->alloc);
@@ -733,8 +734,8 @@ bool revocation_is_enforced_by_local_region(const struct region_state *s)
            (may == REGION_WRITABLE || may == REGION_DRAINED);
 }
 
-bool revocation_any_awaits_home_enforcement(const struct region_state *s,
-                                            const struct version_vector *enforced)
+bool revocation_any_not_yet_enforced_by_home_region(const struct region_state *s,
+                                                    const struct version_vector *enforced)
 {
     struct items markers = { 0 };
     bool found = false;

@@ -99,7 +99,7 @@ void region_enable_key_version_reuse_prevention(struct region_state *s, bool ena
     s->era_rules = enabled;
 }
 
-void region_enable_trimming_of_stored_conflicts(struct region_state *s, bool enabled)
+void region_enable_secret_erasure_in_conflicts(struct region_state *s, bool enabled)
 {
     s->conflict_rules = enabled;
 }
@@ -154,7 +154,7 @@ void region_enable_keeping_superseded_home_moves(struct region_state *s, bool en
     s->table->keeps_superseded = enabled;
 }
 
-void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool enabled)
+void region_enable_revoke_on_clock_correction_cancel(struct region_state *s, bool enabled)
 {
     s->revokes_after_cancel = enabled;
 }

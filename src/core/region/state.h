@@ -85,7 +85,7 @@ void region_enable_key_version_reuse_prevention(struct region_state *s, bool ena
  *
  * - When a secret is stored as a conflict, the data of its destroyed versions is erased.
  * - No conflicts are stored for the keys that mark a conflict as resolved (KEYS_RESOLVED). */
-void region_enable_trimming_of_stored_conflicts(struct region_state *s, bool enabled);
+void region_enable_secret_erasure_in_conflicts(struct region_state *s, bool enabled);
 
 /* Enables the rules of cluster version 22 for wrong clocks. Call it before each region command.
  *
@@ -147,7 +147,7 @@ void region_enable_keeping_tombstones_in_anti_entropy(struct region_state *s, bo
  * (restamp.c). During the pause it cannot remove access that has been revoked. If the correction
  * completes, the anti-entropy run that follows removes that access. With this rule, the region also
  * removes it if the correction is canceled. */
-void region_enable_revoking_after_canceled_restamp(struct region_state *s, bool enabled);
+void region_enable_revoke_on_clock_correction_cancel(struct region_state *s, bool enabled);
 /* Enables a rule for conflicts during anti-entropy. A received entry can lose to an entry that was
  * copied by an anti-entropy run that has not finished, and the winner may yet be discarded. With
  * this rule the loser is saved, so that it can be restored in that case (hidden.c). */

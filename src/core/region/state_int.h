@@ -177,7 +177,7 @@ struct region_state {
      * region_enable_key_version_reuse_prevention. */
     bool era_rules;
     /* Enables the rules of cluster version 21, which limit what is stored as a conflict; see
-     * region_enable_trimming_of_stored_conflicts. */
+     * region_enable_secret_erasure_in_conflicts. */
     bool conflict_rules;
     bool clock_rules;      /* see region_enable_clock_correction */
     bool denylist_rules;   /* see region_enable_revocation_surviving_log_discard */
@@ -194,7 +194,7 @@ struct region_state {
      * region's history of the key; see region_enable_keeping_tombstones_in_anti_entropy. */
     bool skips_past_deletions;
     /* If true, revoked access is removed when a correction of wrong timestamps is canceled; see
-     * region_enable_revoking_after_canceled_restamp. */
+     * region_enable_revoke_on_clock_correction_cancel. */
     bool revokes_after_cancel;
     /* If true, an entry that loses to one copied by an unfinished anti-entropy run is saved, so
      * that it can be restored; see region_enable_saving_anti_entropy_losing_writes. */
@@ -530,8 +530,8 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
 /* Corrects the timestamp of the write `e`, which was made while the clock was wrong, before the
  * write is replicated again. Returns false if another region's write is newer than the corrected
  * timestamp, in which case that write has replaced `e`. */
-bool clock_correction_set_entry_timestamp(struct region_state *s, uint32_t group,
-                                          struct region_entry *e, uint64_t hlc, int64_t now_ms);
+bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
+                                        struct region_entry *e, uint64_t hlc, int64_t now_ms);
 
 /* ---- era.c ---- */
 
@@ -595,12 +595,12 @@ bool revocation_entry_marks_access_granted_again(const struct region_entry *e);
 /* Finds the access that a local write has revoked, such as a role removed from a user. For each
  * item, queues a marker for the other regions, so that a concurrent write cannot undo the
  * revocation (revocation.c). */
-void revocation_track_access_removed_by_local_write(struct region_state *s,
-                                                    const struct region_entry *before,
-                                                    const struct region_entry *after);
+void revocation_queue_markers_for_local_write(struct region_state *s,
+                                              const struct region_entry *before,
+                                              const struct region_entry *after);
 /* Writes `ops` as a replication record of the group that holds users and roles (AUTH_GROUP). Adds
  * the markers that tell other regions which access the write revoked. Call
- * revocation_track_access_removed_by_local_write first to compute them. */
+ * revocation_queue_markers_for_local_write first to compute them. */
 void region_replicate_user_and_role_changes(struct region_state *s, uint64_t hlc,
                                             const struct region_op *ops, size_t n,
                                             const struct region_write_info *write_info);
@@ -613,9 +613,9 @@ bool revocation_parent_delete_overrides_write(const struct region_state *s,
 /* `loser` and `winner` are concurrent writes to one secret. Returns true if nothing of `loser` is
  * lost, because it only made revocations, such as destroying a version. Revocations are replicated
  * separately, and will be applied to `winner` too. */
-bool secret_conflict_loser_has_only_revocations(const struct region_state *s,
-                                                const struct region_entry *loser,
-                                                const struct region_entry *winner);
+bool secret_losing_write_made_only_revocations(const struct region_state *s,
+                                               const struct region_entry *loser,
+                                               const struct region_entry *winner);
 /* True if `e` is a secret, and the region that wrote `e` has also written a revocation marker for
  * that secret, for example by destroying a version. */
 bool secret_writer_region_has_revoked_a_version(const struct region_state *s,
@@ -649,8 +649,8 @@ bool revocation_is_enforced_by_local_region(const struct region_state *s);
 /* True if there is a revocation of access that a home region may not have enforced yet. That is the
  * case if the replication record with the revocation's marker has not reached all regions, and is
  * not covered by the version vector `enforced`. */
-bool revocation_any_awaits_home_enforcement(const struct region_state *s,
-                                            const struct version_vector *enforced);
+bool revocation_any_not_yet_enforced_by_home_region(const struct region_state *s,
+                                                    const struct version_vector *enforced);
 
 /* ---- denylist.c: revoked tokens and certificates ---- */
 
@@ -691,12 +691,14 @@ void region_encode_group_replication_positions(const struct region_state *s, uin
                                                bool with_details, struct buf *out);
 bool replication_positions_decode(struct span bytes, struct arena *arena,
                                   struct replication_positions *out);
-enum err anti_entropy_begin_merge(struct region_state *s, const struct region_command *c,
-                                  struct arena *arena);
+enum err anti_entropy_begin_merging_remote_entries(struct region_state *s,
+                                                   const struct region_command *c,
+                                                   struct arena *arena);
 enum err anti_entropy_merge_entry(struct region_state *s, const struct region_command *c);
-enum err anti_entropy_finish_merge(struct region_state *s, const struct region_command *c,
-                                   struct arena *arena);
-void anti_entropy_abort_merge(struct region_state *s, uint32_t group);
+enum err anti_entropy_finish_merging_remote_entries(struct region_state *s,
+                                                    const struct region_command *c,
+                                                    struct arena *arena);
+void anti_entropy_abort_merging_remote_entries(struct region_state *s, uint32_t group);
 bool anti_entropy_entry_needs_repair(const struct region_state *s,
                                      const struct region_entry *remote);
 /* If the source region is lost before an anti-entropy run completes, the writes that were copied
@@ -747,7 +749,7 @@ bool region_entry_written_under_old_prefix_rule(const struct region_state *s, ui
 /* True if `e` was replicated before the last change to how its key prefix is shared. Every region
  * that shared the prefix at that time had `e`, because such a change waits until they all have the
  * same writes. */
-bool region_entry_replicated_before_sharing_change(const struct region_state *s,
+bool region_entry_predates_replication_rule_change(const struct region_state *s,
                                                    const struct region_entry *e);
 /* Stores as a conflict a write that was made under an earlier sharing rule and arrived after that
  * rule was replaced. */

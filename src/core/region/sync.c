@@ -286,7 +286,7 @@ bool region_sync_run_leader_tasks(struct region_sync *sync, int64_t now_ms, int6
     if (!s->table->renewing && !sync->pending)
         anti_entropy_start_if_needed(sync);
     if (sync->comparison && !sync->pending)
-        more = anti_entropy_client_continue_comparison(sync) || more;
+        more = anti_entropy_client_continue_comparing_with_peer(sync) || more;
     if (!sync->pending)
         more = region_continue_key_cleanup_after_sharing_change(sync) || more;
     if (now_ms >= sync->stable_ms)

@@ -258,9 +258,9 @@ clock_correction_decide_next_step(struct region_sync *sync,
                                   uint64_t *valid_hlc);
 void clock_correction_queue_write_to_retimestamp(struct region_sync *sync,
                                                  const struct region_entry *e);
-bool clock_correction_propose_new_write_timestamps(
+bool clock_correction_propose_corrected_timestamps(
     struct region_sync *sync); /* returns false if no writes were queued */
-void clock_correction_clear_write_queue(struct region_sync *sync);
+void clock_correction_clear_retimestamp_queue(struct region_sync *sync);
 
 /* ---- the leader's tasks; each step function returns true if it has more work ready ---- */
 
@@ -309,7 +309,7 @@ bool anti_entropy_entry_may_be_from_forked_log(const struct region_sync *sync,
 /* ---- compare.c ---- */
 
 void anti_entropy_start(struct region_sync *sync, struct sync_peer *p, uint32_t group, bool repair);
-bool anti_entropy_client_continue_comparison(struct region_sync *sync);
+bool anti_entropy_client_continue_comparing_with_peer(struct region_sync *sync);
 void anti_entropy_close(struct region_sync *sync);
 /* Returns the group that an anti-entropy repair is running for, or 0. */
 uint32_t anti_entropy_group_under_repair(const struct region_sync *sync);

@@ -304,8 +304,9 @@ struct region_home_move {
  * region must replicate. Sets *home to true if this region takes over (REGION_OP_HOME), and to
  * false if it hands the prefix to another (REGION_OP_HAND). Errors: ERR_REGION_RULE if no rule has
  * the prefix, ERR_REGION_UNKNOWN, ERR_REGION_ELSEWHERE, ERR_REGION_MOVING, ERR_REGION_ABSENT. */
-enum err regions_prepare_home_move(const struct regions *r, const struct region_home_move *m,
-                                   bool *home, uint32_t *group, struct buf *body) MUST_CHECK;
+enum err regions_build_op_to_change_home_region(const struct regions *r,
+                                                const struct region_home_move *m, bool *home,
+                                                uint32_t *group, struct buf *body) MUST_CHECK;
 /* Finds the next home region move that the leader must propose without an operator's request.
  * Returns false if there is none.
  *
@@ -315,8 +316,8 @@ enum err regions_prepare_home_move(const struct regions *r, const struct region_
 bool regions_next_home_move_to_propose(const struct regions *r, struct region_home_move *out);
 /* Returns the number of times that the key's home region had moved when the given record was
  * written, as far as the record's writer knew. */
-uint64_t regions_get_home_region_generation_at_record(const struct regions *r, struct span key,
-                                                      uint64_t writer_id, uint64_t record_number);
+uint64_t regions_count_key_home_moves_as_of_record(const struct regions *r, struct span key,
+                                                   uint64_t writer_id, uint64_t record_number);
 
 /* The state of a prefix's home, for status output. */
 struct region_home_status {
@@ -331,7 +332,8 @@ struct region_home_status regions_get_home_region_status(const struct regions *r
                                                          const struct region_prefix_rule *rule);
 /* When a prefix is shared, one region (rule->founder) must send the keys that already exist under
  * it to the other regions. True if that is this region, and it has not finished. */
-bool region_must_send_initial_sync(const struct regions *r, const struct region_prefix_rule *rule);
+bool region_must_send_existing_keys_of_shared_prefix(const struct regions *r,
+                                                     const struct region_prefix_rule *rule);
 
 /* ---- catching up ---- */
 

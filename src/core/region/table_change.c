@@ -335,7 +335,7 @@ static enum err remove_regions(const struct regions *r, const struct region_chan
 static void hand_over_copies(const struct regions *r, struct draft *d)
 {
     for (struct region_prefix_rule *rule = d->rules; rule < d->rules + d->table.n_rules; rule++) {
-        if (!region_must_send_initial_sync(r, rule))
+        if (!region_must_send_existing_keys_of_shared_prefix(r, rule))
             continue;
         struct span heir = choose_heir(r, &d->table, rule, epoch_after_change(&d->table, rule));
         if (region_is_in_replication_group(&d->table, heir, rule->group))

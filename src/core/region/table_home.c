@@ -66,7 +66,8 @@ bool region_is_initial_sync_done(const struct regions *r, const struct region_pr
     return !region_is_in_replication_group(&r->now.table, rule->founder, rule->group);
 }
 
-bool region_must_send_initial_sync(const struct regions *r, const struct region_prefix_rule *rule)
+bool region_must_send_existing_keys_of_shared_prefix(const struct regions *r,
+                                                     const struct region_prefix_rule *rule)
 {
     return span_equal(rule->founder, name_of(&r->self)) && !region_is_initial_sync_done(r, rule);
 }
@@ -195,8 +196,8 @@ bool region_proposed_table_replicates_key(const struct regions *r, struct span k
     return rule && key_policy(rule, key, &own) != REGION_LOCAL;
 }
 
-uint64_t regions_get_home_region_generation_at_record(const struct regions *r, struct span key,
-                                                      uint64_t writer_id, uint64_t record_number)
+uint64_t regions_count_key_home_moves_as_of_record(const struct regions *r, struct span key,
+                                                   uint64_t writer_id, uint64_t record_number)
 {
     const struct region_prefix_rule *rule =
         r && r->turns.n ? region_find_prefix_rule_for_key(r, key) : NULL;
@@ -376,8 +377,8 @@ void region_clear_home_regions_of_changed_prefixes(struct regions *r, const stru
     }
 }
 
-bool region_home_move_predates_sharing_change(const struct regions *r, struct span body,
-                                              uint32_t group, uint64_t hlc)
+bool region_home_move_is_for_outdated_prefix_rule(const struct regions *r, struct span body,
+                                                  uint32_t group, uint64_t hlc)
 {
     struct span prefix;
     if (!r->now.table.cut || !span_sized(&body, REGION_PREFIX_MAX, &prefix))
@@ -433,7 +434,7 @@ static enum err validate_handover(const struct regions *r, const struct region_p
         return ERR_REGION_UNKNOWN;
     if (!(region_group_find(t, rule->group)->regions >> at & 1))
         return ERR_REGION_ABSENT;
-    if (home.handed.len || region_must_send_initial_sync(r, rule))
+    if (home.handed.len || region_must_send_existing_keys_of_shared_prefix(r, rule))
         return ERR_REGION_MOVING;
     if (!span_equal(home.region, name_of(&r->self)))
         return ERR_REGION_ELSEWHERE;
@@ -455,15 +456,16 @@ static enum err validate_move(const struct regions *r, const struct region_prefi
     case REGION_MOVE_TAKE:
         return must_take_over(r, rule) ? ERR_OK : ERR_REGION_ELSEWHERE;
     case REGION_MOVE_OPEN:
-        return region_must_send_initial_sync(r, rule) ? ERR_OK : ERR_REGION_THERE;
+        return region_must_send_existing_keys_of_shared_prefix(r, rule) ? ERR_OK : ERR_REGION_THERE;
     case REGION_MOVE_KINDS:
     default:
         return ERR_BAD_REQUEST;
     }
 }
 
-enum err regions_prepare_home_move(const struct regions *r, const struct region_home_move *m,
-                                   bool *home, uint32_t *group, struct buf *body)
+enum err regions_build_op_to_change_home_region(const struct regions *r,
+                                                const struct region_home_move *m, bool *home,
+                                                uint32_t *group, struct buf *body)
 {
     const struct region_prefix_rule *rule = rule_find(r, m->prefix);
     if (!regions_current_table(r))
@@ -497,7 +499,8 @@ bool regions_next_home_move_to_propose(const struct regions *r, struct region_ho
             continue;
         *out = (struct region_home_move){ .prefix = rule->prefix };
         out->kind = must_take_over(r, rule) ? REGION_MOVE_TAKE : REGION_MOVE_OPEN;
-        if (out->kind == REGION_MOVE_TAKE || region_must_send_initial_sync(r, rule))
+        if (out->kind == REGION_MOVE_TAKE ||
+            region_must_send_existing_keys_of_shared_prefix(r, rule))
             return true;
     }
     return false;

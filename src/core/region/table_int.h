@@ -209,8 +209,8 @@ void region_clear_home_regions_of_changed_prefixes(struct regions *r, const stru
 /* `body` is a replicated operation that gives a prefix a new home region. Returns true if it is
  * outdated, because the rule for sharing that prefix between regions has been replaced since it was
  * written. */
-bool region_home_move_predates_sharing_change(const struct regions *r, struct span body,
-                                              uint32_t group, uint64_t hlc);
+bool region_home_move_is_for_outdated_prefix_rule(const struct regions *r, struct span body,
+                                                  uint32_t group, uint64_t hlc);
 /* Encodes the home regions of a group's prefixes, or of all prefixes if group is 0. */
 void region_encode_home_region_assignments(const struct regions *r, uint32_t group,
                                            struct buf *out);

@@ -243,7 +243,8 @@ static enum err move(int at, uint8_t kind, const char *to, struct region_record_
     bool home;
     uint32_t group;
     buf_open(&b, &heap);
-    enum err err = regions_prepare_home_move(clusters[at].regions, &m, &home, &group, &b);
+    enum err err =
+        regions_build_op_to_change_home_region(clusters[at].regions, &m, &home, &group, &b);
     for (int i = 0; i < n && err == ERR_OK; i++)
         err = home ? regions_apply_home_region_takeover(clusters[i].regions, buf_all(&b), mark)
                    : regions_apply_home_region_handover(clusters[i].regions, buf_all(&b), mark);
@@ -277,8 +278,8 @@ TEST(region_home_moves)
     EXPECT(move(1, REGION_MOVE_TAKE, "", (struct region_record_stamp){ 3, 90, 1 }, 2) == ERR_OK);
     EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_WRITABLE);
     struct span key = SPAN("confman/config/a/b");
-    EXPECT(regions_get_home_region_generation_at_record(clusters[0].regions, key, 90, 1) == 1);
-    EXPECT(regions_get_home_region_generation_at_record(clusters[0].regions, key, 100, 99) == 0);
+    EXPECT(regions_count_key_home_moves_as_of_record(clusters[0].regions, key, 90, 1) == 1);
+    EXPECT(regions_count_key_home_moves_as_of_record(clusters[0].regions, key, 100, 99) == 0);
     EXPECT(teardown());
 }
 

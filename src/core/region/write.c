@@ -156,7 +156,7 @@ void region_replicate_changes_after_local_write(struct region_state *s,
             struct region_entry before = changes[i].prev
                                              ? region_entry_from_kv_version(s, changes[i].prev)
                                              : (struct region_entry){ 0 };
-            revocation_track_access_removed_by_local_write(s, &before, &e);
+            revocation_queue_markers_for_local_write(s, &before, &e);
         }
         if (v->tombstone)
             non_kv_item_add(s, s->writing, &e, s->stamp);
@@ -188,7 +188,7 @@ static void replicate_auth(struct region_state *s, enum region_space space, stru
         struct region_op op = region_build_replication_op_for_entry(&e);
         non_kv_item_add(s, AUTH_GROUP, &e,
                         region_entry_pack_timestamp_and_record_id(s, AUTH_GROUP, &e));
-        revocation_track_access_removed_by_local_write(s, &before, &e);
+        revocation_queue_markers_for_local_write(s, &before, &e);
         region_replicate_user_and_role_changes(s, e.hlc, &op, 1, about);
     }
     buf_close(&all);
@@ -241,7 +241,7 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
             : region_find_prefix_rule_for_key(r, space == REGION_KEY ? key : REGION_OWN_RULE);
     if (!rule || !region_self_is_in_replication_group(s, group))
         return;
-    bool founds = region_must_send_initial_sync(r, rule) && !r->renewing &&
+    bool founds = region_must_send_existing_keys_of_shared_prefix(r, rule) && !r->renewing &&
                   !regions_local_region_is_joining_group(r, group);
     if (founds && entry_is_user_or_role(&e) && !e.there) {
         region_replicate_auth_change(s, space, key,
@@ -254,7 +254,7 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
                     : first_timestamp(rule, e.time_ms, now_ms);
     else if (!r->reissuing || e.fate != FATE_REISSUE ||
              (r->renewing == REGION_END_RESTAMPED &&
-              !clock_correction_set_entry_timestamp(s, group, &e, hlc, now_ms)))
+              !clock_correction_retimestamp_write(s, group, &e, hlc, now_ms)))
         return;
     else if (r->renewing == REGION_END_FORKED && s->rewind_rules)
         region_assign_unused_key_version_after_fork(s, &e, now_ms);

@@ -338,7 +338,7 @@ static bool refill_wave(struct step_context *x)
 static bool is_blocked_besides_silence(const struct step_context *x)
 {
     if (x->f->census->silent.len ||
-        rollout_evaluate_region_reports(x->r, x->f, 0).verdict != ROLLOUT_GOOD)
+        rollout_evaluate_gates_across_regions(x->r, x->f, 0).verdict != ROLLOUT_GOOD)
         return true;
     for (size_t i = ROLLOUT_HEALTH; i < ROLLOUT_BUILTIN_GATES + x->r->plan.n_gates; i++) {
         enum rollout_verdict v = verdict_at(x, i, false);
@@ -411,7 +411,7 @@ static bool advance_after_bake(struct step_context *x)
     const struct rollout_state *s = x->s;
     if (s->n_waves == p->n_waves && !s->final_goal)
         return enter_phase(x, ROLLOUT_DONE, "done", "");
-    if (!s->skip && !rollout_in_time_window(p->hours, x->f->wall_ms))
+    if (!s->skip && !rollout_time_is_within_allowed_hours(p->hours, x->f->wall_ms))
         return wait_for(x, arena_format(x->arena, "for %.*s UTC", SPAN_ARG(p->hours)));
     return s->final_goal ? continue_wave(x) : open_wave(x);
 }

@@ -173,8 +173,8 @@ void rollout_evaluate_local_gates(const struct rollout *r, struct rollout_leader
 {
     struct rollout_gate_result *clients = &leader->gates[ROLLOUT_CLIENTS];
     *clients = evaluate_clients(r, leader, inputs, counts);
-    rollout_keep_worse_gate_result(clients,
-                                   rollout_evaluate_region_reports(r, inputs, counts->failed));
+    rollout_keep_worse_gate_result(
+        clients, rollout_evaluate_gates_across_regions(r, inputs, counts->failed));
     leader->gates[ROLLOUT_HEALTH] = evaluate_health(r, leader, inputs->now_ms, counts);
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind == ROLLOUT_PERSON)

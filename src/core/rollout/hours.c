@@ -64,7 +64,7 @@ bool rollout_time_window_is_valid(struct span hours)
     return read_hours(hours, &h);
 }
 
-bool rollout_in_time_window(struct span hours, int64_t wall_ms)
+bool rollout_time_is_within_allowed_hours(struct span hours, int64_t wall_ms)
 {
     struct hours h;
     int64_t minutes = wall_ms > 0 ? wall_ms / 60000 : 0, minute = minutes % DAY_MINUTES;

@@ -35,7 +35,7 @@ struct rollout_region_report rollout_region_report_load(const struct kv *kv, str
         .others = count_in(o, "others_then"),
         .why = jdoc_get_text(o, "why"),
         .survives_drain = jdoc_get_bool(o, "survives_drain"),
-        .roster = rollout_decode_client_crash_tracking(o, arena),
+        .roster = rollout_read_client_crash_tracking_json(o, arena),
     };
     struct rollout_selection *selection = ARENA_NEW(arena, struct rollout_selection);
     if (rollout_decode_client_selection_json(o, selection) && selection->limited)
@@ -59,7 +59,8 @@ static bool is_current(const struct rollout_region_report *seen, const struct ro
            seen->bound == rollout_current_wave_bound(s);
 }
 
-void rollout_apply_local_region_report(struct rollout *r, const struct rollout_region_report *own)
+void rollout_update_from_local_region_status(struct rollout *r,
+                                             const struct rollout_region_report *own)
 {
     r->stopped = own->verdict == ROLLOUT_BREAKS;
     if (is_current(own, &r->state)) {
@@ -160,14 +161,14 @@ struct span rollout_build_region_report(const struct rollout *shared,
     jsonw_put_text_if_set(&w, "why", span_text(worst.why));
     rollout_write_json_field_if_true(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
     rollout_write_json_field_if_true(&w, "survives_drain", inputs->survives_drain);
-    rollout_encode_client_crash_tracking(&w, &s->roster, false);
+    rollout_write_client_crash_tracking_json(&w, &s->roster, false);
     jsonw_object_end(&w);
     return arena_take(arena, &b);
 }
 
-struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout *r,
-                                                           const struct rollout_inputs *inputs,
-                                                           int64_t local_failures)
+struct rollout_gate_result
+rollout_evaluate_gates_across_regions(const struct rollout *r, const struct rollout_inputs *inputs,
+                                      int64_t local_failures)
 {
     struct rollout_gate_result all = { .verdict = ROLLOUT_GOOD };
     for (size_t i = 0; i < inputs->n_regions; i++) {

@@ -179,7 +179,7 @@ int64_t rollout_value_checksum(const struct kv_version *v);
 /* True if reports from this user's clients are counted. */
 bool rollout_accepts_client_reports_from_user(const struct rollout_plan *p, struct span user);
 bool rollout_plan_has_environment(const struct rollout_plan *p, struct span name);
-bool rollout_in_time_window(struct span hours, int64_t wall_ms);
+bool rollout_time_is_within_allowed_hours(struct span hours, int64_t wall_ms);
 
 /* ---- the state ---- */
 

@@ -36,7 +36,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     buf_open(&out, &heap);
     if (!rollout_parse_labels_header(header, &arena, &labels))
         CHECK(rollout_get_label(labels, SPAN("client")).len);
-    rollout_in_time_window(header, 1);
+    rollout_time_is_within_allowed_hours(header, 1);
     rollout_gate_parse_response(&(struct rollout_gate){ ROLLOUT_QUERY, .max = SPAN("1") }, 200,
                                 first, &arena);
     rollout_gate_parse_response(&(struct rollout_gate){ .kind = ROLLOUT_HOOK }, 200, first, &arena);

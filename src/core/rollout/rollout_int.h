@@ -55,11 +55,11 @@ void rollout_state_set_client_group_counts(struct rollout_state *s,
 
 /* These two functions read and write the JSON field "roster", the list of tracked processes. For an
  * ended rollout, only the processes that restarted or disconnected are written. */
-struct rollout_tracked_processes rollout_decode_client_crash_tracking(const struct jdoc *parent,
-                                                                      struct arena *arena);
-void rollout_encode_client_crash_tracking(struct jsonw *w,
-                                          const struct rollout_tracked_processes *r,
-                                          bool omit_stable_processes);
+struct rollout_tracked_processes rollout_read_client_crash_tracking_json(const struct jdoc *parent,
+                                                                         struct arena *arena);
+void rollout_write_client_crash_tracking_json(struct jsonw *w,
+                                              const struct rollout_tracked_processes *r,
+                                              bool omit_stable_processes);
 /* Updates the tracked processes (s->roster) from the current list of clients. elapsed_ms is the
  * time since the previous list was collected. Returns true if the roster changed. */
 bool rollout_update_client_crash_tracking(const struct rollout_plan *plan, struct rollout_state *s,
@@ -131,17 +131,17 @@ static inline int64_t rollout_current_wave_bound(const struct rollout_state *s)
     return s->n_waves ? s->bounds[s->n_waves - 1] : 0;
 }
 /* Copies the stop flag and the client counts from this region's own report into the rollout. */
-void rollout_apply_local_region_report(struct rollout *r,
-                                       const struct rollout_region_report *local_report);
+void rollout_update_from_local_region_status(struct rollout *r,
+                                             const struct rollout_region_report *local_report);
 /* Replaces *worst with the candidate if the candidate's verdict is worse. */
 void rollout_keep_worse_gate_result(struct rollout_gate_result *worst,
                                     struct rollout_gate_result candidate);
 /* Combines the other regions' reports on a rollout into one gate result. `local_failures` is the
  * number of client groups in this region that report errors. It is added to the other regions'
  * counts, and the total is compared with the plan's errors_max. */
-struct rollout_gate_result rollout_evaluate_region_reports(const struct rollout *r,
-                                                           const struct rollout_inputs *inputs,
-                                                           int64_t local_failures);
+struct rollout_gate_result
+rollout_evaluate_gates_across_regions(const struct rollout *r, const struct rollout_inputs *inputs,
+                                      int64_t local_failures);
 
 /* ---- registry.c: service records indexed by client and instance ---- */
 

@@ -188,9 +188,9 @@ TEST(rollout_a_wave_has_no_limit_during_an_upgrade)
 TEST(rollout_hours)
 {
     struct span night = SPAN("Sun,tue-wed 22:00-02:00");
-    EXPECT(rollout_in_time_window(night, MONDAY_MS + HOUR_MS));
-    EXPECT(!rollout_in_time_window(night, MONDAY_MS + 23 * HOUR_MS));
-    EXPECT(rollout_in_time_window(night, MONDAY_MS + 47 * HOUR_MS));
+    EXPECT(rollout_time_is_within_allowed_hours(night, MONDAY_MS + HOUR_MS));
+    EXPECT(!rollout_time_is_within_allowed_hours(night, MONDAY_MS + 23 * HOUR_MS));
+    EXPECT(rollout_time_is_within_allowed_hours(night, MONDAY_MS + 47 * HOUR_MS));
     EXPECT(!rollout_time_window_is_valid(SPAN("mon 8-9")) &&
            !rollout_time_window_is_valid(SPAN("08:00-25:00")));
     setup(HALF ",\"hours\":\"mon-fri 08:00-15:00\"", 2);
@@ -519,7 +519,7 @@ static void report_again(struct rollout_region_report *own)
         .wave = rollout_get_json_number_field(o, "wave"),
         .bound = rollout_get_json_number_field(o, "bound"),
         .verdict = jdoc_get_bool(o, "stop") ? ROLLOUT_BREAKS : ROLLOUT_GOOD,
-        .roster = rollout_decode_client_crash_tracking(o, &arena),
+        .roster = rollout_read_client_crash_tracking_json(o, &arena),
     };
 }
 

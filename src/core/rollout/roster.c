@@ -36,8 +36,8 @@ static bool read_process(const struct jdoc *list, struct rollout_process *p)
     return true;
 }
 
-struct rollout_tracked_processes rollout_decode_client_crash_tracking(const struct jdoc *parent,
-                                                                      struct arena *arena)
+struct rollout_tracked_processes rollout_read_client_crash_tracking_json(const struct jdoc *parent,
+                                                                         struct arena *arena)
 {
     const struct jdoc *o = jdoc_get(parent, "roster"),
                       *list = rollout_get_json_list_field(o, "processes");
@@ -62,9 +62,9 @@ struct rollout_tracked_processes rollout_decode_client_crash_tracking(const stru
     return r;
 }
 
-void rollout_encode_client_crash_tracking(struct jsonw *w,
-                                          const struct rollout_tracked_processes *r,
-                                          bool omit_stable_processes)
+void rollout_write_client_crash_tracking_json(struct jsonw *w,
+                                              const struct rollout_tracked_processes *r,
+                                              bool omit_stable_processes)
 {
     if (!r->grown_ms)
         return;

@@ -83,7 +83,7 @@ bool keyring_tombstone_lists_key_fingerprint(struct span marker, uint64_t finger
     return false;
 }
 
-bool keyring_tombstone_covers_any_key_version(struct span marker, const struct secret_keys *keys)
+bool keyring_tombstone_lists_any_of_key_versions(struct span marker, const struct secret_keys *keys)
 {
     for (size_t i = 0; i < keys->n; i++)
         if (keyring_tombstone_lists_key_fingerprint(marker,

@@ -53,7 +53,8 @@ uint64_t keyring_key_fingerprint(const struct secret_key *k);
  * version with this fingerprint. */
 bool keyring_tombstone_lists_key_fingerprint(struct span marker, uint64_t fingerprint);
 /* True if `marker` lists the fingerprint of at least one of `keys`. */
-bool keyring_tombstone_covers_any_key_version(struct span marker, const struct secret_keys *keys);
+bool keyring_tombstone_lists_any_of_key_versions(struct span marker,
+                                                 const struct secret_keys *keys);
 /* True if the transit key `before` has a version that `after`, which may be empty, lacks. */
 bool keyring_update_drops_versions(struct span before, struct span after, struct arena *arena);
 

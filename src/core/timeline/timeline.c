@@ -306,8 +306,8 @@ static bool is_reencryption(const struct kv *kv, const struct kv_version *write)
     return span_is(author, "server") || span_starts(author, SPAN("server for "));
 }
 
-bool timeline_write_added_secret_version(const struct kv *kv, const struct kv_version *write,
-                                         struct secret *record)
+bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
+                                           struct secret *record)
 {
     enum { COMMIT_MS_MAX = 5000 }; /* longest expected time from creating a version to its commit */
     const struct secret_version *newest =
@@ -333,7 +333,7 @@ static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_
         const struct kv_version *v = w[i].version;
         bool read = read_secret(v, s);
         bool oldest = i + 1 == n;
-        bool edit = read && (oldest ? s->n && !timeline_write_added_secret_version(kv, v, s)
+        bool edit = read && (oldest ? s->n && !timeline_did_write_add_secret_version(kv, v, s)
                                     : read_secret(w[i + 1].version, before) &&
                                           before->current == s->current);
         if (edit && !oldest)

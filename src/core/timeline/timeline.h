@@ -90,5 +90,5 @@ struct secret;
 /* True if this write of a secret is known to have added the secret's newest version, rather than
  * changing a setting or deleting a version. Use it when the previous write is not available for
  * comparison. Also decodes the written record into *record. */
-bool timeline_write_added_secret_version(const struct kv *kv, const struct kv_version *write,
-                                         struct secret *record);
+bool timeline_did_write_add_secret_version(const struct kv *kv, const struct kv_version *write,
+                                           struct secret *record);

@@ -207,7 +207,7 @@ static struct head final_head(struct span answer)
     return h;
 }
 
-bool probe_http_is_complete(struct span answer, bool head)
+bool probe_http_response_is_complete(struct span answer, bool head)
 {
     struct head h = final_head(answer);
     if (!h.whole)

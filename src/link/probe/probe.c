@@ -89,8 +89,8 @@ bool probe_exchange_receive(struct probe_exchange *exchange, struct span in, boo
     else if (exchange->target->kind == PROBE_H2PING)
         read_ping(exchange);
     else
-        exchange->judged = probe_http_is_complete(buf_all(&exchange->in),
-                                                  span_is(exchange->words->method, "HEAD"));
+        exchange->judged = probe_http_response_is_complete(
+            buf_all(&exchange->in), span_is(exchange->words->method, "HEAD"));
     exchange->judged = exchange->judged || ended || exchange->in.len == PROBE_ANSWER_MAX;
     return exchange->judged;
 }

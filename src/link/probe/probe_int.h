@@ -10,7 +10,7 @@ void probe_http_write_request(const struct probe_target *t, const struct probe_o
 bool probe_header_has_name(struct span header, const char *name);
 /* True if the response is complete according to its headers. The response to a HEAD request has no
  * body. */
-bool probe_http_is_complete(struct span response, bool is_head_request);
+bool probe_http_response_is_complete(struct span response, bool is_head_request);
 /* True if the final status line and all headers have arrived, and the response is not a
  * redirect. */
 bool probe_http_has_final_response_headers(struct span response);

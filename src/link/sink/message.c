@@ -92,7 +92,7 @@ static int64_t last_number(struct span text, struct span name)
     return number <= INT64_MAX ? (int64_t)number : 0;
 }
 
-uint64_t sink_message_digest(struct span text)
+uint64_t sink_hash_message_for_comparison(struct span text)
 {
     return hash_bytes(span_of(text.data, last_field(text, SPAN(",\"version\":"))),
                       (uint64_t)last_number(text, SPAN(",\"timestamp\":")));

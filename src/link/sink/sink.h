@@ -67,7 +67,7 @@ void sink_encode_change_as_json(const struct feed_change *c,
 /* Extracts the version and timestamp from a message. They are 0 if the text is not a message. */
 void sink_parse_message_version(struct span text, struct feed_change *out);
 /* Hashes a message's name, value, type and timestamp, to compare it with another one. */
-uint64_t sink_message_digest(struct span text);
+uint64_t sink_hash_message_for_comparison(struct span text);
 /* Appends an id such as "config/prod/app/timeout". */
 void sink_format_config_or_flag_id(const struct feed_change *c, struct buf *out);
 bool sink_parse_config_or_flag_id(struct span id, struct feed_change *out);

@@ -36,7 +36,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     (void)sink_parse_config_or_flag_id(in, &c);
     (void)sink_redis_parse_key(in, &arena, &c);
     sink_parse_message_version(in, &c);
-    (void)sink_message_digest(in);
+    (void)sink_hash_message_for_comparison(in);
     buf_close(&out);
     arena_close(&arena);
     CHECK(heap.used == 0);

@@ -202,7 +202,8 @@ bool call_postpone_timer_if_loop_is_busy(struct node *n, struct loop_timer *expi
 /* Calls call_route_http_request, now or after the call has been postponed. */
 void call_route_or_postpone(struct call *call, const struct http_request *r);
 bool call_resume_postponed_calls_step(struct node *n); /* returns true if more work is ready */
-void call_reset_event_loop_budget(struct node *n);     /* called at the end of each iteration */
+void call_reset_loop_iteration_time_budget(
+    struct node *n); /* called at the end of each iteration */
 /* Empties the connection's queue of postponed calls, which must already be disconnected. */
 void conn_drop_postponed_calls(struct conn *c);
 

@@ -187,7 +187,7 @@ static bool connections_run(struct node *n)
     bool more = net_flush(n->state.serve->net);
     n->state.room = n->state.room || conn_any_bytes_sent_this_loop_iteration(n);
     call_free_ended(n);
-    call_reset_event_loop_budget(n);
+    call_reset_loop_iteration_time_budget(n);
     return more;
 }
 

@@ -20,7 +20,7 @@ struct postponed {
     enum err e;
 };
 
-void call_reset_event_loop_budget(struct node *n)
+void call_reset_loop_iteration_time_budget(struct node *n)
 {
     n->state.serve->share.ends_us = 0;
     n->state.serve->share.timers_began = false;

@@ -147,7 +147,7 @@ static void respond_with_large_list(struct call_request *request)
 {
     struct consul_query *q = request->context;
     struct node *n = q->owner->node;
-    if (consul_refuse_if_datacenter_is_gone(q))
+    if (consul_refuse_if_datacenter_was_removed(q))
         return;
     const struct catalog *c = consul_get_catalog_for_query(q);
     struct buf key;

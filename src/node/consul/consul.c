@@ -56,7 +56,7 @@ static bool may_read_record(void *context, struct span key)
     return call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_READ, key));
 }
 
-enum err consul_reserve_memory(void *query, size_t bytes)
+enum err consul_reserve_response_memory(void *query, size_t bytes)
 {
     const struct consul_query *q = query;
     return call_reserve_response_memory(q->owner, q->earlier_bytes + bytes);
@@ -119,7 +119,7 @@ static const struct catalog_region *region_of(const struct consul_query *q)
 const struct catalog *consul_get_catalog_for_query(const struct consul_query *q)
 {
     if (!is_remote(q))
-        return registry_catalog(q->owner->node);
+        return registry_get_catalog_if_ready(q->owner->node);
     if (registry_is_loading_remote_catalogs(q->owner->node))
         return NULL;
     return region_of(q) ? region_of(q)->catalog : NULL;
@@ -150,7 +150,7 @@ static enum err charge_catalog_response(void *query, size_t bytes)
 {
     enum { CORE_THREAD_BYTES_MAX = 64 << 20 };
     return bytes > CORE_THREAD_BYTES_MAX ? ERR_ANSWER_TOO_LARGE
-                                         : consul_reserve_memory(query, bytes);
+                                         : consul_reserve_response_memory(query, bytes);
 }
 
 struct consul_view consul_catalog_view_for_caller(struct consul_query *q, const struct catalog *c)
@@ -206,7 +206,7 @@ uint64_t consul_clamp_index_for_remote_region_read(const struct consul_query *q,
                                                    const struct catalog *c, uint64_t index)
 {
     const struct node *n = q->owner->node;
-    if (c == registry_catalog(n))
+    if (c == registry_get_catalog_if_ready(n))
         return index;
     uint64_t limit =
         catalog_blocking_query_index(c, q->call.name_space, SPAN_NONE, kv_revision(n->machine.kv));
@@ -360,7 +360,7 @@ static void refuse_datacenter(struct call *call, const char *text)
     consul_respond(call, &a);
 }
 
-bool consul_refuse_if_datacenter_is_gone(struct consul_query *q)
+bool consul_refuse_if_datacenter_was_removed(struct consul_query *q)
 {
     if (!datacenter_is_gone(q))
         return false;
@@ -381,7 +381,7 @@ static void look_at_catalog(struct consul_query *q)
         q->unready_ms = 0;
         q->request.timed_out = false;
     }
-    if (consul_refuse_if_datacenter_is_gone(q))
+    if (consul_refuse_if_datacenter_was_removed(q))
         return;
     if (!c)
         wait_for_catalog(q);
@@ -514,7 +514,7 @@ static struct span find_indirect_service(struct consul_query *q)
     if (q->call.op == CONSUL_QUERY_EXECUTE)
         return prepared_query_resolve(n->machine.kv, q->call.name, &n->turn, &found) ? found.service
                                                                                      : SPAN_NONE;
-    const struct catalog *c = registry_catalog(n);
+    const struct catalog *c = registry_get_catalog_if_ready(n);
     const struct catalog_agent *a =
         c ? catalog_find_agent(c, catalog_escape_name(q->call.name_space, &n->turn), q->agent)
           : NULL;
@@ -602,7 +602,7 @@ static void submit(struct consul_query *q)
     else if (q->call.kind == CONSUL_WRITE)
         describe_registration(q);
     else if (q->call.kind == CONSUL_PREPARED)
-        consul_prepared_query_set_acl_resources(q);
+        consul_prepared_query_set_required_permissions(q);
     else
         describe_lookup(q);
     if (q->call.op == CONSUL_QUERY_EXECUTE || q->call.op == CONSUL_AGENT_SERVICE ||
@@ -675,7 +675,7 @@ static bool adopt_agent_node(struct consul_query *q)
      * not end the Consul sessions of a failed host. */
     enum { AGENTS_LEVEL = 14 };
     struct call *call = q->owner;
-    const struct catalog *c = registry_catalog(call->node);
+    const struct catalog *c = registry_get_catalog_if_ready(call->node);
     struct catalog_address ip;
     struct http_answer a;
     if (!http_header_find(&call->http, CONSUL_NODE_HEADER, &q->agent_node))

@@ -190,7 +190,7 @@ void consul_cache_clear_on_state_machine_dropped(struct node *n);
  * the response, with the instances that the caller may read. */
 void consul_add_readable_instances_header(struct consul_query *q, struct http_answer *a);
 /* Responds with an error and returns true if the request's region or this one has been removed. */
-bool consul_refuse_if_datacenter_is_gone(struct consul_query *q) MUST_CHECK;
+bool consul_refuse_if_datacenter_was_removed(struct consul_query *q) MUST_CHECK;
 struct consul_sessions {
     VEC(struct span) released; /* keys whose lock or metadata the leader has yet to clean up */
 };
@@ -234,7 +234,7 @@ struct consul_view consul_catalog_view_for_caller(struct consul_query *q, const 
 void consul_encode_catalog_response(struct consul_query *q, const struct catalog *c,
                                     struct buf *body, struct http_answer *out);
 /* Reserves memory for a response that has grown to `bytes`; see call_reserve_response_memory. */
-enum err consul_reserve_memory(void *query, size_t bytes) MUST_CHECK;
+enum err consul_reserve_response_memory(void *query, size_t bytes) MUST_CHECK;
 void consul_respond(struct call *call, const struct http_answer *a);
 /* Sends a JSON response indented, at once or later. Only consul_respond calls this (pretty.c). */
 void consul_respond_with_pretty_json(struct call *call, const struct http_answer *a);
@@ -292,7 +292,7 @@ void consul_list_events(struct consul_query *q);
 
 /* ---- queries.c: prepared queries ---- */
 
-void consul_prepared_query_set_acl_resources(struct consul_query *q);
+void consul_prepared_query_set_required_permissions(struct consul_query *q);
 /* Handles every request on prepared queries except executing a query. */
 void consul_handle_prepared_query(struct consul_query *q);
 void consul_execute_prepared_query(struct consul_query *q, const struct catalog *local);

@@ -34,7 +34,7 @@ static void finish(struct call *call, enum err e)
 static const struct catalog_agent *agent_of(struct call *call)
 {
     struct consul_query *q = consul_of(call);
-    const struct catalog *c = registry_catalog(call->node);
+    const struct catalog *c = registry_get_catalog_if_ready(call->node);
     return c ? catalog_find_agent(c, q->call.name_space, q->entering->agent) : NULL;
 }
 
@@ -141,9 +141,9 @@ static bool may_write_node(struct call *call)
 {
     const struct consul_query *q = consul_of(call);
     struct arena *turn = &call->node->turn;
-    struct span key =
-        catalog_build_key(CATALOG_SERVICES, catalog_escape_name(q->call.name_space, turn),
-                          SPAN_NONE, q->entering->agent, SPAN_NONE, turn);
+    struct span key = catalog_build_instance_store_key(
+        CATALOG_SERVICES, catalog_escape_name(q->call.name_space, turn), SPAN_NONE,
+        q->entering->agent, SPAN_NONE, turn);
     return call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_PUT, key));
 }
 
@@ -470,8 +470,8 @@ static bool claims_special_address(struct call *call, const struct catalog_addre
     const struct consul_query *q = consul_of(call);
     if (!catalog_is_special_purpose_ip(ip) || span_equal(q->entering->agent, q->agent))
         return false;
-    const struct catalog_agent *a =
-        catalog_find_agent(registry_catalog(call->node), SPAN(CATALOG_NS), q->entering->agent);
+    const struct catalog_agent *a = catalog_find_agent(registry_get_catalog_if_ready(call->node),
+                                                       SPAN(CATALOG_NS), q->entering->agent);
     bool probed = q->call.record.n_checks > 0;
     for (size_t i = 0; i < q->call.entry->n_checks; i++)
         probed = probed || q->call.entry->checks[i].check.target.len;
@@ -504,11 +504,11 @@ static bool may_put(struct call *call, struct span id, const struct catalog_reco
         return true;
     w.record = record;
     struct catalog_key_parts p =
-        catalog_get_store_key_parts_for_write(registry_catalog(call->node), &w, turn);
+        catalog_get_store_key_parts_for_write(registry_get_catalog_if_ready(call->node), &w, turn);
     return call_may_access_list_item(
-        request,
-        call_acl_resource_for_key(
-            CALL_PUT, catalog_build_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, turn)));
+        request, call_acl_resource_for_key(
+                     CALL_PUT, catalog_build_instance_store_key(CATALOG_SERVICES, p.ns, p.service,
+                                                                p.agent, p.id, turn)));
 }
 
 /* True if the caller may write all the instances that the registration affects. This is checked in
@@ -547,7 +547,7 @@ static void register_if_allowed(struct call *call)
 void consul_handle_catalog_write(struct call *call)
 {
     struct consul_query *q = consul_of(call);
-    const struct catalog *c = registry_catalog(call->node);
+    const struct catalog *c = registry_get_catalog_if_ready(call->node);
     struct http_answer a;
     struct catalog_address ip, told;
     if (!c) {

@@ -156,7 +156,8 @@ static void respond_with_events(struct consul_query *q, const struct kv_range_re
 {
     struct http_answer a;
     struct buf b;
-    enum err e = consul_reserve_memory(q, admit_estimate_pairs_size(found->items, found->n, false));
+    enum err e =
+        consul_reserve_response_memory(q, admit_estimate_pairs_size(found->items, found->n, false));
     if (e != ERR_OK) {
         consul_respond_error(q->owner, e);
         return;

@@ -133,12 +133,12 @@ static enum err charge_found(struct consul_query *q, const struct kv_range_resul
 {
     size_t bytes = 0;
     if (q->call.keys || (q->call.raw && !is_tree(q)))
-        return consul_reserve_memory(
+        return consul_reserve_response_memory(
             q, admit_estimate_pairs_size(found->items, found->n, q->call.keys));
     for (size_t i = 0; i < found->n; i++)
         bytes +=
             consul_kv_estimate_entry_bytes(kv_key(found->items[i]), found->items[i]->value_size);
-    return consul_reserve_memory(q, bytes);
+    return consul_reserve_response_memory(q, bytes);
 }
 
 static void encode_entries(struct consul_query *q, const struct kv_range_result *found,
@@ -212,7 +212,7 @@ static void respond_with_large_tree(struct consul_query *q, const struct kv_rang
 static struct span node_of(struct consul_query *q, struct span agent)
 {
     struct node *n = q->owner->node;
-    return consul_node_name(registry_catalog(n), agent, &n->turn);
+    return consul_node_name(registry_get_catalog_if_ready(n), agent, &n->turn);
 }
 
 static void encode_sessions(struct consul_query *q, const struct kv_range_result *found,
@@ -352,7 +352,8 @@ static void plan_ops(struct consul_query *q)
     struct call *call = q->owner;
     struct node *n = call->node;
     struct consul_kv_plan *p = &q->plan;
-    const struct consul_kv_budget budget = { .charge = consul_reserve_memory, .context = q };
+    const struct consul_kv_budget budget = { .charge = consul_reserve_response_memory,
+                                             .context = q };
     enum err e = consul_kv_plan_txn(n->machine.kv, loop_wall_ms(n->loop), q->call.ops,
                                     q->call.n_ops, &budget, &call->arena, p);
     q->earlier_bytes += p->result_bytes;
@@ -424,7 +425,7 @@ static enum check_state_kind check_state(struct consul_query *q, struct span id)
 {
     struct node *n = q->owner->node;
     size_t at;
-    const struct catalog *c = registry_catalog(n);
+    const struct catalog *c = registry_get_catalog_if_ready(n);
     const struct catalog_agent *a =
         c ? catalog_find_agent(c, SPAN(CATALOG_NS), q->session.agent) : NULL;
     const struct catalog_instance *i =
@@ -484,7 +485,7 @@ bool consul_caller_reached_key_quota(const struct consul_query *q, struct span p
 static void create_session(struct consul_query *q)
 {
     struct node *n = q->owner->node;
-    const struct catalog *c = registry_catalog(n);
+    const struct catalog *c = registry_get_catalog_if_ready(n);
     struct http_answer a;
     int64_t ns = 0;
     q->session = q->call.session;

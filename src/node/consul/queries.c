@@ -3,7 +3,7 @@
 #include "core/txn/txn.h"
 #include "node/consul/consul_int.h"
 
-void consul_prepared_query_set_acl_resources(struct consul_query *q)
+void consul_prepared_query_set_required_permissions(struct consul_query *q)
 {
     /* Require no specific permission here, only an authenticated user for writes. The key to
      * authorize depends on the prepared query, so each handler checks it after looking the query
@@ -113,7 +113,7 @@ void consul_execute_prepared_query(struct consul_query *q, const struct catalog 
 static void respond_with_json(struct consul_query *q, struct buf *body)
 {
     struct http_answer a;
-    enum err e = consul_reserve_memory(q, body->len);
+    enum err e = consul_reserve_response_memory(q, body->len);
     consul_build_json_response(buf_all(body), &a);
     consul_add_meta_headers(q, (uint64_t)kv_revision(q->owner->node->machine.kv), &a);
     if (e == ERR_OK)

@@ -173,7 +173,8 @@ static void instance_changed(struct node *n, const struct kv_change *change)
     if ((!record && !catalog_parse_key(key, CATALOG_HEALTH, &p)) || !span_is(p.ns, CATALOG_NS))
         return;
     arena_reset(scratch);
-    key = catalog_build_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, scratch);
+    key =
+        catalog_build_instance_store_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, scratch);
     set_checks_due(n, p.agent, kv_get(n->machine.kv, key, 0), false);
     if (!record)
         return;
@@ -205,7 +206,8 @@ consul_find_instance_by_session_check_id(struct node *n, const struct catalog_ag
                                          struct arena *arena)
 {
     const struct catalog_instance *i =
-        a ? catalog_find_instance_by_check_id(registry_catalog(n), a, check_id, check_index, arena)
+        a ? catalog_find_instance_by_check_id(registry_get_catalog_if_ready(n), a, check_id,
+                                              check_index, arena)
           : NULL;
     return i && i->service && span_is(check_id, CONSUL_HOST_CHECK) ? NULL : i;
 }
@@ -214,7 +216,7 @@ static bool has_failed(struct node *n, const struct session_check *c)
 {
     size_t at;
     struct catalog_address address;
-    const struct catalog *catalog = registry_catalog(n);
+    const struct catalog *catalog = registry_get_catalog_if_ready(n);
     const struct catalog_agent *a = catalog_find_agent(catalog, SPAN(CATALOG_NS), c->agent);
     /* An empty check ID stands for the node itself. The node counts as failed if it is missing from
      * the catalog. A node whose name is an IP address is exempt, because it need not be
@@ -273,7 +275,7 @@ static void evaluate(struct node *n, uint64_t key)
 bool consul_evaluate_session_health_checks_step(struct node *n)
 {
     struct consul_session_checks *x = index_of(n);
-    if (!registry_catalog(n))
+    if (!registry_get_catalog_if_ready(n))
         return false;
     if (x->cursor.len) {
         rebuild_step(n);

@@ -342,7 +342,7 @@ static bool wake_one(struct consul_topic *t)
 bool consul_resume_blocking_queries_step(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);
-    if (!w->due || !registry_catalog(n))
+    if (!w->due || !registry_get_catalog_if_ready(n))
         return false;
     loop_spend(n->loop, CONSUL_WAKE_US);
     while (w->due) {

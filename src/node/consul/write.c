@@ -41,7 +41,7 @@ static size_t row_of(enum consul_op op)
 static bool may_read_target(struct consul_query *q, struct span id)
 {
     struct node *n = q->owner->node;
-    const struct catalog *catalog = registry_catalog(n);
+    const struct catalog *catalog = registry_get_catalog_if_ready(n);
     struct catalog_write ask = { .op = rows[row_of(q->call.op)].ask,
                                  .ns = q->call.name_space,
                                  .agent = q->agent,
@@ -50,7 +50,7 @@ static bool may_read_target(struct consul_query *q, struct span id)
                                  .check = &q->call.check };
     size_t at;
     const struct catalog_instance *i =
-        catalog ? catalog_find_instance_for_write(catalog, &ask, &at, &n->turn) : NULL;
+        catalog ? catalog_find_instance_targeted_by_write(catalog, &ask, &at, &n->turn) : NULL;
     return i && i->record &&
            call_may_access_list_item(&q->request,
                                      call_acl_resource_for_key(CALL_READ, kv_key(i->record)));
@@ -100,7 +100,7 @@ static void on_written(struct call *call, enum err e)
 static void prefer_stored_check(struct consul_query *q)
 {
     struct node *n = q->owner->node;
-    const struct catalog *catalog = registry_catalog(n);
+    const struct catalog *catalog = registry_get_catalog_if_ready(n);
     struct consul_call *c = &q->call;
     size_t at;
     if (!c->maintenance_check.len || !catalog)

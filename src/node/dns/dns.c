@@ -56,7 +56,7 @@ size_t dns_server_answer_query(struct dns_server *d, const struct dns_client *cl
     struct dns_zone_view view = {
         .settings = d->settings,
         .datacenter = has_state ? registry_datacenter(n) : SPAN_NONE,
-        .catalog = has_state ? registry_catalog(n) : NULL,
+        .catalog = has_state ? registry_get_catalog_if_ready(n) : NULL,
         .regions = registry_remote_catalogs(n),
         .regions_loading = has_state && registry_is_loading_remote_catalogs(n),
         .kv = has_state ? n->machine.kv : NULL,

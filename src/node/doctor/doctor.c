@@ -279,7 +279,7 @@ static void add_sinks_and_guards(struct survey *s, struct node *n, struct arena 
  * both act as the home region each set a parent, and only the combination is invalid. */
 static struct span find_broken_ancestry(const struct kv *kv, struct arena *arena)
 {
-    struct kv_range all = environment_records_range(arena);
+    struct kv_range all = environment_get_key_range_of_all_records(arena);
     struct kv_range_result records;
     enum err e = kv_range(kv, &all, arena, &records);
     CHECK(e == ERR_OK);

@@ -169,7 +169,7 @@ enum err enroll_get_trust_bundle(struct enroll_call *c)
 
 static bool read_member_certificate(struct node *n, uint64_t id, struct enroll_certificate *out)
 {
-    const struct kv_version *v = kv_get(n->machine.kv, enroll_member_store_key(n, id), 0);
+    const struct kv_version *v = kv_get(n->machine.kv, enroll_build_store_key_for_member(n, id), 0);
     return v && enroll_decode_certificate(kv_value(v), out);
 }
 
@@ -291,7 +291,7 @@ static char *list_known_hosts(struct node *n, struct arena *arena)
     buf_open(&b, arena->alloc);
     /* Put localhost first. If the CA cannot issue a certificate for any host, the error message
      * then names localhost, and does not suggest a problem with one member's address. */
-    buf_format(&b, "localhost,%s", enroll_local_cert_hosts(n, arena));
+    buf_format(&b, "localhost,%s", enroll_list_hosts_required_in_own_cert(n, arena));
     for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
         enroll_append_hosts_from_addresses(m->info.peer_url, arena, &b);
         enroll_append_hosts_from_addresses(m->info.client_url, arena, &b);

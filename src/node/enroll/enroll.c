@@ -16,7 +16,7 @@ struct span enroll_build_store_key(struct node *n, enum keys_prefix_id prefix, s
     return ARENA_JOIN(&n->turn, keys_prefix(prefix), name);
 }
 
-struct span enroll_member_store_key(struct node *n, uint64_t id)
+struct span enroll_build_store_key_for_member(struct node *n, uint64_t id)
 {
     return enroll_build_store_key(n, KEYS_CLUSTER_MEMBER,
                                   arena_format_span(&n->turn, "%llx", (unsigned long long)id));
@@ -24,7 +24,8 @@ struct span enroll_member_store_key(struct node *n, uint64_t id)
 
 int64_t enroll_member_cert_expiry_s(struct node *n, uint64_t member)
 {
-    const struct kv_version *v = kv_get(n->machine.kv, enroll_member_store_key(n, member), 0);
+    const struct kv_version *v =
+        kv_get(n->machine.kv, enroll_build_store_key_for_member(n, member), 0);
     struct enroll_certificate reported;
     return v && enroll_decode_certificate(kv_value(v), &reported) ? reported.until_s : 0;
 }

@@ -77,7 +77,7 @@ struct enroll_call {
 
 int64_t enroll_now_s(const struct node *n);
 struct span enroll_build_store_key(struct node *n, enum keys_prefix_id prefix, struct span name);
-struct span enroll_member_store_key(struct node *n, uint64_t id);
+struct span enroll_build_store_key_for_member(struct node *n, uint64_t id);
 struct kv_range_result enroll_list_kv_entries_with_prefix(struct node *n,
                                                           enum keys_prefix_id prefix);
 /* The path of a file in --managed-tls-dir. */
@@ -165,7 +165,7 @@ void enroll_update_region_table_and_ca_status(struct node *n);
 void enroll_append_hosts_from_addresses(struct span addresses, struct arena *arena,
                                         struct buf *out);
 /* The hosts that this member's certificate must have, separated by commas. */
-const char *enroll_local_cert_hosts(struct node *n, struct arena *arena);
+const char *enroll_list_hosts_required_in_own_cert(struct node *n, struct arena *arena);
 /* Brings the files in --managed-tls-dir up to date, if a check is due. */
 void enroll_renew_cert_if_due(struct node *n);
 

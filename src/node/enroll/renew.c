@@ -55,7 +55,7 @@ void enroll_append_hosts_from_addresses(struct span addresses, struct arena *are
             buf_format(out, "%s%s", out->len ? "," : "", a.host);
 }
 
-const char *enroll_local_cert_hosts(struct node *n, struct arena *arena)
+const char *enroll_list_hosts_required_in_own_cert(struct node *n, struct arena *arena)
 {
     const struct params *p = &n->params;
     struct buf b;
@@ -141,7 +141,7 @@ static bool report(struct renewal *r, int64_t until_s)
 {
     struct node *n = r->node;
     struct txn t = { .arena = &n->turn };
-    struct span key = enroll_member_store_key(n, n->header.member_id);
+    struct span key = enroll_build_store_key_for_member(n, n->header.member_id);
     struct span pending_join =
         enroll_build_store_key(n, KEYS_CLUSTER_JOIN, span_text(replica_peer_url(n)));
     struct enroll_certificate own = { x509_fingerprint(r->ca.certificate, &r->arena), until_s };
@@ -169,7 +169,7 @@ static bool report(struct renewal *r, int64_t until_s)
 static void withdraw_report(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
-    struct span key = enroll_member_store_key(n, n->header.member_id);
+    struct span key = enroll_build_store_key_for_member(n, n->header.member_id);
     const struct kv_version *stored = kv_get(n->machine.kv, key, 0);
     struct buf empty;
     if (!stored || !kv_value(stored).len)
@@ -239,7 +239,7 @@ static void renew_if_expired(struct renewal *r, struct span file, const char *ho
 static const char *needed_hosts(struct renewal *r, struct span file)
 {
     const struct member *self = cluster_find_member(r->node, r->node->header.member_id);
-    const char *own = enroll_local_cert_hosts(r->node, &r->arena);
+    const char *own = enroll_list_hosts_required_in_own_cert(r->node, &r->arena);
     struct buf b;
     if (!self || span_is(self->info.peer_url, replica_peer_url(r->node)))
         return own;

@@ -41,8 +41,9 @@ bool eureka_instance_owner_may_register_service(struct node *n, const struct cat
                                                 struct span service)
 {
     struct span author = kv_author(n->machine.kv, i->record);
-    struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), service, i->agent->text,
-                                        catalog_instance_id(i), &n->turn);
+    struct span key =
+        catalog_build_instance_store_key(CATALOG_SERVICES, SPAN(CATALOG_NS), service,
+                                         i->agent->text, catalog_instance_id(i), &n->turn);
     return author.len && authorize_user_for_resource(
                              n, author, call_acl_resource_for_key(CALL_PUT, key)) == ERR_OK;
 }
@@ -291,7 +292,7 @@ static void refused(struct call_request *request, enum err e)
 static void run(struct call_request *request)
 {
     struct eureka_query *q = request->context;
-    const struct catalog *c = registry_catalog(q->owner->node);
+    const struct catalog *c = registry_get_catalog_if_ready(q->owner->node);
     if (!c)
         eureka_refuse(q, ERR_UNHEALTHY, "the list of services is being read");
     else if (q->call.op >= EUREKA_REGISTER)
@@ -384,7 +385,8 @@ static void tick(struct node *n)
 {
     struct eureka_api *d = n->state.eureka;
     int64_t now = loop_now_ms(n->loop);
-    if (!registry_catalog(n) || (d->n_marks && now - d->marks[0].at_ms < EUREKA_MARK_MS))
+    if (!registry_get_catalog_if_ready(n) ||
+        (d->n_marks && now - d->marks[0].at_ms < EUREKA_MARK_MS))
         return;
     registry_forget_old_provisional_values(n, EUREKA_MARKS);
     if (d->n_marks < EUREKA_MARKS)

@@ -8,8 +8,9 @@
  * write. */
 static const struct catalog_instance *find_instance(struct eureka_query *q)
 {
-    return eureka_find_instance(registry_catalog(q->owner->node), q->call.app, q->call.id,
-                                q->copy.len ? q->copy : q->agent, &q->owner->arena, &q->record);
+    return eureka_find_instance(registry_get_catalog_if_ready(q->owner->node), q->call.app,
+                                q->call.id, q->copy.len ? q->copy : q->agent, &q->owner->arena,
+                                &q->record);
 }
 
 /* Sets q->copies to the hosts, other than `host`, from which the request's instance is registered
@@ -19,7 +20,7 @@ static const struct catalog_instance *find_instance(struct eureka_query *q)
 static void find_copies(struct eureka_query *q, struct span id, struct span host)
 {
     struct node *n = q->owner->node;
-    const struct catalog *c = registry_catalog(n);
+    const struct catalog *c = registry_get_catalog_if_ready(n);
     const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
     struct catalog_record r;
     q->n_copies = 0;
@@ -57,7 +58,7 @@ static enum err find_copies_after_override(struct eureka_query *q, enum err e)
 {
     if (e != ERR_OK && e != ERR_INSTANCE_NOT_FOUND)
         return e;
-    if (!registry_catalog(q->owner->node))
+    if (!registry_get_catalog_if_ready(q->owner->node))
         return ERR_UNHEALTHY;
     find_copies(q, q->id, q->first_host);
     return q->n_copies ? ERR_OK : e;
@@ -86,8 +87,9 @@ static void finish(struct call *call, enum err e)
 
 static bool may_register(struct eureka_query *q, struct span escaped_service)
 {
-    struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS), escaped_service,
-                                        q->agent, q->call.id, &q->owner->node->turn);
+    struct span key =
+        catalog_build_instance_store_key(CATALOG_SERVICES, SPAN(CATALOG_NS), escaped_service,
+                                         q->agent, q->call.id, &q->owner->node->turn);
     return call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_PUT, key));
 }
 
@@ -123,7 +125,7 @@ static int64_t claim_revision(const struct catalog_service *s, struct span vip, 
 static bool lost_claim(struct eureka_query *q)
 {
     struct node *n = q->owner->node;
-    const struct catalog *c = registry_catalog(n);
+    const struct catalog *c = registry_get_catalog_if_ready(n);
     for (struct span rest = q->claimed, vip; c && eureka_next_vip(&rest, &vip);) {
         const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), q->call.app);
         int64_t own = claim_revision(s, vip, &n->alloc);
@@ -214,7 +216,7 @@ static bool has_foreign_owner(struct eureka_query *q, struct span vip)
     struct arena scratch;
     bool found = false;
     arena_open(&scratch, &n->alloc);
-    catalog_iterate_services(registry_catalog(n), SPAN(CATALOG_NS), &walk);
+    catalog_iterate_services(registry_get_catalog_if_ready(n), SPAN(CATALOG_NS), &walk);
     while (!found && (s = catalog_next_service(&walk)) != NULL)
         found = owns_vip(n, s, vip, escaped, &scratch) && !may_register(q, s->key);
     arena_close(&scratch);
@@ -230,7 +232,7 @@ static bool has_foreign_owner(struct eureka_query *q, struct span vip)
 static bool is_foreign_vip(struct eureka_query *q, struct span vip)
 {
     struct node *n = q->owner->node;
-    const struct catalog *c = registry_catalog(n);
+    const struct catalog *c = registry_get_catalog_if_ready(n);
     if (!vip.len || may_register(q, catalog_escape_name(vip, &n->turn)))
         return false;
     const struct catalog_service *s = catalog_find_service(c, SPAN(CATALOG_NS), vip);
@@ -279,8 +281,9 @@ static struct span previous_host(struct eureka_query *q, const struct catalog_in
     if (!previous || span_equal(previous->agent->text, q->agent))
         return SPAN_NONE;
     for (size_t k = 0; k < 2; k++) {
-        struct span key = catalog_build_key(compared[k], SPAN(CATALOG_NS), previous->service->key,
-                                            previous->agent->text, q->id, turn);
+        struct span key =
+            catalog_build_instance_store_key(compared[k], SPAN(CATALOG_NS), previous->service->key,
+                                             previous->agent->text, q->id, turn);
         if (!call_may_access_list_item(&q->request, call_acl_resource_for_key(CALL_READ, key)))
             return SPAN_NONE;
     }
@@ -413,7 +416,7 @@ static bool changes_override_up(struct eureka_query *q, const struct catalog_ins
 static void override_up(struct call *call, enum err e)
 {
     struct eureka_query *q = eureka_of(call);
-    if (e == ERR_OK && !registry_catalog(call->node))
+    if (e == ERR_OK && !registry_get_catalog_if_ready(call->node))
         e = ERR_UNHEALTHY;
     const struct catalog_instance *i = e == ERR_OK ? find_instance(q) : NULL;
     if (i && changes_override_up(q, i))
@@ -478,7 +481,7 @@ static bool must_keep_copy(struct eureka_query *q)
 
 static void change_next_copy(struct eureka_query *q)
 {
-    if (!registry_catalog(q->owner->node)) {
+    if (!registry_get_catalog_if_ready(q->owner->node)) {
         finish(q->owner, ERR_UNHEALTHY);
         return;
     }

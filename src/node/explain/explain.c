@@ -120,7 +120,7 @@ static void run(struct call_request *request)
     call_answer_http(call, &answer);
 }
 
-void can_i_handle_rest(struct call *call)
+void can_i_handle_permission_check_request(struct call *call)
 {
     static const struct call_ops ops = { .run = run };
     static const struct call_resource any_user = { .verb = CALL_USER };

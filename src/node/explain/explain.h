@@ -5,4 +5,4 @@
 
 struct call;
 
-void can_i_handle_rest(struct call *call); /* GET /v1/can-i */
+void can_i_handle_permission_check_request(struct call *call); /* GET /v1/can-i */

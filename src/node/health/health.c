@@ -35,12 +35,12 @@ static void tick(struct node *n)
 
 static bool turn(struct node *n)
 {
-    if (!registry_catalog(n))
+    if (!registry_get_catalog_if_ready(n))
         return false;
     bool more = heartbeat_expire_ttl_checks_step(n);
     more = probers_run_due_checks_step(n) || more;
     if (may_keep_house(n))
-        registry_propose_service_list_hash_updates(n);
+        registry_propose_hashes_of_changed_service_lists(n);
     return more;
 }
 

@@ -123,7 +123,7 @@ static struct span encode_inputs(const struct catalog_record *r, struct catalog_
  * changed. */
 static bool follow_registration(struct probe *p)
 {
-    const struct catalog *c = registry_catalog(p->node);
+    const struct catalog *c = registry_get_catalog_if_ready(p->node);
     struct arena *turn = &p->node->turn;
     struct catalog_key_parts place;
     struct catalog_record r;

@@ -36,7 +36,8 @@ static bool is_shared(const struct node *n)
 
 static bool is_ready_leader(const struct node *n)
 {
-    return replica_is_leader(n) && replica_is_caught_up_leader(n) && registry_catalog(n);
+    return replica_is_leader(n) && replica_is_caught_up_leader(n) &&
+           registry_get_catalog_if_ready(n);
 }
 
 /* ---- running probes ---- */
@@ -138,7 +139,7 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
                  c->failed + 1 >= c->failures;
     if (!f->silent || !falls || (c->held == CATALOG_UNCONFIRMED && c->second == from))
         return 0;
-    if (c->held == CATALOG_UNCONFIRMED && catalog_is_prober(d->catalog, c->second))
+    if (c->held == CATALOG_UNCONFIRMED && catalog_member_runs_health_probes(d->catalog, c->second))
         return c->second;
     if (catalog_admit_failure_seen_by_single_prober(
             d->guard, i, registry_clock_excluding_stalls_ms(n), loop_wall_ms(n->loop)))
@@ -201,7 +202,7 @@ void health_probe_report_result_if_needed(struct node *n, struct catalog_probe_r
     struct catalog_record r;
     CHECK(catalog_parse_key(report->key, CATALOG_SERVICES, &place));
     const struct catalog_instance *i =
-        registry_catalog(n) ? catalog_find_instance_by_key(d->catalog, &place) : NULL;
+        registry_get_catalog_if_ready(n) ? catalog_find_instance_by_key(d->catalog, &place) : NULL;
     struct catalog_check_timer *t = catalog_find_check_timer(i, report->at);
     if (report->look && !registry_is_accepting_writes_without_quorum(n)) {
         heartbeat_extend_or_expire_ttl_after_probe(n, t, report->status);
@@ -282,7 +283,7 @@ static bool should_probe(struct node *n, uint64_t id)
         return false;
     }
     c->since_ms = c->since_ms ? c->since_ms : now;
-    return catalog_is_prober(d->catalog, id) ||
+    return catalog_member_runs_health_probes(d->catalog, id) ||
            (knows && (!is_shared(n) || now - c->since_ms >= PROBERS_STEADY_MS));
 }
 
@@ -397,7 +398,7 @@ bool probers_run_due_checks_step(struct node *n)
 {
     struct health_checks *d = n->state.health;
     int64_t now = loop_now_ms(n->loop);
-    CHECK(registry_catalog(n));
+    CHECK(registry_get_catalog_if_ready(n));
     catalog_set_local_member_id(d->catalog, n->header.member_id);
     catalog_set_wall_clock(d->catalog, loop_wall_ms(n->loop));
     if (is_ready_leader(n) && now - d->probers.looked_ms >= PROBERS_LIVENESS_MS) {

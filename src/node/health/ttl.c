@@ -91,11 +91,12 @@ static bool send_ages_page(struct node *n)
     if (!h->requester || peers_queued_bytes(n, h->requester) > HEARTBEAT_QUEUE)
         return false;
     buf_open(&out, &n->alloc);
-    bool more = registry_catalog(n) &&
+    bool more = registry_get_catalog_if_ready(n) &&
                 catalog_visit_instances(d->catalog, &h->told, HEARTBEAT_PAGE, encode_ages, &page);
     f.aged.id = h->question;
-    f.aged.running_ms =
-        registry_catalog(n) ? (uint64_t)(registry_clock_excluding_stalls_ms(n) - h->began_ms) : 0;
+    f.aged.running_ms = registry_get_catalog_if_ready(n)
+                            ? (uint64_t)(registry_clock_excluding_stalls_ms(n) - h->began_ms)
+                            : 0;
     f.aged.last = !more;
     f.aged.heartbeats = buf_all(&out);
     if ((more && !out.len) || peers_send(n, h->requester, &f))
@@ -187,10 +188,10 @@ bool heartbeat_on_peer_frame(struct node *n, uint64_t from, const struct peer_fr
         buf_reset(&h->told);
         node_request_loop_iteration(n);
     } else if (f->type == PEER_AGED) {
-        if (registry_catalog(n))
+        if (registry_get_catalog_if_ready(n))
             receive_ages(n, from, &f->aged);
     } else if (f->type == PEER_HEARTBEATS) {
-        if (registry_catalog(n))
+        if (registry_get_catalog_if_ready(n))
             receive_heartbeats(n, from, f->heartbeats.heartbeats);
     }
     return f->type >= PEER_HEARTBEATS && f->type <= PEER_AGED;
@@ -402,7 +403,8 @@ bool heartbeat_expire_ttl_checks_step(struct node *n)
     bool more = send_ages_page(n);
     if (registry_is_accepting_writes_without_quorum(n))
         probe_overdue_ports(n);
-    if (!replica_is_leader(n) || !replica_is_caught_up_leader(n) || !registry_catalog(n)) {
+    if (!replica_is_leader(n) || !replica_is_caught_up_leader(n) ||
+        !registry_get_catalog_if_ready(n)) {
         h->phase = HEARTBEAT_IDLE;
         return more;
     }

@@ -283,7 +283,7 @@ static bool may_wait(const struct node *n)
 
 static size_t find_laggards(struct node *n, struct laggards *l)
 {
-    const struct catalog *catalog = registry_catalog(n);
+    const struct catalog *catalog = registry_get_catalog_if_ready(n);
     struct buf cursor;
     *l = (struct laggards){ .node = n };
     if (!catalog || !may_wait(n))
@@ -312,7 +312,7 @@ static bool waits_for_region(const struct node *n)
     return false;
 }
 
-void mesh_write_ca_status(struct mesh_call *c)
+void mesh_write_ca_status_json(struct mesh_call *c)
 {
     const struct ca_state *a = &c->node->state.mesh->authority;
     const struct ca_signer *s = ca_active_signer(a);

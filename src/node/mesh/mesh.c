@@ -34,7 +34,7 @@ bool mesh_may_write_store_key(const struct call_request *request, struct span ke
 
 bool mesh_are_all_region_catalogs_loaded(const struct node *n)
 {
-    return registry_catalog(n) && !registry_is_loading_remote_catalogs(n);
+    return registry_get_catalog_if_ready(n) && !registry_is_loading_remote_catalogs(n);
 }
 
 static size_t count_in(const struct catalog *catalog, struct mesh_name name, struct span tag,
@@ -52,7 +52,7 @@ static size_t count_in(const struct catalog *catalog, struct mesh_name name, str
 
 size_t mesh_count_healthy_instances(struct node *n, struct mesh_name name, struct span tag)
 {
-    const struct catalog *here = registry_catalog(n);
+    const struct catalog *here = registry_get_catalog_if_ready(n);
     if (!here)
         return 0;
     const struct catalog_region *other = catalog_find_failover_region(
@@ -69,7 +69,7 @@ bool mesh_is_service_registered(struct node *n, const struct mesh_name *name, st
         if (count_in(others->items[i].catalog, *name, tag, false))
             return true;
     return !mesh_are_all_region_catalogs_loaded(n) ||
-           count_in(registry_catalog(n), *name, tag, false);
+           count_in(registry_get_catalog_if_ready(n), *name, tag, false);
 }
 
 /* ---- changes ---- */
@@ -111,7 +111,7 @@ static void config_changed(struct node *n, const struct kv_version *v)
 static void instances_changed(struct node *n, const struct catalog *catalog)
 {
     const struct catalog_invalidated_query *t;
-    if (!catalog || catalog != registry_catalog(n) || !n->state.mesh->streams)
+    if (!catalog || catalog != registry_get_catalog_if_ready(n) || !n->state.mesh->streams)
         /* Only the local catalog is handled here. Changes in other regions reach xDS through
          * on_keys_changed. */
         return;
@@ -146,7 +146,7 @@ static void follow_regions(struct node *n)
 static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     struct catalog_chunk_id piece;
-    instances_changed(n, registry_catalog(n));
+    instances_changed(n, registry_get_catalog_if_ready(n));
     for (size_t i = 0; i < d->n_own; i++) {
         struct span key = kv_key(d->own[i].now);
         if (span_starts(key, SPAN(MESH_CONFIGS)))
@@ -209,7 +209,8 @@ static void on_tick(struct node *n)
      * have changed. Also, an earlier update may have skipped streams whose clients read too
      * slowly. */
     mesh_schedule_xds_push(n);
-    if (!cluster_can_serve_reads(n) || !registry_catalog(n) || n->machine.level < MESH_LEVEL)
+    if (!cluster_can_serve_reads(n) || !registry_get_catalog_if_ready(n) ||
+        n->machine.level < MESH_LEVEL)
         return;
     mesh_store_summary_of_local_xds_clients(n);
     if (!replica_clock_is_trusted(n))
@@ -225,7 +226,8 @@ static void measure(struct node *n, struct gauges *g)
 {
     const struct mesh *m = n->state.mesh;
     g->xds_streams = (double)m->n_streams;
-    g->xds_hosts_unknown = (double)resolver_count_unresolved(node_get_resolver(n), RESOLVER_XDS);
+    g->xds_hosts_unknown =
+        (double)resolver_count_slow_or_failed_hostnames(node_get_resolver(n), RESOLVER_XDS);
     g->mesh_invalid = (double)m->invalid.n;
     g->mesh_issuer_end =
         m->has_authority ? (double)ca_active_signer(&m->authority)->issuer_until_s : 0;

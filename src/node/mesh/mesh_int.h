@@ -125,7 +125,7 @@ enum err mesh_explain_service_to_service_access(struct mesh_call *c);
 
 void mesh_load_ca(struct node *n);
 void mesh_tick_ca_rotation(struct node *n);
-void mesh_write_ca_status(struct mesh_call *c);
+void mesh_write_ca_status_json(struct mesh_call *c);
 /* Decrypts the stored private key that belongs to a certificate. */
 enum err mesh_decrypt_private_key(struct node *n, struct span certificate,
                                   struct span encrypted_key, struct arena *arena, struct span *key);

@@ -61,7 +61,7 @@ enum err mesh_write_overview_json(struct mesh_call *c)
 {
     struct kv_range_result found;
     if (c->node->state.mesh->has_authority)
-        mesh_write_ca_status(c);
+        mesh_write_ca_status_json(c);
     mesh_list_store_keys(c->node, SPAN(MESH_CONFIGS), &found);
     jsonw_put_array(&c->w, "configs");
     for (size_t i = 0; i < found.n; i++)

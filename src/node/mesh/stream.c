@@ -46,8 +46,8 @@ static bool is_allowed(void *context, struct mesh_name name, bool rules)
     if (!rules)
         return mesh_may_read_service(&s->request, name);
     return mesh_may_write_store_key(
-        &s->request,
-        catalog_build_key(CATALOG_SERVICES, name.ns, name.service, SPAN_NONE, SPAN_NONE, &n->turn));
+        &s->request, catalog_build_instance_store_key(CATALOG_SERVICES, name.ns, name.service,
+                                                      SPAN_NONE, SPAN_NONE, &n->turn));
 }
 
 static const struct xds_session_ops session_ops = { .send = send, .may = is_allowed };
@@ -97,7 +97,7 @@ static void push(void *context)
     struct node *n = context;
     struct mesh *m = n->state.mesh;
     struct xds_view world = { .kv = n->machine.kv,
-                              .catalog = registry_catalog(n),
+                              .catalog = registry_get_catalog_if_ready(n),
                               .domain = m->authority.domain,
                               .regions = registry_remote_catalogs(n),
                               .resolve = find_host,

@@ -59,7 +59,7 @@ void net_batch_recycle(struct net_batches *b, struct net_batch *spent)
     b->n_spares++;
 }
 
-void net_batches_close(struct net_batches *b)
+void net_thread_message_batches_close(struct net_batches *b)
 {
     while (b->open || b->spares) {
         batch_free(net_batches_get_or_create_current(b));
@@ -69,7 +69,7 @@ void net_batches_close(struct net_batches *b)
 
 /* ---- copies ---- */
 
-struct span net_batch_copy_span(struct net_batch *b, struct span s)
+struct span net_batch_copy_bytes_into_arena(struct net_batch *b, struct span s)
 {
     b->copied += s.len;
     return arena_copy(&b->arena, s);

@@ -18,7 +18,7 @@ void net_send_http1_response(struct net_conn *c, int status, const struct http_h
     if (!t) {
         struct record *r = queue_with_headers(c, ORDER_ANSWER, headers, n);
         r->number = status;
-        r->data = net_batch_copy_span(c->thread->batches.open, body);
+        r->data = net_batch_copy_bytes_into_arena(c->thread->batches.open, body);
         r->flag = keep;
         return;
     }
@@ -47,7 +47,7 @@ void net_begin_websocket(struct net_conn *c, struct span accept, const struct ws
         return;
     }
     struct record *r = net_thread_add_command(c, ORDER_BEGIN_WEBSOCKET);
-    r->data = net_batch_copy_span(c->thread->batches.open, accept);
+    r->data = net_batch_copy_bytes_into_arena(c->thread->batches.open, accept);
     r->limits = limits;
 }
 

@@ -86,12 +86,12 @@ static void run_stream_command(const struct net_batch *b, const struct record *r
     struct io_thread_stream *s = h2_stream_user(h2);
     if (r->kind == ORDER_WRITE) {
         net_stream_write(&s->local, bytes_of(b, r), r->flag);
-        io_thread_count_bytes_queued_on_stream(s, r->data.len);
+        io_thread_stream_add_to_queued_byte_count(s, r->data.len);
     } else if (r->kind == ORDER_WRITE_DEFERRED || r->kind == ORDER_MESSAGE_DEFERRED) {
         send_deferred(&s->local, r);
         /* Add the core thread's estimate of the response's size, not the encoded size. The core
          * thread has counted the estimate, and both threads' byte counts must agree. */
-        io_thread_count_bytes_queued_on_stream(s, r->deferred->bytes);
+        io_thread_stream_add_to_queued_byte_count(s, r->deferred->bytes);
     } else if (r->kind == ORDER_CHECK_STALL) {
         net_stream_evict_if_slow_reader(&s->local, (enum net_eviction)r->number);
     } else if (r->kind == ORDER_GRPC_RESPOND) {
@@ -219,7 +219,7 @@ static void shut_down(struct io_thread *f)
     while (f->conns)
         release_conn(f->conns);
     transports_close(&f->on);
-    net_batches_close(&f->batches);
+    net_thread_message_batches_close(&f->batches);
     preparsed_request_list_free(&f->spares);
     arena_close(&f->scratch);
     pool_close(&f->pool);

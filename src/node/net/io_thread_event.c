@@ -44,7 +44,7 @@ static void on_secured(struct net_conn *c, bool mesh, struct span peer)
 {
     struct record *r = add_event(c, EVENT_SECURED);
     r->flag = mesh;
-    r->data = net_batch_copy_span(batch_of(c), peer);
+    r->data = net_batch_copy_bytes_into_arena(batch_of(c), peer);
 }
 
 static void on_refused(struct net_conn *c, const char *why)
@@ -60,7 +60,7 @@ static void on_oversized(struct net_conn *c, const struct http_request *head,
     struct http_request *copy = ARENA_NEW(&b->arena, struct http_request);
     *copy = http_request_copy(head, &b->arena, &b->copied);
     r->request = copy;
-    r->data = net_batch_copy_span(b, request_id);
+    r->data = net_batch_copy_bytes_into_arena(b, request_id);
 }
 
 /* Passes an HTTP/1.1 request to the core thread without copying its bytes. They stay valid in the
@@ -85,7 +85,7 @@ static void on_input_over(struct net_conn *c)
 
 static void on_text(struct net_conn *c, struct span text)
 {
-    add_event(c, EVENT_TEXT)->data = net_batch_copy_span(batch_of(c), text);
+    add_event(c, EVENT_TEXT)->data = net_batch_copy_bytes_into_arena(batch_of(c), text);
 }
 
 static void on_gone(struct net_conn *c)
@@ -114,7 +114,8 @@ static void on_head(struct net_stream *s, const struct net_head *head)
 
 static void on_data(struct net_stream *s, struct span data)
 {
-    add_stream_event(s, EVENT_DATA)->data = net_batch_copy_span(batch_of(s->conn), data);
+    add_stream_event(s, EVENT_DATA)->data =
+        net_batch_copy_bytes_into_arena(batch_of(s->conn), data);
 }
 
 /* Passes a gRPC message to the core thread. A message that cannot be decoded is passed on as raw
@@ -124,7 +125,7 @@ static void on_message(struct net_stream *s, struct span message, struct request
     const struct grpc_method *method = ((struct io_thread_stream *)s)->method;
     struct net_batch *b = batch_of(s->conn);
     struct record *r = add_stream_event(s, EVENT_MESSAGE);
-    r->data = net_batch_copy_span(b, message);
+    r->data = net_batch_copy_bytes_into_arena(b, message);
     r->flag = s->reader.gzip;
     if (r->flag || method->api != GRPC_ETCD || method->kind == GRPC_REFLECTION)
         return;
@@ -213,7 +214,7 @@ const struct net_events io_thread_events = { .secured = on_secured,
  * bytes that the network thread has reported as sent. The result includes both the bytes that are
  * still in a batch and those queued on the network thread. */
 
-void io_thread_count_bytes_queued_on_stream(struct io_thread_stream *s, size_t bytes)
+void io_thread_stream_add_to_queued_byte_count(struct io_thread_stream *s, size_t bytes)
 {
     struct io_thread_conn *c = (struct io_thread_conn *)s->local.conn;
     s->local.written += (int64_t)bytes;

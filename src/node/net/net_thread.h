@@ -141,7 +141,7 @@ struct net_batch *
 net_batches_get_or_create_current(struct net_batches *b);
 void net_batch_post_to_mailbox(struct net_batches *b, struct mailbox *to);
 void net_batch_recycle(struct net_batches *b, struct net_batch *spent);
-void net_batches_close(struct net_batches *b);
+void net_thread_message_batches_close(struct net_batches *b);
 
 /* Appends a record. The pointer is valid until the next one is added. */
 static inline struct record *batch_add_record(struct net_batch *b, unsigned kind)
@@ -162,7 +162,7 @@ static inline size_t batch_bytes(const struct net_batch *b)
     return b ? b->bytes.len + b->copied : 0;
 }
 
-struct span net_batch_copy_span(struct net_batch *b, struct span s);
+struct span net_batch_copy_bytes_into_arena(struct net_batch *b, struct span s);
 const char *net_batch_copy_string(struct net_batch *b, const char *text);
 const struct http_header *net_batch_copy_headers(struct net_batch *b,
                                                  const struct http_header *headers, size_t n);
@@ -280,6 +280,6 @@ struct io_thread_conn {
 extern const struct net_events io_thread_events;
 void io_thread_open(struct io_thread *thread, struct runner *runner, struct loop *loop);
 enum runner_next io_thread_run_loop_iteration(struct io_thread *thread);
-void io_thread_count_bytes_queued_on_stream(struct io_thread_stream *s, size_t bytes);
+void io_thread_stream_add_to_queued_byte_count(struct io_thread_stream *s, size_t bytes);
 void io_thread_report_sent_bytes_to_core_thread(
     struct net_conn *local); /* reports to the core how many bytes have been sent */

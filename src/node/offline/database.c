@@ -133,7 +133,7 @@ bool store_has_keys_that_etcd_file_would_omit(const struct machine *m)
     return kv_count(m->kv, SPAN("confman/"), SPAN("confman0")) > 0;
 }
 
-void etcd_format_warn_of_omitted_data(const char *path, const struct machine *m)
+void etcd_export_warn_of_omitted_data(const char *path, const struct machine *m)
 {
     if (store_has_keys_that_etcd_file_would_omit(m))
         fprintf(stderr,

@@ -33,4 +33,4 @@ enum err database_load_etcd_file(struct database *d, struct machine *m, char *wh
  * represent all of the state. */
 bool store_has_keys_that_etcd_file_would_omit(const struct machine *m);
 /* Prints a warning to standard error if store_has_keys_that_etcd_file_would_omit is true. */
-void etcd_format_warn_of_omitted_data(const char *path, const struct machine *m);
+void etcd_export_warn_of_omitted_data(const char *path, const struct machine *m);

@@ -138,7 +138,7 @@ static enum err load(struct import *i)
     enum err e = database_load_etcd_file(&d, &i->m, i->why);
     i->bumped = d.info.bumped;
     if (e == ERR_OK)
-        etcd_format_warn_of_omitted_data(i->file, &i->m);
+        etcd_export_warn_of_omitted_data(i->file, &i->m);
     return e == ERR_LOCKED ? path_error(i, e, i->file,
                                         "is in use: stop that etcd first, or import with "
                                         "--from-endpoint")

@@ -53,7 +53,7 @@ static enum err read_any(struct database d, struct machine *m, struct snapshot_i
     enum err e = database_load_etcd_file(&d, m, why);
     *out = (struct snapshot_info){ .size_bytes = d.size_bytes };
     if (e == ERR_OK)
-        etcd_format_warn_of_omitted_data(file, m);
+        etcd_export_warn_of_omitted_data(file, m);
     return e;
 }
 

@@ -5,7 +5,8 @@
 struct call_resource registry_service_acl_resource(enum call_verb verb, struct span ns,
                                                    struct span service, struct arena *arena)
 {
-    struct span key = catalog_build_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, arena);
+    struct span key = catalog_build_instance_store_key(CATALOG_SERVICES, ns, service, SPAN_NONE,
+                                                       SPAN_NONE, arena);
     /* The key ends in "SERVICE//". Drop one slash to get the prefix of the service's instances. */
     key.len--;
     return call_acl_resource_for_prefix(verb, key, arena);
@@ -16,8 +17,9 @@ struct call_resource registry_instance_acl_resource(struct span ns, struct span 
                                                     struct arena *arena)
 {
     return call_acl_resource_for_key(
-        CALL_PUT, catalog_build_key(CATALOG_SERVICES, catalog_escape_name(ns, arena),
-                                    catalog_escape_name(service, arena), agent, id, arena));
+        CALL_PUT,
+        catalog_build_instance_store_key(CATALOG_SERVICES, catalog_escape_name(ns, arena),
+                                         catalog_escape_name(service, arena), agent, id, arena));
 }
 
 struct call_resource registry_acl_resource_for_lookup(struct span ns, struct span service,

@@ -30,7 +30,7 @@ static void retire(void *context, const struct catalog_instance *i)
 
 /* Proposes a new hash for each namespace whose list of services has changed. To avoid duplicate
  * proposals, it then does nothing until that write is applied or a second has passed. */
-void registry_propose_service_list_hash_updates(struct node *n)
+void registry_propose_hashes_of_changed_service_lists(struct node *n)
 {
     struct registry *d = n->state.registry;
     if (!d->lists_due || loop_now_ms(n->loop) < d->lists_again_ms)
@@ -47,7 +47,7 @@ void registry_propose_service_list_hash_updates(struct node *n)
 void registry_sync_consul_indexes_across_members(struct node *n)
 {
     struct txn t = { .arena = &n->turn };
-    if (!registry_catalog(n) || !replica_leader_id(n))
+    if (!registry_get_catalog_if_ready(n) || !replica_leader_id(n))
         return;
     catalog_build_txn_to_align_x_consul_index(n->state.registry->catalog, &t);
     if (t.n_ops && replica_propose_txn(n, &t) != ERR_OK)

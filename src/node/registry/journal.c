@@ -48,8 +48,8 @@ static size_t load_batch(struct node *n, struct span in)
         !span_take(&in, size, &entries) || crc != checksum(n, batch, size))
         return 0;
     int64_t since_ms = now > written_ms ? (int64_t)(now - written_ms) : 0;
-    enum err e = provisional_writes_load_entries(registry_get_provisional_writes(n), entries,
-                                                 since_ms, true);
+    enum err e = provisional_writes_decode_and_add_pending(registry_get_provisional_writes(n),
+                                                           entries, since_ms, true);
     return e == ERR_OK ? padded(HEAD + size) : 0;
 }
 

@@ -149,7 +149,7 @@ static void on_read_index(struct waiter *t, enum err e)
     struct merging *m = (struct merging *)t;
     CHECK(m->phase == MERGE_AWAITS_INDEX);
     m->phase = MERGE_IDLE;
-    if (e != ERR_OK || !registry_catalog(m->node))
+    if (e != ERR_OK || !registry_get_catalog_if_ready(m->node))
         return;
     buf_reset(&m->question);
     provisional_writes_begin_commit(registry_get_provisional_writes(m->node), &m->question);
@@ -191,7 +191,7 @@ static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_as
     struct provisional *writes = registry_get_provisional_writes(n);
     int64_t wall_ms = loop_wall_now_ms();
     buf_open(&ages, &n->alloc);
-    provisional_writes_encode_write_ages_for_peer(writes, a->versions, &ages);
+    provisional_writes_encode_accept_time_reply(writes, a->versions, &ages);
     if (peers_protocol_version(n, to) >= peer_since(f.type)) {
         f.arrivals_dated = (struct peer_arrivals_dated){
             .asked_ms = a->asked_ms, .wall_ms = wall_ms, .behind = behind, .ages = buf_all(&ages)
@@ -231,14 +231,13 @@ static void receive_ages(struct node *n, uint64_t from, const struct peer_arriva
     struct partition_peer *p = registry_find_peer_partition_recovery_state(n, from);
     if (!p || (a->asked_ms && (uint64_t)loop_lasting_ms() - a->asked_ms > limit_ms))
         return;
-    provisional_writes_on_peer_write_age_response(registry_get_provisional_writes(n), a->ages,
-                                                  since_ms);
+    provisional_writes_on_accept_time_reply(registry_get_provisional_writes(n), a->ages, since_ms);
     if (a->asked_ms && !a->behind)
         p->answered_ms = (int64_t)a->asked_ms;
 }
 
-bool registry_handle_write_age_request_or_reply(struct node *n, uint64_t from,
-                                                const struct peer_frame *f)
+bool registry_handle_peer_write_timing_frame(struct node *n, uint64_t from,
+                                             const struct peer_frame *f)
 {
     if (f->type == PEER_ARRIVALS_ASK) {
         send_ages(n, from, &f->arrivals_ask);

@@ -39,7 +39,7 @@ bool registry_provisional_write_queue_is_empty(const struct node *n)
 
 struct provisional *registry_get_provisional_writes(struct node *n)
 {
-    struct provisional_context now = { registry_catalog(n) ? n->machine.kv : NULL,
+    struct provisional_context now = { registry_get_catalog_if_ready(n) ? n->machine.kv : NULL,
                                        loop_lasting_ms(), loop_wall_ms(n->loop) };
     provisional_writes_set_store_and_clocks(state(n)->entries, now);
     return state(n)->entries;
@@ -133,8 +133,8 @@ static void receive_entries(struct node *n, struct partition_peer *p, const stru
     uint64_t took_ms = (uint64_t)loop_lasting_ms() - j->asked_ms;
     if (!p || took_ms > PARTITION_REPLY_MS)
         return;
-    enum err e = provisional_writes_load_entries(registry_get_mutable_provisional_writes(n),
-                                                 j->entries, (int64_t)took_ms / 2, false);
+    enum err e = provisional_writes_decode_and_add_pending(
+        registry_get_mutable_provisional_writes(n), j->entries, (int64_t)took_ms / 2, false);
     registry_notify_watchers_of_provisional_writes(n);
     /* Only log a failure to copy the peer's provisional writes. They are not lost, because the
      * member that accepted them still has them. */
@@ -186,7 +186,7 @@ static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     else if (f->type == PEER_JOURNAL)
         receive_entries(n, registry_find_peer_partition_recovery_state(n, from), &f->journal);
     else if (!has_delayed_ages(n, from, f))
-        return registry_handle_write_age_request_or_reply(n, from, f);
+        return registry_handle_peer_write_timing_frame(n, from, f);
     return true;
 }
 
@@ -204,11 +204,11 @@ void registry_record_write_time_for_conflict_check(struct node *n, const struct 
                                                    const struct catalog_key_parts *key_parts,
                                                    int64_t accepted_ms, bool write_was_noop)
 {
-    provisional_writes_record_check_edit_time(registry_get_provisional_writes(n), w, key_parts,
-                                              accepted_ms);
-    provisional_writes_record_write_accept_time(registry_get_provisional_writes(n), w->op,
-                                                key_parts, accepted_ms,
-                                                write_was_noop ? &state(n)->ages : NULL);
+    provisional_writes_record_health_check_edit_time(registry_get_provisional_writes(n), w,
+                                                     key_parts, accepted_ms);
+    provisional_writes_record_committed_write_time(registry_get_provisional_writes(n), w->op,
+                                                   key_parts, accepted_ms,
+                                                   write_was_noop ? &state(n)->ages : NULL);
     send_ages(n);
 }
 
@@ -230,9 +230,9 @@ static bool lacks_a_member(struct node *n)
  * because this member may stop before it is asked. That is never done for a passing status. If the
  * message were delayed, the status would look newer than it is and could override a later
  * failure. */
-void registry_timestamp_ttl_update_for_conflict_check(struct node *n, const struct catalog_write *w,
-                                                      const struct catalog_key_parts *key_parts,
-                                                      int64_t accepted_ms)
+void registry_record_ttl_check_update_time(struct node *n, const struct catalog_write *w,
+                                           const struct catalog_key_parts *key_parts,
+                                           int64_t accepted_ms)
 {
     bool shares = w->status != CATALOG_PASSING && lacks_a_member(n);
     provisional_writes_record_ttl_update_time(registry_get_provisional_writes(n), w, key_parts,
@@ -301,7 +301,7 @@ static void tick(void *context)
 {
     struct node *n = context;
     struct partition *p = state(n);
-    if (!registry_catalog(n) || n->state.stopping)
+    if (!registry_get_catalog_if_ready(n) || n->state.stopping)
         return;
     provisional_writes_make_visible_in_catalog(registry_get_mutable_provisional_writes(n),
                                                replica_leader_id(n) != 0);

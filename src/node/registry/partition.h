@@ -65,8 +65,8 @@ struct merging {
 };
 
 void registry_continue_committing_provisional_writes(struct node *n);
-bool registry_handle_write_age_request_or_reply(struct node *n, uint64_t from,
-                                                const struct peer_frame *f);
+bool registry_handle_peer_write_timing_frame(struct node *n, uint64_t from,
+                                             const struct peer_frame *f);
 
 /* ---- partition.c ---- */
 
@@ -129,9 +129,9 @@ void registry_record_write_time_for_conflict_check(struct node *n, const struct 
                                                    int64_t accepted_ms, bool write_was_noop);
 /* Like registry_record_write_time_for_conflict_check, for a TTL check update that is not in the
  * journal. */
-void registry_timestamp_ttl_update_for_conflict_check(struct node *n, const struct catalog_write *w,
-                                                      const struct catalog_key_parts *key_parts,
-                                                      int64_t accepted_ms);
+void registry_record_ttl_check_update_time(struct node *n, const struct catalog_write *w,
+                                           const struct catalog_key_parts *key_parts,
+                                           int64_t accepted_ms);
 /* True if a member may still have provisional writes to merge. The leader calls it each second. */
 bool registry_any_member_may_hold_provisional_writes(struct node *n);
 /* Returns how long this leader has been in contact with all members, as last observed by

@@ -99,8 +99,8 @@ bool registry_lookup_must_await_remote_catalogs(const struct node *n, struct spa
                                                 size_t n_tags)
 {
     return service.len && registry_is_loading_remote_catalogs(n) &&
-           !catalog_has_healthy_instance(catalog_find_service(registry_catalog(n), ns, service),
-                                         tags, n_tags);
+           !catalog_has_healthy_instance(
+               catalog_find_service(registry_get_catalog_if_ready(n), ns, service), tags, n_tags);
 }
 
 bool registry_lacks_catalog_of_region(const struct node *n, struct span name)
@@ -179,8 +179,8 @@ static void publish_one(struct remote *r)
     struct stale *s = (struct stale *)tree_remove(&r->due, tree_first(&r->due));
     struct catalog_chunk_id of = { r->view.self, s->ns, s->service, 0 };
     struct kv_op *ops;
-    size_t count = catalog_build_service_export_kv_ops(registry_catalog(n), n->machine.kv, &of,
-                                                       &r->scratch, &ops);
+    size_t count = catalog_build_service_export_kv_ops(registry_get_catalog_if_ready(n),
+                                                       n->machine.kv, &of, &r->scratch, &ops);
     for (size_t i = 0; i < count; i++, r->writes++) {
         struct txn t = { .arena = &r->scratch, .ops = { ops[i] }, .n_ops = 1 };
         if (replica_propose_txn(n, &t) != ERR_OK)
@@ -284,7 +284,7 @@ static void run_step(void *context)
         else if (r->scanning.len)
             scan_some(r);
         else if (r->due.root && r->writes < WRITES_MAX && replica_is_caught_up_leader(n) &&
-                 registry_catalog(n))
+                 registry_get_catalog_if_ready(n))
             publish_one(r);
         else
             return;

@@ -24,7 +24,7 @@ void registry_forget_old_provisional_values(struct node *n, unsigned periods)
     catalog_expire_provisional_value_history(n->state.registry->catalog, periods);
 }
 
-const struct catalog *registry_catalog(const struct node *n)
+const struct catalog *registry_get_catalog_if_ready(const struct node *n)
 {
     const struct registry *d = n->state.registry;
     return d->state && catalog_is_ready(d->catalog) ? d->catalog : NULL;

@@ -13,7 +13,7 @@ struct subsystem;
 
 /* Returns the service catalog, or NULL if this member has no state yet or is still building the
  * catalog. On NULL, callers respond with HTTP 503 or DNS SERVFAIL. */
-const struct catalog *registry_catalog(const struct node *n);
+const struct catalog *registry_get_catalog_if_ready(const struct node *n);
 /* Call this periodically. The catalog keeps reporting an uncommitted value for a while after it was
  * replaced, committed or dropped. This forgets each such value after `periods` calls. */
 void registry_forget_old_provisional_values(struct node *n, unsigned periods);
@@ -136,7 +136,7 @@ bool registry_try_handle_probe_result_provisionally(struct node *n,
  * second on each member. */
 void registry_sync_consul_indexes_across_members(struct node *n);
 /* Call these two functions only on the leader, once the catalog is ready. */
-void registry_propose_service_list_hash_updates(struct node *n);
+void registry_propose_hashes_of_changed_service_lists(struct node *n);
 void registry_purge_expired_instances_step(struct node *n);
 
 /* ---- subsystems ---- */
@@ -147,4 +147,4 @@ extern const struct subsystem partition_subsystem; /* must directly follow regis
 
 void services_handle_rest(struct call *call); /* registrations and lookups over REST */
 /* Adds the registry changes of a transaction to call->rest->change, before each write attempt. */
-void services_add_registry_changes_to_txn(struct call *call);
+void services_add_registrations_to_change_set(struct call *call);

@@ -143,7 +143,7 @@ static void refresh_feed(struct node *n, struct feed *f)
     buf_open(&b, &n->alloc);
     arena_open(&scratch, &n->mem.pool.alloc);
     arena_open_small(&memory, &n->alloc);
-    bool changed = push_encode_service_update_json(registry_catalog(n), topic_of(n, f),
+    bool changed = push_encode_service_update_json(registry_get_catalog_if_ready(n), topic_of(n, f),
                                                    kv_revision(n->machine.kv), &f->told, &scratch,
                                                    &memory, &now, &b);
     for (struct push_feed *u = f->first; u && (changed || f->retell); u = u->next) {
@@ -178,8 +178,8 @@ static struct span encode_full_state(struct node *n, struct feed *f)
     all->revision = kv_revision(n->machine.kv);
     buf_reset(&all->full_state);
     arena_open(&scratch, &n->mem.pool.alloc);
-    push_encode_service_update_json(registry_catalog(n), topic_of(n, f), all->revision, NULL,
-                                    &scratch, f->has_told ? &scratch : &f->memory,
+    push_encode_service_update_json(registry_get_catalog_if_ready(n), topic_of(n, f), all->revision,
+                                    NULL, &scratch, f->has_told ? &scratch : &f->memory,
                                     f->has_told ? &now : &f->told, &all->full_state);
     f->retell = f->retell && f->has_told;
     f->has_told = true;
@@ -230,7 +230,7 @@ static void continue_pass(struct node *n)
 bool service_feeds_send_updates_step(struct node *n)
 {
     struct service_feeds *all = feeds_of(n);
-    if ((!all->due && !all->first_behind && !all->encoded) || !registry_catalog(n))
+    if ((!all->due && !all->first_behind && !all->encoded) || !registry_get_catalog_if_ready(n))
         return false;
     if (all->due)
         refresh_due_feeds(n);
@@ -356,7 +356,8 @@ static enum err permitted(struct push_stream *s, struct span ns, struct span ser
 {
     struct arena *turn = &s->call->node->turn;
     struct push_range r;
-    r.key = catalog_build_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, turn);
+    r.key =
+        catalog_build_instance_store_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, turn);
     /* Empty components leave extra slashes at the end of the key. Drop them to get the prefix of
      * the service, or of the namespace if no service is named. */
     r.key.len -= service.len ? 1 : 2;
@@ -374,7 +375,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
         push_send_error(s, PUSH_DENIED, &m->id, e, NULL);
         return;
     }
-    if (!registry_catalog(n)) {
+    if (!registry_get_catalog_if_ready(n)) {
         push_send_error(s, PUSH_ERROR, &m->id, ERR_UNHEALTHY, NULL);
         return;
     }

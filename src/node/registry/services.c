@@ -85,7 +85,7 @@ static bool is_too_stale(void *context, struct span region)
 static void respond_from_catalog(struct call_request *request)
 {
     struct call *call = request->call;
-    struct service_view view = { .catalog = registry_catalog(call->node),
+    struct service_view view = { .catalog = registry_get_catalog_if_ready(call->node),
                                  .may_read = may_read,
                                  .context = request,
                                  .is_too_stale = call->bounded ? is_too_stale : NULL,
@@ -182,7 +182,7 @@ static void reset_ttl_check(struct call *call, enum err e)
 static const struct catalog_instance *find_instance_with_ttl(struct call *call)
 {
     const struct service_request *s = call->rest->service;
-    const struct catalog *c = registry_catalog(call->node);
+    const struct catalog *c = registry_get_catalog_if_ready(call->node);
     const struct catalog_agent *agent = c ? catalog_find_agent(c, s->ns, s->agent) : NULL;
     const struct catalog_instance *i = agent ? catalog_find_instance(agent, s->id) : NULL;
     return i && i->ttls ? i : NULL;
@@ -213,8 +213,8 @@ static enum err choose_replacement(struct call *call, const struct catalog_insta
     struct span reason;
     size_t at;
     if (!stored) /* The instance may be stored under a different service name. */
-        stored =
-            catalog_find_instance_for_write(registry_catalog(call->node), write, &at, &call->arena);
+        stored = catalog_find_instance_targeted_by_write(registry_get_catalog_if_ready(call->node),
+                                                         write, &at, &call->arena);
     write->replace = stored && stored->record &&
                      !catalog_instance_is_in_maintenance(stored, &call->arena, &reason);
     return ERR_OK;
@@ -319,7 +319,7 @@ static void count_one(void *context, const struct catalog_instance *i)
 static void count(struct node *n)
 {
     struct registry *d = n->state.registry;
-    const struct catalog *c = registry_catalog(n);
+    const struct catalog *c = registry_get_catalog_if_ready(n);
     if (!c ||
         catalog_visit_instances(c, &d->counted_to, SERVICES_COUNT_STEP, count_one, &d->counting))
         return;
@@ -357,7 +357,7 @@ static bool open(struct node *n)
 static void changed(struct node *n, const struct machine_done *d)
 {
     (void)d;
-    service_feeds_mark_dirty_on_catalog_change(n, registry_catalog(n));
+    service_feeds_mark_dirty_on_catalog_change(n, registry_get_catalog_if_ready(n));
 }
 
 const struct subsystem services_subsystem = { .name = "services",

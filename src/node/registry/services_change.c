@@ -70,7 +70,7 @@ static enum err plan_register(struct node *n, const struct catalog_write_context
 static enum err plan_one(struct call *call, const struct service_request *s, struct txn *out)
 {
     struct node *n = call->node;
-    struct catalog_write_context x = { .catalog = registry_catalog(n),
+    struct catalog_write_context x = { .catalog = registry_get_catalog_if_ready(n),
                                        .kv = n->machine.kv,
                                        .ns = catalog_escape_name(s->ns, &call->arena),
                                        .agent = s->agent,
@@ -121,7 +121,7 @@ static void add(struct plan *p, const struct txn *t)
     p->n_ops += t->n_ops;
 }
 
-void services_add_registry_changes_to_txn(struct call *call)
+void services_add_registrations_to_change_set(struct call *call)
 {
     struct change_set *set = call->rest->change;
     struct service_changes *c = set->services;

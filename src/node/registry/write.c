@@ -48,15 +48,15 @@ struct registry_work {
 static enum err describe(struct call_request *request)
 {
     struct registry_work *w = request->context;
-    const struct catalog *c = registry_catalog(w->call->node);
+    const struct catalog *c = registry_get_catalog_if_ready(w->call->node);
     struct arena *arena = &w->call->arena;
     if (!c)
         return ERR_UNHEALTHY;
     const struct catalog_key_parts *p = &w->place;
     w->place = catalog_get_store_key_parts_for_write(c, &w->ask, arena);
     w->instance = call_acl_resource_for_key(
-        CALL_ANYONE,
-        catalog_build_key(CATALOG_SERVICES, p->ns, p->service, p->agent, p->id, arena));
+        CALL_ANYONE, catalog_build_instance_store_key(CATALOG_SERVICES, p->ns, p->service, p->agent,
+                                                      p->id, arena));
     return ERR_OK;
 }
 
@@ -70,8 +70,8 @@ static enum err revise_write(struct registry_work *w)
 {
     struct node *n = w->call->node;
     size_t at;
-    const struct catalog_instance *i =
-        catalog_find_instance_for_write(registry_catalog(n), &w->ask, &at, &n->turn);
+    const struct catalog_instance *i = catalog_find_instance_targeted_by_write(
+        registry_get_catalog_if_ready(n), &w->ask, &at, &n->turn);
     /* Treat the instance as missing if its ID now belongs to a different service. */
     bool named = i && i->record && (!i->service || span_equal(i->service->key, w->place.service));
     return w->revise(w->call, named ? i : NULL, &w->ask);
@@ -80,7 +80,7 @@ static enum err revise_write(struct registry_work *w)
 static struct catalog_write_context scope_of(const struct registry_work *w)
 {
     struct node *n = w->call->node;
-    return (struct catalog_write_context){ .catalog = registry_catalog(n),
+    return (struct catalog_write_context){ .catalog = registry_get_catalog_if_ready(n),
                                            .kv = n->machine.kv,
                                            .ns = catalog_escape_name(w->ask.ns, &w->call->arena),
                                            .agent = w->ask.agent,
@@ -102,9 +102,9 @@ static enum err plan(struct registry_work *w, struct txn *out)
 static void record_heartbeat(struct node *n, const struct catalog_write *a)
 {
     size_t at = 0;
-    const struct catalog *c = registry_catalog(n);
+    const struct catalog *c = registry_get_catalog_if_ready(n);
     const struct catalog_instance *i =
-        c ? catalog_find_instance_for_write(c, a, &at, &n->turn) : NULL;
+        c ? catalog_find_instance_targeted_by_write(c, a, &at, &n->turn) : NULL;
     if (!i || a->op == CATALOG_DEREGISTER || a->op == CATALOG_MAINTAIN ||
         catalog_write_instance_belongs_to_other_service(c, a, &n->turn))
         return;
@@ -130,7 +130,7 @@ static void finish(struct registry_work *w, enum err e)
         record_heartbeat(n, &w->ask);
         if (w->ask.op == CATALOG_CHECK_UPDATE && !w->stored.stored &&
             registry_supports_writes_without_quorum(n))
-            registry_timestamp_ttl_update_for_conflict_check(n, &w->ask, &w->place, w->accepted_ms);
+            registry_record_ttl_check_update_time(n, &w->ask, &w->place, w->accepted_ms);
     }
     if (e != ERR_OK && e != ERR_LEADER_FAILED && w->may_take_effect)
         e = ERR_TIMEOUT;
@@ -231,7 +231,8 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
         return e;
     /* Check quotas now, counting the provisional writes that are not committed yet. The merge that
      * commits them later is exempt from quotas. */
-    return catalog_check_quotas(registry_catalog(n), n->machine.kv, t, n->machine.limit);
+    return catalog_check_quotas(registry_get_catalog_if_ready(n), n->machine.kv, t,
+                                n->machine.limit);
 }
 
 /* True if a check update should be journaled although it does not change the status on this member.
@@ -245,8 +246,8 @@ static bool journals_repeat(const struct registry_work *w)
     const struct provisional_stats *used =
         provisional_writes_get_stats(registry_get_provisional_writes(n));
     size_t at = 0;
-    const struct catalog_instance *i =
-        catalog_find_instance_for_write(registry_catalog(n), &w->ask, &at, &n->turn);
+    const struct catalog_instance *i = catalog_find_instance_targeted_by_write(
+        registry_get_catalog_if_ready(n), &w->ask, &at, &n->turn);
     const struct catalog_check_timer *t = catalog_find_check_timer(i, at);
     if (used->entries >= PROVISIONAL_ENTRIES_MAX / SHARE ||
         used->bytes >= PROVISIONAL_BYTES_MAX / SHARE)
@@ -264,8 +265,8 @@ static void run_provisional(struct call_request *request)
     enum err e = plan(w, &t);
     if (e == ERR_INSTANCE_NOT_FOUND && w->ask.op == CATALOG_DEREGISTER && w->ask.service.len &&
         !w->ask.moved_to.len &&
-        !catalog_write_instance_belongs_to_other_service(registry_catalog(w->call->node), &w->ask,
-                                                         &w->call->arena))
+        !catalog_write_instance_belongs_to_other_service(
+            registry_get_catalog_if_ready(w->call->node), &w->ask, &w->call->arena))
         e = ERR_OK;
     if (e != ERR_OK) {
         finish(w, e);
@@ -385,7 +386,7 @@ static void succeed(struct registry_work *w, bool repeat)
     if (w->revise)
         w->ask.record = NULL;
     if (w->ask.op != CATALOG_CHECK_UPDATE && registry_supports_writes_without_quorum(n) &&
-        registry_catalog(n) && !w->call->waiter.dry_run)
+        registry_get_catalog_if_ready(n) && !w->call->waiter.dry_run)
         registry_record_write_time_for_conflict_check(n, &w->ask, &w->place, w->accepted_ms,
                                                       repeat);
     finish(w, ERR_OK);
@@ -396,7 +397,7 @@ static void succeed(struct registry_work *w, bool repeat)
  * registrations write different keys. */
 static bool registered_duplicate(const struct registry_work *w)
 {
-    const struct catalog *c = registry_catalog(w->call->node);
+    const struct catalog *c = registry_get_catalog_if_ready(w->call->node);
     if (!c || (w->ask.op != CATALOG_REGISTER && w->ask.op != CATALOG_PUT))
         return false;
     const struct catalog_agent *a = catalog_find_agent(c, w->ask.ns, w->ask.agent);
@@ -473,7 +474,7 @@ static bool plan_output(struct registry_work *w, struct txn *out)
     struct catalog_write_context x = scope_of(w);
     size_t at = 0;
     const struct catalog_instance *i =
-        catalog_find_instance_for_write(x.catalog, &w->ask, &at, &n->turn);
+        catalog_find_instance_targeted_by_write(x.catalog, &w->ask, &at, &n->turn);
     return !w->call->waiter.dry_run &&
            catalog_should_store_check_output(x.catalog, i, at, w->ask.text) &&
            !must_be_provisional(w) && authorize_instance(w) == ERR_OK &&
@@ -565,7 +566,7 @@ static enum call_consistency consistency_of(const struct registry_work *w)
     if (may_be_provisional(w) && replica_is_stalled_but_quorum_is_not(w->call->node))
         /* This member is stalled, so the read barrier will refuse the write. */
         return CALL_AVAILABLE;
-    if (registry_catalog(w->call->node) && must_be_provisional(w))
+    if (registry_get_catalog_if_ready(w->call->node) && must_be_provisional(w))
         return CALL_LOCAL;
     return may_be_provisional(w) ? registry_consistency_level_for_writes(w->call->node)
                                  : CALL_STRICT;

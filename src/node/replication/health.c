@@ -226,7 +226,7 @@ static bool all_regions_are_in_sync(const struct replication *r, const struct re
     return r->state == REGION_REPORTED_UP && !region_table_has_expelled_region(t);
 }
 
-void region_health_tick(struct replication *r)
+void region_update_health_of_all_regions(struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
     if (!t)

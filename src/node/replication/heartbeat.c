@@ -152,7 +152,7 @@ void region_heartbeat_send(struct replication *r, struct region_channel *c)
     if (!c->member && standby_mode_is_on(r)) {
         h.age_ms = REGION_NEVER_MS;
         h.origin = 0;
-        h.fault = (uint8_t)standby_get_refusal_reason(r);
+        h.fault = (uint8_t)standby_get_region_fault_code(r);
     }
     bool speaks = !c->member && !h.drills && !c->drills && h.age_ms <= REGION_AWAY_MS;
     if (speaks)

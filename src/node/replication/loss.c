@@ -57,8 +57,8 @@ static const char *describe(const struct unsaved_loss *u, struct arena *arena)
 
 /* ---- detecting ---- */
 
-void data_loss_queue_alarm(struct replication *r, enum data_loss_kind loss, struct span region,
-                           uint64_t count)
+void data_loss_enqueue_alarm(struct replication *r, enum data_loss_kind loss, struct span region,
+                             uint64_t count)
 {
     struct unsaved_loss u = {
         .loss = loss,
@@ -80,21 +80,21 @@ void data_loss_detect_and_queue_alarms(struct replication *r)
     bool forked =
         r->term && regions_get_reason_for_new_writer_id(r->n->machine.regions) == REGION_END_FORKED;
     if (forked && !r->alarms.forked && !standby_needs_new_writer_id_to_become_active(r))
-        data_loss_queue_alarm(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
+        data_loss_enqueue_alarm(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     r->alarms.forked = forked;
     for (size_t i = 0; i < r->remotes.n; i++) {
         struct remote_region *x = r->remotes.items[i];
         struct region_peer_status s = region_sync_get_peer_status(r->sync, x->name);
         if (s.lost > x->lost)
-            data_loss_queue_alarm(r, LOSS_LOST, x->name, s.lost);
+            data_loss_enqueue_alarm(r, LOSS_LOST, x->name, s.lost);
         if (s.left_behind > x->left_behind)
-            data_loss_queue_alarm(r, LOSS_LEFT_BEHIND, x->name, s.left_behind);
+            data_loss_enqueue_alarm(r, LOSS_LEFT_BEHIND, x->name, s.left_behind);
         x->lost = s.lost;
         x->left_behind = s.left_behind;
     }
 }
 
-bool region_queue_alarm_if_deleted_data_would_return(struct replication *r, struct span gossip)
+bool region_alarm_if_gossip_would_undelete_data(struct replication *r, struct span gossip)
 {
     const struct region_table *own = region_active_table(r);
     uint64_t origin = regions_local_writer_id(r->n->machine.regions);
@@ -104,7 +104,7 @@ bool region_queue_alarm_if_deleted_data_would_return(struct replication *r, stru
         !region_new_table_would_resurrect_deleted_data(r->sync, gossip) ||
         kv_get(r->n->machine.kv, key_of(r, LOSS_FORGOTTEN, region_own_name(r)), 0))
         return false;
-    data_loss_queue_alarm(r, LOSS_FORGOTTEN, region_own_name(r), 0);
+    data_loss_enqueue_alarm(r, LOSS_FORGOTTEN, region_own_name(r), 0);
     return true;
 }
 

@@ -117,7 +117,7 @@ void replication_outbox_append(struct outbox *o, const struct region_applied_rec
     spool_append(s->chains, record->number, span_of(chain, sizeof(chain)), wall_ms);
 }
 
-void replication_outbox_truncate_to_local_state(struct outbox *o, const struct region_state *state)
+void replication_outbox_drop_unapplied_records(struct outbox *o, const struct region_state *state)
 {
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];

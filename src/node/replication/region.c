@@ -26,7 +26,7 @@ uint64_t region_federation_id(const struct replication *r)
 enum err region_propose_command(struct replication *r, const struct region_command *c,
                                 struct waiter *waiter)
 {
-    if (c->kind == REGION_DO_GOSSIP && region_queue_alarm_if_deleted_data_would_return(r, c->bytes))
+    if (c->kind == REGION_DO_GOSSIP && region_alarm_if_gossip_would_undelete_data(r, c->bytes))
         return ERR_REGION_PENDING;
     return replica_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, waiter,
                            0);
@@ -40,7 +40,7 @@ enum err region_propose_command_with_seal_fingerprint(struct replication *r,
      * gossip if gossip suggests that another cluster now serves our region. Applying it could make
      * us the region's active cluster again, displacing that one. */
     if (standby_mode_is_on(r) ||
-        (c.kind == REGION_DO_GOSSIP && standby_gossip_shows_cluster_replaced(r)))
+        (c.kind == REGION_DO_GOSSIP && standby_peer_reports_this_cluster_replaced(r)))
         return ERR_REGION_STANDBY;
     if (c.kind == REGION_DO_GOSSIP)
         c.number = region_sync_find_possibly_diverged_groups(r->sync, c.bytes);
@@ -108,11 +108,11 @@ static void update_sync_metrics(struct replication *r)
     if (s.comparisons > r->synced.comparisons)
         slog(SLOG_INFO, "caught up by comparison", "region=%s", r->sync_source);
     if (s.rollbacks > r->synced.rollbacks)
-        data_loss_queue_alarm(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
+        data_loss_enqueue_alarm(r, LOSS_ROLLED_BACK, region_own_name(r), 0);
     if (s.doubtful_copy_epoch > r->synced.doubtful_copy_epoch)
-        data_loss_queue_alarm(r, LOSS_DOUBTFUL_COPY, region_own_name(r), 0);
+        data_loss_enqueue_alarm(r, LOSS_DOUBTFUL_COPY, region_own_name(r), 0);
     if (s.unverified > r->synced.unverified)
-        data_loss_queue_alarm(r, LOSS_UNVERIFIED, region_own_name(r), 0);
+        data_loss_enqueue_alarm(r, LOSS_UNVERIFIED, region_own_name(r), 0);
     if (s.source.len)
         snprintf(r->sync_source, sizeof(r->sync_source), "%.*s", SPAN_ARG(s.source));
     r->synced = s;
@@ -181,10 +181,10 @@ static void tick(struct replication *r)
     region_ping_close_idle_conns(r);
     standby_persist_state_and_try_takeover(r);
     forwarded_requests_send_and_expire(r);
-    clock_skew_check(r);
-    home_lease_poll_and_wake_waiting_writes(r);
+    clock_skew_check_against_other_regions(r);
+    home_lease_check_if_held_and_wake_writes(r);
     replicated_auth_recheck_permissions_if_stale(r);
-    region_health_tick(r);
+    region_update_health_of_all_regions(r);
     replication_receivers_tick(r);
     if (region_now_ms(r) >= r->second_ms) {
         r->second_ms = region_now_ms(r) + NODE_TICK_MS;
@@ -213,7 +213,7 @@ static void on_timer(void *context)
     global_quorum_advance_pending_requests(r);
     if (r->local_requests)
         forwarded_requests_send_and_expire(r);
-    region_admin_tasks_step(r);
+    region_advance_running_admin_tasks(r);
     unreplicated_writes_continue_queries(r);
     if (r->advanced && r->hooks && r->hooks->advanced)
         r->hooks->advanced(r->n);
@@ -313,7 +313,7 @@ static void follow_state(struct replication *r)
     if (r->jumps == region_get_version_vector_reset_count(m->region) &&
         r->version == regions_get_gossip_sequence_number(m->regions))
         return;
-    replication_outbox_truncate_to_local_state(&r->outbox, m->region);
+    replication_outbox_drop_unapplied_records(&r->outbox, m->region);
     r->jumps = region_get_version_vector_reset_count(m->region);
     r->version = regions_get_gossip_sequence_number(m->regions);
     r->intakes.stale = true;
@@ -436,7 +436,7 @@ static void disconnect_all(struct replication *r)
 static void dropped(struct node *n)
 {
     disconnect_all(n->state.region);
-    replication_outbox_truncate_to_local_state(&n->state.region->outbox, NULL);
+    replication_outbox_drop_unapplied_records(&n->state.region->outbox, NULL);
 }
 
 static void end(struct node *n)

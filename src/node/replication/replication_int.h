@@ -457,7 +457,7 @@ bool region_is_reachable_for_table_change(const struct replication *r,
 
 /* ---- home_lease.c: stopping writes in a home region that is cut off from the majority ---- */
 
-void home_lease_poll_and_wake_waiting_writes(struct replication *r);
+void home_lease_check_if_held_and_wake_writes(struct replication *r);
 /* Stores in the replicated state whether any region uses automatic failover. The leader calls this
  * every second. */
 void home_lease_persist_auto_failover_setting(struct replication *r);
@@ -507,7 +507,7 @@ int64_t replication_newest_future_dated_record_ms(struct replication *r);
 
 /* ---- fence.c: refusing writes while the leader's clock is wrong ---- */
 
-void clock_skew_check(struct replication *r);
+void clock_skew_check_against_other_regions(struct replication *r);
 /* True if this member is the leader and its wall clock differs too much from its peers' clocks to
  * timestamp writes. */
 bool clock_skew_blocks_writes(const struct replication *r);
@@ -520,7 +520,7 @@ bool standby_mode_is_on(const struct replication *r);
 /* Returns REGION_FAULT_NONE if this cluster is not on standby. Otherwise returns
  * REGION_FAULT_DUPLICATE if another cluster is known to act as our region, and REGION_FAULT_STANDBY
  * if none is. */
-enum region_fault standby_get_refusal_reason(const struct replication *r);
+enum region_fault standby_get_region_fault_code(const struct replication *r);
 /* Checks whether the region table received on `c` lists a different writer id for our region, which
  * suggests that another cluster has replaced this one. The cluster goes on standby once this member
  * has ruled out that it merely lags behind its leader. Call this before proposing the received
@@ -530,10 +530,10 @@ void standby_detect_if_this_cluster_was_replaced(struct replication *r,
 /* True if a peer's region table suggests that another cluster has replaced this one: it lists a
  * writer id for our region that differs from ours
  * (standby_detect_if_this_cluster_was_replaced). */
-bool standby_gossip_shows_cluster_replaced(const struct replication *r);
+bool standby_peer_reports_this_cluster_replaced(const struct replication *r);
 /* True if gossip from other regions suggests that another cluster has taken over this cluster's
- * region. Unlike standby_gossip_shows_cluster_replaced, it also checks messages that were received
- * but not processed yet. */
+ * region. Unlike standby_peer_reports_this_cluster_replaced, it also checks messages that were
+ * received but not processed yet. */
 bool standby_cluster_may_have_been_replaced(struct replication *r);
 /* True if this cluster is about to become its region's active cluster again after having been
  * replaced, but is still waiting for a new writer id. The writer id is the id under which a region
@@ -589,7 +589,7 @@ void region_on_forwarded_response(struct replication *r, uint64_t channel,
 /* On the leader, proposes to mark the region table as upgraded
  * (regions_all_confirmed_min_cluster_version) once all regions have cluster version 12. */
 void region_propose_table_version_upgrade_if_ready(struct replication *r);
-void region_admin_tasks_step(struct replication *r);
+void region_advance_running_admin_tasks(struct replication *r);
 void region_admin_tasks_close(struct replication *r);
 void unreplicated_writes_continue_queries(struct replication *r);
 void unreplicated_writes_close_queries(struct replication *r);
@@ -602,7 +602,7 @@ void global_quorum_on_vote_frame(struct replication *r, const struct remote_regi
                                  const struct region_frame_vote *v);
 void global_quorum_advance_pending_requests(struct replication *r);
 void global_quorum_requests_close(struct replication *r);
-void region_health_tick(struct replication *r);
+void region_update_health_of_all_regions(struct replication *r);
 /* Updates a region's reported health `reported` with the latest observation, `observed`.
  * Improvements take effect only after a delay, so that traffic does not flap. */
 void region_health_update_with_hysteresis(struct smoothed_health *reported,
@@ -629,7 +629,7 @@ void region_explain_why_prefix_cannot_be_shared(struct replication *r, struct sp
                                                 enum err e, char *detail);
 /* True if region `name` has the only complete copy of a shared prefix. An explanation is then
  * written to `detail`. */
-bool region_holds_only_copy_of_a_prefix(struct replication *r, struct span name, char *detail);
+bool region_holds_only_copy_of_shared_prefix(struct replication *r, struct span name, char *detail);
 /* Checks the outcome of a repair against the region `only_region`, or against all regions if
  * `only_region` is empty. Returns ERR_OK if data was compared with each of them. Returns
  * ERR_REGION_WAITING if one has a different version of the region table, and ERR_REGION_UNREACHABLE
@@ -651,16 +651,16 @@ bool region_change_needs_force(struct replication *r, const struct region_change
 
 /* ---- loss.c ---- */
 
-void data_loss_queue_alarm(struct replication *r, enum data_loss_kind loss, struct span region,
-                           uint64_t count);
+void data_loss_enqueue_alarm(struct replication *r, enum data_loss_kind loss, struct span region,
+                             uint64_t count);
 /* Queues a data loss alarm if this cluster's disk was rolled back, or if the number of another
  * region's lost writes has grown since the last call. */
 void data_loss_detect_and_queue_alarms(struct replication *r);
 /* Queues a data loss alarm if adopting the newer region table in `gossip` would bring back data
  * that this region has deleted. Returns true if the table must not be adopted yet, because the
  * alarm has to be stored first. */
-bool region_queue_alarm_if_deleted_data_would_return(struct replication *r, struct span gossip);
-/* Proposes to store the data loss alarms that data_loss_queue_alarm has queued. Returns false
+bool region_alarm_if_gossip_would_undelete_data(struct replication *r, struct span gossip);
+/* Proposes to store the data loss alarms that data_loss_enqueue_alarm has queued. Returns false
  * while an alarm about this region is not stored yet. Recovery must then wait, because it would
  * erase the evidence of the loss. */
 bool replication_persist_data_loss_alarms(struct replication *r);

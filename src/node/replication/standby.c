@@ -57,7 +57,7 @@ static struct replacement stored_replacement(const struct replication *r)
     return valid ? x : (struct replacement){ 0 };
 }
 
-bool standby_gossip_shows_cluster_replaced(const struct replication *r)
+bool standby_peer_reports_this_cluster_replaced(const struct replication *r)
 {
     return region_active_table(r) &&
            r->standby.superseded == regions_local_writer_id(r->n->machine.regions);
@@ -65,7 +65,7 @@ bool standby_gossip_shows_cluster_replaced(const struct replication *r)
 
 static bool is_replaced(const struct replication *r)
 {
-    return (standby_gossip_shows_cluster_replaced(r) &&
+    return (standby_peer_reports_this_cluster_replaced(r) &&
             (r->standby.confirmed || replica_is_caught_up_leader(r->n))) ||
            stored_replacement(r).writer_id == regions_local_writer_id(r->n->machine.regions);
 }
@@ -116,7 +116,7 @@ bool standby_cluster_may_have_been_replaced(struct replication *r)
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i]->word_due && supersedes_writer_id(r, r->channels.items[i]))
             return true;
-    return standby_gossip_shows_cluster_replaced(r);
+    return standby_peer_reports_this_cluster_replaced(r);
 }
 
 /* Decodes the newest region table that was received or stored, and returns its gossip message.
@@ -255,7 +255,7 @@ static void store_witness(struct replication *r)
 void standby_detect_if_this_cluster_was_replaced(struct replication *r,
                                                  const struct region_channel *c)
 {
-    if (standby_gossip_shows_cluster_replaced(r) || standby_mode_is_on(r) ||
+    if (standby_peer_reports_this_cluster_replaced(r) || standby_mode_is_on(r) ||
         !supersedes_writer_id(r, c))
         return;
     r->standby = (struct standby){ .superseded = regions_local_writer_id(r->n->machine.regions),
@@ -380,7 +380,7 @@ enum err standby_propose_takeover_of_region(struct replication *r, struct waiter
 void standby_persist_state_and_try_takeover(struct replication *r)
 {
     struct standby *s = &r->standby;
-    if (!standby_mode_is_on(r) && !standby_gossip_shows_cluster_replaced(r)) {
+    if (!standby_mode_is_on(r) && !standby_peer_reports_this_cluster_replaced(r)) {
         *s = (struct standby){ 0 };
         return;
     }
@@ -393,7 +393,7 @@ void standby_persist_state_and_try_takeover(struct replication *r)
      * member is known to have been up to date more than RIVAL_MS after that gossip. Normally the
      * write of REPLACEMENT_KEY puts a follower on standby, but a full store can block that
      * write. */
-    if (standby_gossip_shows_cluster_replaced(r) &&
+    if (standby_peer_reports_this_cluster_replaced(r) &&
         (int64_t)region_get_local_member_staleness_ms(r->n) + RIVAL_MS <
             loop_lasting_ms() - s->superseded_ms)
         s->confirmed = true;
@@ -476,7 +476,7 @@ void standby_raise_alarms(struct replication *r)
             SPAN_ARG(awaited), SPAN_ARG(self));
 }
 
-enum region_fault standby_get_refusal_reason(const struct replication *r)
+enum region_fault standby_get_region_fault_code(const struct replication *r)
 {
     return !standby_mode_is_on(r) ? REGION_FAULT_NONE
            : find_witness(r).len  ? REGION_FAULT_DUPLICATE

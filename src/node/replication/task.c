@@ -45,7 +45,7 @@ static struct span find_prefix_being_sent(const struct replication *r)
 {
     const struct region_table *t = region_active_table(r);
     for (const struct region_prefix_rule *rule = t->rules; rule < t->rules + t->n_rules; rule++)
-        if (region_must_send_initial_sync(r->n->machine.regions, rule))
+        if (region_must_send_existing_keys_of_shared_prefix(r->n->machine.regions, rule))
             return rule->prefix;
     return SPAN_NONE;
 }
@@ -291,7 +291,7 @@ static void begin_on_standby(struct replication *r, struct region_admin_task_run
     bool removes = t->task.change.kind == REGION_CHANGE_REMOVE && t->task.change.force &&
                    standby_awaits_takeover_consent_from(r, t->task.change.name) &&
                    !remote_region_is_alive(r, remote_region_find(r, t->task.change.name));
-    if (!rejoins && standby_get_refusal_reason(r) == REGION_FAULT_DUPLICATE) {
+    if (!rejoins && standby_get_region_fault_code(r) == REGION_FAULT_DUPLICATE) {
         region_admin_task_finish(t, ERR_REGION_STANDBY);
     } else if (rejoins || removes) {
         t->proposed = standby_propose_takeover_of_region(r, &t->proposer.waiter);
@@ -601,7 +601,7 @@ static void task_free(struct replication *r, struct region_admin_task_run *t)
     mem_free(&r->n->alloc, t, sizeof(*t));
 }
 
-void region_admin_tasks_step(struct replication *r)
+void region_advance_running_admin_tasks(struct replication *r)
 {
     for (size_t i = r->tasks.n; i-- > 0;) {
         struct region_admin_task_run *t = r->tasks.items[i];

@@ -64,7 +64,7 @@ void region_explain_why_prefix_cannot_be_shared(struct replication *r, struct sp
     }
 }
 
-bool region_holds_only_copy_of_a_prefix(struct replication *r, struct span name, char *detail)
+bool region_holds_only_copy_of_shared_prefix(struct replication *r, struct span name, char *detail)
 {
     const struct region_table *table = region_active_table(r);
     int at = region_find_index_by_name(table, name);
@@ -209,7 +209,7 @@ static enum err check_removal(struct replication *r, struct span name, char *det
         check_all_reachable(r, &(struct region_change){ .kind = REGION_CHANGE_REMOVE }, detail);
     if (e != ERR_OK)
         return e;
-    if (region_holds_only_copy_of_a_prefix(r, name, detail))
+    if (region_holds_only_copy_of_shared_prefix(r, name, detail))
         return ERR_REGION_LAST_COPY;
     for (const struct region_prefix_rule *x = table->rules; x < table->rules + table->n_rules; x++)
         if (x->kind == REGION_HOME && span_equal(region_get_prefix_home(r, x), name))
@@ -276,8 +276,9 @@ static enum err check_task(struct replication *r, const struct region_admin_task
     if (task->kind == REGION_TASK_HOME)
         return check_home(r, task, here, detail);
     if (task->kind == REGION_TASK_DRAIN && !task->force)
-        return region_holds_only_copy_of_a_prefix(r, task->region, detail) ? ERR_REGION_LAST_COPY
-                                                                           : ERR_OK;
+        return region_holds_only_copy_of_shared_prefix(r, task->region, detail)
+                   ? ERR_REGION_LAST_COPY
+                   : ERR_OK;
     if (task->kind == REGION_TASK_DRILL && here)
         return check_all_reachable(r, NULL, detail);
     if (task->kind != REGION_TASK_REPAIR || !task->region.len)

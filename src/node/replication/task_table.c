@@ -316,7 +316,8 @@ bool region_admin_task_fail_if_data_would_be_lost(struct replication *r,
                                                   struct region_admin_task_run *t,
                                                   struct span region_name)
 {
-    bool refused = !t->task.force && region_holds_only_copy_of_a_prefix(r, region_name, t->detail);
+    bool refused =
+        !t->task.force && region_holds_only_copy_of_shared_prefix(r, region_name, t->detail);
     if (refused)
         region_admin_task_finish(t, ERR_REGION_LAST_COPY);
     return refused;

@@ -203,7 +203,7 @@ void resolver_tick(struct resolver *r, int64_t now_ms)
     start_next(r);
 }
 
-size_t resolver_count_unresolved(const struct resolver *r, enum resolver_user user)
+size_t resolver_count_slow_or_failed_hostnames(const struct resolver *r, enum resolver_user user)
 {
     size_t count = 0;
     for (size_t i = 0; i < r->all.n; i++) {

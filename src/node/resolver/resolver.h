@@ -55,4 +55,4 @@ void resolver_set_change_callback(struct resolver *r, enum resolver_user user,
 /* Starts the refreshes that are due and drops unused names. Call it every second. */
 void resolver_tick(struct resolver *r, int64_t now_ms);
 /* Counts the subsystem's host names whose status is RESOLVER_SLOW or RESOLVER_FAILED. */
-size_t resolver_count_unresolved(const struct resolver *r, enum resolver_user user);
+size_t resolver_count_slow_or_failed_hostnames(const struct resolver *r, enum resolver_user user);

@@ -111,14 +111,14 @@ TEST(resolver_reports_slow_and_failed_names_by_user)
     begin();
     EXPECT(find(RESOLVER_CHECKS, "x", 1, &a) == RESOLVER_PENDING);
     EXPECT(find(RESOLVER_XDS, "h", 1, &a) == RESOLVER_PENDING);
-    EXPECT(resolver_count_unresolved(resolver, RESOLVER_XDS) == 0);
+    EXPECT(resolver_count_slow_or_failed_hostnames(resolver, RESOLVER_XDS) == 0);
     resolver_tick(resolver, loop_now_ms(loop) + RESOLVER_PENDING_MS);
     EXPECT(find(RESOLVER_XDS, "h", 1, &a) == RESOLVER_SLOW && notified == 1);
-    EXPECT(resolver_count_unresolved(resolver, RESOLVER_XDS) == 1);
+    EXPECT(resolver_count_slow_or_failed_hostnames(resolver, RESOLVER_XDS) == 1);
     EXPECT(await(RESOLVER_XDS, "h", 1, &a) == RESOLVER_FOUND && notified == 2);
     EXPECT(find(RESOLVER_CHECKS, "x", 1, &a) == RESOLVER_FAILED);
-    EXPECT(resolver_count_unresolved(resolver, RESOLVER_XDS) == 0);
-    EXPECT(resolver_count_unresolved(resolver, RESOLVER_CHECKS) == 1);
+    EXPECT(resolver_count_slow_or_failed_hostnames(resolver, RESOLVER_XDS) == 0);
+    EXPECT(resolver_count_slow_or_failed_hostnames(resolver, RESOLVER_CHECKS) == 1);
     EXPECT(end());
 }
 
@@ -155,7 +155,7 @@ TEST(resolver_limits_each_user_and_drops_unused_names)
     resolver_tick(resolver, now_ms += RESOLVER_PERIOD_MS);
     EXPECT(notified == 1 && find(RESOLVER_XDS, "h", 7, &a) == RESOLVER_SLOW);
     resolver_tick(resolver, now_ms + RESOLVER_PERIOD_MS);
-    EXPECT(resolver_count_unresolved(resolver, RESOLVER_XDS) == 1);
+    EXPECT(resolver_count_slow_or_failed_hostnames(resolver, RESOLVER_XDS) == 1);
     EXPECT(await(RESOLVER_XDS, "h", 8, &a) == RESOLVER_FOUND);
     EXPECT(find(RESOLVER_XDS, "h", 7, &a) == RESOLVER_FOUND && lookups < 10);
     EXPECT(end());

@@ -458,8 +458,8 @@ static bool store(struct large *x)
     if (!x->revision || x->told || x->stores >= STORES_MAX)
         return false;
     if (x->at < c->n) {
-        x->at += batch_build_txn_to_stage_next_changes(
-            &x->batch, x->revision, x->steps++, c->items + x->at, c->n - x->at, &n->turn, &txn);
+        x->at += batch_build_txn_to_store_next_step(&x->batch, x->revision, x->steps++,
+                                                    c->items + x->at, c->n - x->at, &n->turn, &txn);
         return propose(x, &txn);
     }
     struct batch now;
@@ -481,7 +481,7 @@ static bool store(struct large *x)
     batch_build_txn_to_start(&x->batch, n->machine.kv, &n->turn, &txn);
     if (n->machine.level >= MACHINE_LEVEL_GUARDS) {
         config_txn_require_no_import_or_reference_change(n->machine.kv, &txn, &n->turn);
-        config_txn_invalidate_concurrent_writes(&txn, &n->turn);
+        config_txn_force_concurrent_writes_to_retry(&txn, &n->turn);
     }
     x->call->conflicts = x->lost_starts;
     return propose(x, &txn);
@@ -611,7 +611,7 @@ static bool share_of_batches_is_used_up(struct node *n, struct span user)
     return user_has_reached_fair_share(own, total, BATCHES_RUNNING_MAX);
 }
 
-void batch_handle_rest_multi_txn_change_set(struct call *call)
+void batch_handle_rest_write_too_large_for_one_txn(struct call *call)
 {
     struct node *n = call->node;
     struct change_set *c = call->rest->change;

@@ -35,4 +35,4 @@ bool batch_replan_if_outdated(struct call_request *request);
 
 enum { LARGE_LISTED_MAX = 1000 /* changes listed in one response */ };
 /* Takes over a call whose changes may not fit in one transaction. */
-void batch_handle_rest_multi_txn_change_set(struct call *call);
+void batch_handle_rest_write_too_large_for_one_txn(struct call *call);

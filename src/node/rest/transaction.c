@@ -37,9 +37,9 @@ static enum err rate_limit(struct call_request *request, const struct request *r
     }
     for (size_t i = 0; i < services->n; i++) {
         const struct service_request *s = services->items[i].ask;
-        keys[count++] =
-            catalog_build_key(CATALOG_SERVICES, catalog_escape_name(s->ns, &n->turn),
-                              catalog_escape_name(s->name, &n->turn), s->agent, s->id, &n->turn);
+        keys[count++] = catalog_build_instance_store_key(
+            CATALOG_SERVICES, catalog_escape_name(s->ns, &n->turn),
+            catalog_escape_name(s->name, &n->turn), s->agent, s->id, &n->turn);
     }
     return call_rate_limit_keys(request->call, &t->read, keys, count);
 }
@@ -85,7 +85,7 @@ static void validate_and_commit(struct call_request *request)
     if (fenced) {
         /* Replace the put that validation may have added, which does not mark an import. */
         r->txn.n_success -= machine_puts_fence(r);
-        config_txn_invalidate_concurrent_writes(&r->txn, &call->arena);
+        config_txn_force_concurrent_writes_to_retry(&r->txn, &call->arena);
     }
     call_commit(request, r);
 }
@@ -108,7 +108,7 @@ static void plan(struct call_request *request)
     if (!waits)
         rest_prepare_change(rest, n->machine.kv, &call->arena, &a, &writes);
     if (waits || rest->change->large) {
-        batch_handle_rest_multi_txn_change_set(call);
+        batch_handle_rest_write_too_large_for_one_txn(call);
         return;
     }
     if (!writes) {

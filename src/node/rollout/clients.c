@@ -147,7 +147,7 @@ static void evaluate_health(struct client_scan *x)
 {
     struct node *n = x->node;
     struct rollout_client *c = &x->client;
-    const struct catalog *catalog = registry_catalog(n);
+    const struct catalog *catalog = registry_get_catalog_if_ready(n);
     struct rollout_registrants trusted = { c->user, may_report_health, x };
     const struct kv_version *v = rollout_find_client_in_registry(config_get_rollout_index(n), x->kv,
                                                                  c->client, c->instance, &trusted);

@@ -55,7 +55,7 @@ static void respond(struct call *call, struct json_response *a)
         return;
     }
     jsonw_object_end(&a->w);
-    conflicts_fan_out_request_to_regions(call, arena_take(&call->arena, &a->body));
+    conflicts_send_api_request_to_other_regions(call, arena_take(&call->arena, &a->body));
 }
 
 /* True if the key still holds the write that won conflict `c`, in the form of a copy. When a
@@ -612,7 +612,7 @@ static void restore(struct call *call, const struct region_conflict *c)
                          "restoring this write may bring back a credential, permission or key that "
                          "was revoked or destroyed; review it, and use force to restore it");
     } else if (is_of_replaced_transit_key(m->kv, call->regional->restoring) &&
-               conflict_key_is_keyring(call, c)) {
+               conflict_restore_would_overwrite_keyring(call, c)) {
         call_refuse_http(call, ERR_PRECONDITION,
                          "this transit key has been deleted and created again since the conflict; "
                          "discard the conflict");
@@ -621,7 +621,7 @@ static void restore(struct call *call, const struct region_conflict *c)
                                                       SPAN_NONE);
         forward_call_to_region(routing_get_call_state(call), writer, FORWARD_MS,
                                on_restored_at_home);
-    } else if (conflict_key_is_keyring(call, c)) {
+    } else if (conflict_restore_would_overwrite_keyring(call, c)) {
         if (conflict_refuse_unless_only_crypto_keys_differ(call, c))
             discard(call, (struct conflict *)call->work);
     } else if (refusal) {
@@ -653,7 +653,7 @@ void region_conflicts_handle_rest(struct call *call)
             call_answer_dry_run(call, "whether another region has the conflict; this one has not",
                                 NULL);
         else
-            conflicts_fan_out_request_to_regions(call, SPAN_NONE);
+            conflicts_send_api_request_to_other_regions(call, SPAN_NONE);
         return;
     }
     if (!bytes.len || region_conflict_decode(bytes, &call->arena, &c->of) != ERR_OK) {

@@ -244,7 +244,7 @@ static void on_response(struct routing_call_state *x)
     ask_next(call, s);
 }
 
-void conflicts_fan_out_request_to_regions(struct call *call, struct span local_response)
+void conflicts_send_api_request_to_other_regions(struct call *call, struct span local_response)
 {
     static const struct work_ops surveying = { 0 };
     const struct regions *regions = call->node->machine.regions;

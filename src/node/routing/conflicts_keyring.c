@@ -37,7 +37,7 @@ static struct keyring_loss loss_of(struct call *call, const struct region_confli
                                               !now && c->won.number, &call->arena);
 }
 
-bool conflict_key_is_keyring(struct call *call, const struct region_conflict *c)
+bool conflict_restore_would_overwrite_keyring(struct call *call, const struct region_conflict *c)
 {
     const struct kv_version *now = kv_get(call->node->machine.kv, c->key, 0);
     if (c->space != REGION_KEY || !now)

@@ -62,8 +62,8 @@ int64_t mass_delete_key_count_confirmed_by_caller(const struct call *call)
     return call->regional ? call->regional->confirm_deletions : 0;
 }
 
-bool mass_delete_limit_admit_or_reject(struct routing_call_state *routing, struct span user,
-                                       const struct region_verdict *verdict)
+bool mass_delete_check_call_is_within_limit(struct routing_call_state *routing, struct span user,
+                                            const struct region_verdict *verdict)
 {
     struct node *n = routing->call->node;
     int64_t count = (int64_t)verdict->deletions, recent = 0;
@@ -94,7 +94,7 @@ bool mass_delete_limit_admit_or_reject(struct routing_call_state *routing, struc
     return false;
 }
 
-void mass_delete_limit_close(struct node *n)
+void mass_delete_limit_free_caller_counters(struct node *n)
 {
     struct federation *f = n->state.federation;
     if (f->deleters)

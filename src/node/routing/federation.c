@@ -141,7 +141,7 @@ static void close(struct node *n)
 {
     struct federation *f = n->state.federation;
     CHECK(!f->waiting.n && !f->incoming && !f->n_forwarded);
-    mass_delete_limit_close(n);
+    mass_delete_limit_free_caller_counters(n);
     buf_close(&f->push_token);
     VEC_CLOSE(&f->waiting, &n->alloc);
     VEC_CLOSE(&f->blocking, &n->alloc);

@@ -71,7 +71,7 @@ static void copy_response(struct routing_call_state *x, const struct region_fram
         else if (span_is(h.name, RETRY_HEADER) && number_read(h.value, &retry_ms))
             x->retry_ms = retry_ms;
         else if (span_is(h.name, SESSION_HEADER) &&
-                 session_parse_tokens(h.value, arena, &fresh) == ERR_OK)
+                 session_parse_consistency_tokens(h.value, arena, &fresh) == ERR_OK)
             x->session = fresh;
         else if (out->header_count < HTTP_ANSWER_HEADERS_MAX)
             out->headers[out->header_count++] = h;
@@ -167,7 +167,7 @@ void forward_http_request_to_target_region(struct routing_call_state *routing,
     put_number(&headers, "confirm_deletions",
                mass_delete_key_count_confirmed_by_caller(routing->call));
     put_header(&headers, SPAN(SESSION_HEADER),
-               session_encode_tokens(&routing->session, &routing->call->arena));
+               session_encode_consistency_tokens(&routing->session, &routing->call->arena));
     /* Put our request ID before the client's headers. The receiver uses the first header of this
      * name, so both regions log the same ID. */
     put_header(&headers, SPAN(REQUEST_ID_HEADER), call_request_id(routing->call));

@@ -316,8 +316,8 @@ static enum err on_head(struct call *call, const struct http_request *r)
     for (size_t i = 0; i < r->header_count && e == ERR_OK; i++) {
         const struct http_header *h = &r->headers[i];
         if (span_equal(h->name, SPAN(SESSION_HEADER)))
-            e = session_parse_tokens(h->value, &call->arena,
-                                     &routing_get_call_state(call)->session);
+            e = session_parse_consistency_tokens(h->value, &call->arena,
+                                                 &routing_get_call_state(call)->session);
         else if (span_equal(h->name, SPAN(ID_HEADER)))
             routing_get_call_state(call)->id_key = arena_copy(&call->arena, h->value);
         else if (span_equal(h->name, SPAN("confirm_deletions")) &&
@@ -390,7 +390,7 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
     const struct rest_call *c = call->rest;
     if (call_has_session_token(call) &&
         (rest_route_accesses_home_region_data(c) || rest_is_raw_kv_request(c)) &&
-        session_reject_token_if_not_federated(call))
+        session_reject_token_unless_multi_region(call))
         return true;
     if (!call->node->machine.regions)
         return false;
@@ -503,7 +503,7 @@ __attribute__((noinline)) static bool classify_and_route(struct call *call, stru
         routing_get_call_state(call)->message = arena_copy(&call->arena, bytes);
         return true;
     }
-    if (session_reject_token_if_not_federated(call) || refuse_arriving(&probe))
+    if (session_reject_token_unless_multi_region(call) || refuse_arriving(&probe))
         return true;
     bool global = call_requires_global_quorum(call) && call->node->machine.regions;
     if ((!(probe.groups | probe.absent) && !probe.key.len && !global) ||
@@ -662,7 +662,7 @@ static bool on_propose_shared(struct call *call, struct request *r)
      * limit. */
     bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;
     v.deletions = steps ? count_range(call, &r->del) : v.deletions;
-    if ((e == ERR_OK || steps) && !mass_delete_limit_admit_or_reject(x, r->author, &v))
+    if ((e == ERR_OK || steps) && !mass_delete_check_call_is_within_limit(x, r->author, &v))
         return true;
     if (e != ERR_OK) {
         if (!routing_try_delegate_write_to_home_region(call, r) && !on_home_moved(call, e))
@@ -694,7 +694,7 @@ static bool reject_mass_deletion(struct call *call, size_t count)
     };
     struct request who = { .type = REQUEST_TXN };
     return v.group && login_set_request_author(call, &who) == ERR_OK &&
-           !mass_delete_limit_admit_or_reject(routing_get_call_state(call), who.author, &v);
+           !mass_delete_check_call_is_within_limit(routing_get_call_state(call), who.author, &v);
 }
 
 const struct regional_hooks federation_hooks = {

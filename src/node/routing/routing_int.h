@@ -232,7 +232,7 @@ bool session_token_has_newer_region_table(const struct call *call);
 /* If the call has a session token but this cluster has no region table, rejects the call and
  * returns true. The cluster may be an empty replacement for a lost region, so ignoring the token
  * could hide the client's earlier writes. */
-bool session_reject_token_if_not_federated(struct call *call);
+bool session_reject_token_unless_multi_region(struct call *call);
 /* Returns a session token that covers this member's current configs and flags. The span is valid
  * until the state changes. */
 struct span session_token_at_latest_config_and_flag_state(struct node *n);
@@ -326,9 +326,9 @@ bool conflict_webhook_url_is_allowed(struct span webhook, struct arena *arena);
 /* ---- deletions.c ---- */
 
 int64_t mass_delete_key_count_confirmed_by_caller(const struct call *call);
-bool mass_delete_limit_admit_or_reject(struct routing_call_state *routing, struct span user,
-                                       const struct region_verdict *verdict);
-void mass_delete_limit_close(struct node *n);
+bool mass_delete_check_call_is_within_limit(struct routing_call_state *routing, struct span user,
+                                            const struct region_verdict *verdict);
+void mass_delete_limit_free_caller_counters(struct node *n);
 
 /* ---- admin.c, status.c, traffic.c, conflicts.c: REST handlers ---- */
 
@@ -352,7 +352,7 @@ struct span conflict_keep_current_min_transit_key_version(struct call *call,
                                                           struct span restored_value);
 /* True if the conflict's store key currently holds a key ring (a set of encryption keys), which
  * restoring the conflict must not overwrite. */
-bool conflict_key_is_keyring(struct call *call, const struct region_conflict *c);
+bool conflict_restore_would_overwrite_keyring(struct call *call, const struct region_conflict *c);
 /* Adds to t a write that saves the encryption keys which would be lost by restoring the conflict's
  * losing write. */
 void conflict_back_up_keyring_before_restore(struct call *call, const struct region_conflict *c,
@@ -373,4 +373,4 @@ enum { CONFLICTS_PAGE_BYTES_MAX = 4 << 20 };
 /* Sends a conflicts request to the other regions after it has run here, and then responds to the
  * client. `local_response` is this region's response, or empty if this region does not have the
  * conflict. */
-void conflicts_fan_out_request_to_regions(struct call *call, struct span local_response);
+void conflicts_send_api_request_to_other_regions(struct call *call, struct span local_response);

@@ -36,7 +36,7 @@ bool session_token_has_newer_region_table(const struct call *call)
     return false;
 }
 
-bool session_reject_token_if_not_federated(struct call *call)
+bool session_reject_token_unless_multi_region(struct call *call)
 {
     if (!call_has_session_token(call) || regions_current_table(call->node->machine.regions) ||
         !routing_caller_is_authenticated(call))
@@ -373,7 +373,7 @@ static struct span token_of(struct routing_call_state *x)
         struct session_token now = current_token(&x->call->node->machine, t->groups[g].id, arena);
         session_merge_consistency_token(&x->session, &now, arena);
     }
-    return session_encode_tokens(&x->session, arena);
+    return session_encode_consistency_tokens(&x->session, arena);
 }
 
 struct span session_token_at_latest_config_and_flag_state(struct node *n)
@@ -387,7 +387,7 @@ struct span session_token_at_latest_config_and_flag_state(struct node *n)
         arena_open_small(&scratch, &n->alloc);
         struct session_token now = current_token(&n->machine, place.group, &scratch);
         buf_reset(&f->push_token);
-        buf_span(&f->push_token, session_encode_tokens(
+        buf_span(&f->push_token, session_encode_consistency_tokens(
                                      &(struct session_tokens){ .items = &now, .n = 1 }, &scratch));
         f->push_token_revision = kv_revision(n->machine.kv);
         arena_close(&scratch);

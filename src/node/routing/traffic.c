@@ -7,9 +7,9 @@
 
 static enum err may_read(struct call *call, struct span service)
 {
-    struct span key = catalog_build_key(CATALOG_SERVICES, SPAN(CATALOG_NS),
-                                        catalog_escape_name(service, &call->arena), SPAN(""),
-                                        SPAN(""), &call->arena);
+    struct span key = catalog_build_instance_store_key(CATALOG_SERVICES, SPAN(CATALOG_NS),
+                                                       catalog_escape_name(service, &call->arena),
+                                                       SPAN(""), SPAN(""), &call->arena);
     /* The key ends in "SERVICE//", because its host and ID are empty. Drop one slash to get the
      * prefix of all the service's instances. */
     key.len--;
@@ -29,7 +29,7 @@ void routing_handle_geodns_explain(struct call *call)
     };
     const struct region_rest_request *ask = call->rest->regions;
     const struct geo *map = dns_get_geo_map(call->node);
-    struct catalog_region_query wish = { registry_catalog(call->node),
+    struct catalog_region_query wish = { registry_get_catalog_if_ready(call->node),
                                          registry_remote_catalogs(call->node), ask->service,
                                          SPAN_NONE };
     enum err e = ask->service.len ? may_read(call, ask->service) : ERR_OK;

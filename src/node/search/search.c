@@ -150,7 +150,7 @@ static struct span find_author(struct search *s, struct span key, struct secret_
             break;
     }
     const struct kv_version *first = writes[i - 1];
-    bool known = i < n || timeline_write_added_secret_version(kv, first, scratch);
+    bool known = i < n || timeline_did_write_add_secret_version(kv, first, scratch);
     return known ? kv_author(kv, first) : SPAN_NONE;
 }
 
@@ -371,7 +371,7 @@ static void run(struct call_request *request)
 {
     struct search *s = request->context;
     struct call *call = request->call;
-    const struct catalog *catalog = registry_catalog(call->node);
+    const struct catalog *catalog = registry_get_catalog_if_ready(call->node);
     if (s->kind != SEARCH_SERVICE && replica_is_stalled(call->node)) {
         call_refuse(request, ERR_UNHEALTHY);
         return;

@@ -73,7 +73,7 @@ static bool marker_is_of(const struct kv_version *marker, const struct secret_ke
 {
     return key->n && (keyring_tombstone_lists_key_fingerprint(
                           kv_value(marker), key_archive_compute_transit_key_id(key)) ||
-                      keyring_tombstone_covers_any_key_version(kv_value(marker), key));
+                      keyring_tombstone_lists_any_of_key_versions(kv_value(marker), key));
 }
 
 static struct kv_range_result deletion_markers(struct node *n, struct span ring_key)

@@ -149,7 +149,7 @@ static const struct hooks hooks = {
     .certificate_end_ms = conn_get_client_cert_expiry_ms,
     .mesh_append_service_settings = mesh_append_service_settings_json,
     .registered = mesh_is_service_registered,
-    .plan_service_changes = services_add_registry_changes_to_txn,
+    .plan_service_changes = services_add_registrations_to_change_set,
     .stream_admit = subscription_check_stream_rate,
 };
 

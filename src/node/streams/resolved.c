@@ -369,7 +369,7 @@ static void record_running_revision(struct resolved_subscriber *v)
     if (u->known && runs)
         delivery_acknowledge(subscription_get_delivery_table(n), u->known, runs, SPAN_NONE,
                              loop_wall_ms(n->loop));
-    secret_rotation_send_missed_to_subscriber(u, runs, runs);
+    secret_rotation_send_missed_notifications(u, runs, runs);
 }
 
 static uint64_t hash_waves(const struct rollout_view *rollouts)

@@ -299,7 +299,7 @@ static void close_after_resume(struct secret_rotation *r)
     rotation_close(r);
 }
 
-void secret_rotation_send_missed_to_subscriber(struct subscription *subscription,
+void secret_rotation_send_missed_notifications(struct subscription *subscription,
                                                int64_t read_revision, int64_t running_revision)
 {
     struct secret_rotation r;

@@ -16,7 +16,7 @@ void secret_rotation_notify_subscribers(struct node *n, const struct kv_change *
                                         size_t count);
 /* Handles the secrets that changed before a subscription began. `read_revision` is the revision
  * that the client has read, and `running_revision` the revision that it is using; 0 means none. */
-void secret_rotation_send_missed_to_subscriber(struct subscription *subscription,
+void secret_rotation_send_missed_notifications(struct subscription *subscription,
                                                int64_t read_revision, int64_t running_revision);
 
 /* A client's /v1/watch stream that was opened with secrets=true. */

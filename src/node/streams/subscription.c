@@ -78,7 +78,7 @@ void subscription_collect_gauges(const struct node *n, struct gauges *g)
 
 void subscription_tick(struct node *n)
 {
-    subscriptions_reset_clients_ahead_of_store(n);
+    subscriptions_resync_clients_on_future_revision(n);
     delivery_sweep(n->state.streams->subscriptions->table, loop_wall_ms(n->loop));
     delivery_sweep(n->state.streams->subscriptions->pollers, loop_wall_ms(n->loop));
     push_refresh_delivery_stats(n);
@@ -385,7 +385,7 @@ static void start_changes(struct subscription *u, const struct push_message *m)
             s->call, m->region)) { /* another region's revisions are meaningless here */
         push_send_notice(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
         push_send_notice(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
-        secret_rotation_send_missed_to_subscriber(u, 0, 0);
+        secret_rotation_send_missed_notifications(u, 0, 0);
         return;
     }
     int64_t runs = m->has_runs ? m->runs : m->has_revision ? m->revision : 0;
@@ -395,7 +395,7 @@ static void start_changes(struct subscription *u, const struct push_message *m)
         delivery_acknowledge(p->table, u->known, runs, SPAN_NONE, loop_wall_ms(n->loop));
     push_send_notice(s, PUSH_SUBSCRIBED, &u->id,
                      m->has_revision ? m->revision : kv_revision(n->machine.kv));
-    secret_rotation_send_missed_to_subscriber(u, m->revision, runs);
+    secret_rotation_send_missed_notifications(u, m->revision, runs);
     if (m->has_revision)
         subscription_resume_from_client_revision(u, m);
 }

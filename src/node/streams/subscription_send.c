@@ -136,7 +136,7 @@ void subscription_resume_from_client_revision(struct subscription *subscription,
 
 /* If this member is up to date but lacks a revision that a client has seen, the cluster was
  * restored from a backup. This function tells such clients to read everything again. */
-void subscriptions_reset_clients_ahead_of_store(struct node *n)
+void subscriptions_resync_clients_on_future_revision(struct node *n)
 {
     struct subscriptions *p = n->state.streams->subscriptions;
     int64_t revision = kv_revision(n->machine.kv);

@@ -594,7 +594,7 @@ static const struct mount *sharing_roles(struct vault_work *w, const struct vaul
 {
     const struct mount *x = NULL;
     while ((x = mount_next_by_storage_name(all_mounts(w), m->store, x)))
-        if (mount_auth_method_storage_collides(x, m->type, m->store) &&
+        if (mount_auth_methods_would_share_storage_keys(x, m->type, m->store) &&
             (!placed || x->recorded || x->state == MOUNT_LIVE))
             break;
     return x;

@@ -291,7 +291,7 @@ static bool is_secret(const struct jdoc *object)
            (span_is(kind, "Secret") || span_is(kind, "SecretList"));
 }
 
-const char *docfile_reject_kubernetes_secret(struct docfile *file)
+const char *docfile_check_for_kubernetes_secret(struct docfile *file)
 {
     const struct jdoc *root = file->root, *items = jdoc_get_typed(root, "items", JDOC_ARRAY);
     struct span kind = jdoc_get_text(root, "kind");

@@ -70,4 +70,4 @@ bool docfile_format_supports_binary(enum docfile_format format);
 bool docfile_is_configmap(const struct jdoc *root);
 /* Checks a file that will be imported as configs. Returns an error message if it contains a
  * Kubernetes Secret, and adds a warning if it is a list of Kubernetes objects. */
-const char *docfile_reject_kubernetes_secret(struct docfile *file);
+const char *docfile_check_for_kubernetes_secret(struct docfile *file);

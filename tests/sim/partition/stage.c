@@ -36,7 +36,7 @@ static struct reported {
 
 static uint64_t list_index_at(int m)
 {
-    const struct catalog *c = registry_catalog(member(m)->node);
+    const struct catalog *c = registry_get_catalog_if_ready(member(m)->node);
     return catalog_blocking_query_index(c, SPAN("default"), SPAN_NONE,
                                         catalog_service_list_revision(c, SPAN("default")));
 }
@@ -46,7 +46,7 @@ void pass(int64_t us)
     world_run(world_us + us);
     for (int m = 0; m < MEMBERS; m++) {
         struct reported *last = &reported[member(m) - hosts], now = { 0 };
-        if (member(m)->up && registry_catalog(member(m)->node)) {
+        if (member(m)->up && registry_get_catalog_if_ready(member(m)->node)) {
             now = (struct reported){ index_at(m), list_index_at(m) };
             EXPECT(now.service >= last->service && now.list >= last->list);
         }
@@ -120,7 +120,7 @@ static void until_all(bool (*holds)(struct node *n), const char *what)
 static bool is_led(struct node *n)
 {
     return replica_leader_id(n) && registry_supports_writes_without_quorum(n) &&
-           registry_catalog(n);
+           registry_get_catalog_if_ready(n);
 }
 
 static bool is_settled(struct node *n)
@@ -290,7 +290,7 @@ int port_in(int m, int instance, const char *service)
     struct catalog_key_parts at = { SPAN("default"), span_text(service), span_text(home->address),
                                     span_of(&id, 1) };
     const struct catalog_instance *i =
-        catalog_find_instance_by_key(registry_catalog(member(m)->node), &at);
+        catalog_find_instance_by_key(registry_get_catalog_if_ready(member(m)->node), &at);
     return !i || i->hidden ? ABSENT : catalog_instance_status(i) > CATALOG_WARNING ? OUT : i->port;
 }
 
@@ -302,7 +302,7 @@ size_t pending_at(int m)
 
 uint64_t index_at(int m)
 {
-    const struct catalog *c = registry_catalog(member(m)->node);
+    const struct catalog *c = registry_get_catalog_if_ready(member(m)->node);
     return catalog_blocking_query_index(c, SPAN("default"), SPAN("web"),
                                         catalog_service_revision(c, SPAN("default"), SPAN("web")));
 }

@@ -433,8 +433,8 @@ static void deregistered_an_hour_ago(void)
     settle();
     EXPECT(port_at(0, 1) == ABSENT);
     pass(700 * SECOND);
-    catalog_visit_deregistered_since(registry_catalog(member(0)->node), SPAN("default"), 0,
-                                     count_tombstone, &tombstones);
+    catalog_visit_deregistered_since(registry_get_catalog_if_ready(member(0)->node),
+                                     SPAN("default"), 0, count_tombstone, &tombstones);
     EXPECT(tombstones == 1);
 }
 

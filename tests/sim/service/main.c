@@ -71,7 +71,7 @@ static void write_all(struct host *h, void *context)
 
 static const struct catalog_instance *look(struct host *h, const struct instance *i)
 {
-    const struct catalog *c = h->up ? registry_catalog(h->node) : NULL;
+    const struct catalog *c = h->up ? registry_get_catalog_if_ready(h->node) : NULL;
     struct catalog_key_parts place;
     if (!c || !catalog_parse_key(place_of(i, &h->node->turn), CATALOG_SERVICES, &place))
         return NULL;

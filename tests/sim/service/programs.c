@@ -115,7 +115,7 @@ enum { RULE_S = INTERVAL_S * (FAILURES + 1) + 10 };
 
 static void look_at(struct host *h, bool disturbed)
 {
-    const struct catalog *c = h->up ? registry_catalog(h->node) : NULL;
+    const struct catalog *c = h->up ? registry_get_catalog_if_ready(h->node) : NULL;
     const struct catalog_service *s =
         c ? catalog_find_service(c, SPAN("default"), SPAN("asked")) : NULL;
     int living = 0, out = 0;

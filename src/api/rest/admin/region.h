@@ -109,14 +109,14 @@ struct session_tokens {
 };
 
 /* Parses comma-separated tokens into the session. Returns ERR_SESSION_TOKEN on failure. */
-enum err session_parse_tokens(struct span text, struct arena *arena,
-                              struct session_tokens *s) MUST_CHECK;
+enum err session_parse_consistency_tokens(struct span text, struct arena *arena,
+                                          struct session_tokens *s) MUST_CHECK;
 /* Adds a copy of the token, merging it with the session's token for the same replication group.
  * Returns false if the session would exceed the maximum number of groups or of version vector
  * entries. */
 bool session_merge_consistency_token(struct session_tokens *s, const struct session_token *t,
                                      struct arena *arena);
-struct span session_encode_tokens(const struct session_tokens *s, struct arena *arena);
+struct span session_encode_consistency_tokens(const struct session_tokens *s, struct arena *arena);
 
 /* ---- home regions ---- */
 

@@ -135,7 +135,7 @@ static enum err read_document(const struct rest_call *call, struct span body, st
     if (m->replace && !file.root->n && options.format != DOCFILE_JSON &&
         options.format != DOCFILE_YAML && options.format != DOCFILE_ENV)
         return ERR_BAD_REQUEST;
-    *detail = docfile_reject_kubernetes_secret(&file);
+    *detail = docfile_check_for_kubernetes_secret(&file);
     if (*detail)
         return ERR_BAD_REQUEST;
     m->document = file.root;

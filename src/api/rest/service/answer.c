@@ -103,9 +103,9 @@ const char *service_format_region_prefix_for_ids(struct span region, struct aren
 
 static struct span id_of(const struct catalog_instance *i, struct span region, struct arena *arena)
 {
-    return catalog_build_key(service_format_region_prefix_for_ids(region, arena),
-                             catalog_agent_namespace(i->agent), i->service->key, i->agent->text,
-                             span_of(i->id, i->id_len), arena);
+    return catalog_build_instance_store_key(service_format_region_prefix_for_ids(region, arena),
+                                            catalog_agent_namespace(i->agent), i->service->key,
+                                            i->agent->text, span_of(i->id, i->id_len), arena);
 }
 
 /* Returns the registered address or, if there is none, the host that registered the instance. */

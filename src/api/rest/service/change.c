@@ -32,7 +32,7 @@ static void save_errors(struct change_set *c, size_t at, const struct config_err
         const char *member = arena_text(arena, span_from(faults->items[i].pointer, 1));
         s->faults[s->n_faults++] =
             (struct change_error){ ERR_BAD_REQUEST,
-                                   change_format_json_pointer(c, at, member, arena),
+                                   change_set_json_pointer_to_change_field(c, at, member, arena),
                                    arena_text(arena, faults->items[i].message), -1 };
     }
 }
@@ -65,10 +65,10 @@ void service_parse_txn_changes(struct change_set *c, struct arena *arena)
         struct config_errors faults = { .n = 0 };
         if (!change_item_is_service_registry_write(item))
             continue;
-        s->items[s->n++] =
-            (struct service_change){ .ask = service_parse_txn_item(item, verb_of(item), arena,
-                                                                   &faults),
-                                     .pointer = change_format_json_pointer(c, i, NULL, arena) };
+        s->items[s->n++] = (struct service_change){
+            .ask = service_parse_txn_item(item, verb_of(item), arena, &faults),
+            .pointer = change_set_json_pointer_to_change_field(c, i, NULL, arena)
+        };
         save_errors(c, i, &faults, arena);
     }
 }

@@ -141,7 +141,8 @@ static size_t write_gone(struct jsonw *w, const char *prefix, struct span ns, st
             continue;
         gone++;
         if (w)
-            jsonw_text(w, catalog_build_key(prefix, ns, service, l->agent, l->id, scratch));
+            jsonw_text(
+                w, catalog_build_instance_store_key(prefix, ns, service, l->agent, l->id, scratch));
     }
     return gone;
 }

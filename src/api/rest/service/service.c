@@ -494,7 +494,7 @@ const char *rest_fill_in_and_validate_registration(struct service_request *reque
 
 struct span rest_format_instance_id(const struct service_request *request, struct arena *arena)
 {
-    return catalog_build_key("", catalog_escape_name(request->ns, arena),
-                             catalog_escape_name(request->name, arena), request->agent, request->id,
-                             arena);
+    return catalog_build_instance_store_key("", catalog_escape_name(request->ns, arena),
+                                            catalog_escape_name(request->name, arena),
+                                            request->agent, request->id, arena);
 }
