@@ -172,6 +172,40 @@ TEST(consul_filter_is_bounded)
     EXPECT(teardown());
 }
 
+/* True if a class that has `member` 1,000 times exhausts the budget on a name of 100,000 bytes. */
+static bool class_exhausts_budget(const char *member)
+{
+    struct buf text, json;
+    struct jdoc *doc;
+    struct jdoc_fault fault;
+    struct consul_filter_state run;
+    const char *why;
+    buf_open(&text, &heap);
+    buf_open(&json, &heap);
+    buf_text(&text, "Service.Service matches `^[");
+    for (int i = 0; i < 1000; i++)
+        buf_text(&text, member);
+    buf_text(&text, "]+`");
+    buf_format(&json, "{\"Service\":{\"Service\":\"%0100000d\"}}", 0);
+    const struct filter *f =
+        consul_filter_compile(buf_all(&text), consul_entry_fields, &arena, &why);
+    consul_filter_state_init(&run, &heap);
+    if (f && jdoc_read(buf_all(&json), &arena, &doc, &fault) == ERR_OK)
+        (void)consul_filter_matches(f, doc, &run);
+    consul_filter_state_free(&run);
+    buf_close(&text);
+    buf_close(&json);
+    return run.exhausted;
+}
+
+TEST(consul_filter_counts_the_sets_in_a_class)
+{
+    setup();
+    EXPECT(!class_exhausts_budget("0"));
+    EXPECT(class_exhausts_budget("\\pL") && class_exhausts_budget("\\h"));
+    EXPECT(teardown());
+}
+
 /* ---- requests ---- */
 
 static struct consul_call call;

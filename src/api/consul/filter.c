@@ -34,7 +34,8 @@ struct filter {
     bool truth;     /* the parsed value for a BOOL field */
     const pcre2_code *pattern;
     /* A multiplier for the estimated CPU cost of matching. It grows with the number of non-ASCII
-     * characters in the pattern, because PCRE2 searches a character class linearly for those. */
+     * characters and properties in the pattern, because PCRE2 searches a class linearly for
+     * those. */
     size_t class_weight;
     /* CPU budget charged for trying one literal or character class of the regex. */
     size_t item_steps;
@@ -587,19 +588,20 @@ static bool may_be_supplementary(struct span s)
 static bool charge_wide_characters(struct type_checker *m, struct filter *f)
 {
     enum { WIDE_RANGES_MAX = 16, WIDE_PER_STEP = 8 };
-    size_t wide = 0, dashes = 0, cost = 1;
+    size_t wide = 0, sets = 0, dashes = 0, cost = 1;
     bool has_flags = false;
     uint8_t before = 0;
     for (size_t i = 0; i < f->value.len; i++) {
         uint8_t c = f->value.data[i];
         wide += c >= 0xc0 || (before == '\\' && (c == 'x' || c == 'o' || c == 'N'));
+        sets += before == '\\' && c && strchr("pPhHvV", c); /* each stands for many characters */
         if (may_be_supplementary(span_from(f->value, i)))
             cost = WIDE_RANGES_MAX / 2;
         dashes += c == '-';
         has_flags = has_flags || (before == '(' && c == '?');
         before = c;
     }
-    f->class_weight = 1 + wide / WIDE_PER_STEP;
+    f->class_weight = 1 + sets + wide / WIDE_PER_STEP;
     if (has_flags)
         m->wide_ranges += cost * (wide < dashes ? wide : dashes);
     return m->wide_ranges <= WIDE_RANGES_MAX;
@@ -826,6 +828,9 @@ static bool matches_pattern(const struct filter *f, struct span text,
     m->item_steps = f->item_steps + reach / SCAN_BYTES_PER_STEP;
     m->class_weight = f->class_weight;
     m->position = 0;
+    /* One item can read the whole text before count_item has a chance to stop it. */
+    if ((int64_t)(text.len / SCAN_BYTES_PER_STEP * f->class_weight) > run->steps_left)
+        run->exhausted = true;
     if (!consul_filter_consume_cpu_budget(run, MATCH_STEPS))
         return false;
     int found = pcre2_match(f->pattern, text.len ? text.data : (const uint8_t *)"", text.len, 0, 0,

@@ -11,8 +11,9 @@ enum {
     MATCH_HEAP_KIB = 2048,
     PARENTHESES_MAX = 100,
     /* Work is counted in bytes of the text that are read. */
-    STEP_BYTES = 256,
-    ITEM_BYTES = 16, /* the cost of trying one item of a pattern */
+    STEP_BYTES = 128,
+    ITEM_BYTES = 16,      /* the cost of trying one item of a pattern */
+    PROPERTY_ENTRIES = 8, /* a \p{...} costs as much as this many characters of a class */
 };
 
 /* pcre2's match limit starts anew at each position of the text, and ignores the bytes that one item
@@ -22,6 +23,9 @@ struct pattern {
     bool has_callouts;       /* False if the pattern is too large for pcre2 with them. */
     size_t repeats_max;      /* The largest n of an x{n}, which may read n bytes and then fail. */
     bool has_backreferences; /* These may read the rest of the text and then fail. */
+    bool is_anchored;        /* True if a match can start only at the start of the text. */
+    size_t item_bytes;       /* ITEM_BYTES, plus the cost of copying the captures for each item. */
+    size_t byte_weight;      /* The cost of reading one byte with the pattern's slowest class. */
 };
 
 /* White space and line ends of ECMA-262; \s of pcre2 without Unicode properties has the ASCII ones
@@ -269,14 +273,41 @@ static size_t largest_repeat(struct span pattern)
     return largest;
 }
 
+/* pcre2 searches a class linearly for properties and for characters above U+00FF. Returns the
+ * length of the longest such search in a rewritten pattern. */
+static size_t longest_class_search(struct span pattern)
+{
+    size_t longest = 0, entries = 0;
+    bool in_class = false, escaped = false;
+    for (size_t i = 0; i < pattern.len; i++) {
+        uint8_t c = pattern.data[i];
+        if (escaped && (c == 'p' || c == 'P'))
+            entries += PROPERTY_ENTRIES;
+        else if (in_class && (escaped ? strchr("uvDSW", c) != NULL : c >= 0xc0))
+            entries++;
+        else if (!escaped && (c == '[' || c == ']'))
+            in_class = c == '[';
+        longest = entries > longest ? entries : longest;
+        entries = in_class ? entries : 0;
+        escaped = !escaped && c == '\\';
+    }
+    return longest;
+}
+
 static struct pattern *pattern_new(pcre2_code *code, struct span text, struct arena *arena)
 {
     struct pattern *p = ARENA_NEW(arena, struct pattern);
-    uint32_t options = 0, backreferences = 0;
-    pcre2_pattern_info(code, PCRE2_INFO_ARGOPTIONS, &options);
+    uint32_t options = 0, backreferences = 0, captures = 0;
+    pcre2_pattern_info(code, PCRE2_INFO_ALLOPTIONS, &options);
     pcre2_pattern_info(code, PCRE2_INFO_BACKREFMAX, &backreferences);
-    *p = (struct pattern){ code, options & PCRE2_AUTO_CALLOUT, largest_repeat(text),
-                           backreferences > 0 };
+    pcre2_pattern_info(code, PCRE2_INFO_CAPTURECOUNT, &captures);
+    *p = (struct pattern){ .code = code,
+                           .has_callouts = options & PCRE2_AUTO_CALLOUT,
+                           .repeats_max = largest_repeat(text),
+                           .has_backreferences = backreferences > 0,
+                           .is_anchored = options & PCRE2_ANCHORED,
+                           .item_bytes = ITEM_BYTES + captures / 2,
+                           .byte_weight = 1 + longest_class_search(text) / 2 };
     return p;
 }
 
@@ -315,8 +346,9 @@ struct pattern *pattern_compile(struct span pattern, pcre2_general_context *cont
     } else {
         *why = r.why;
     }
+    struct pattern *p = compiled ? pattern_new(compiled, buf_all(&out), arena) : NULL;
     buf_close(&out);
-    return compiled ? pattern_new(compiled, pattern, arena) : NULL;
+    return p;
 }
 
 struct match_work {
@@ -329,11 +361,22 @@ static int count_work(pcre2_callout_block *callout, void *context)
 {
     struct match_work *w = context;
     size_t at = callout->current_position, left = callout->subject_length - at;
-    size_t unseen = w->pattern->repeats_max < left ? w->pattern->repeats_max : left;
-    w->bytes += ITEM_BYTES + (at > w->position ? at - w->position : 0) + unseen;
-    w->bytes += w->pattern->has_backreferences ? left : 0;
+    const struct pattern *p = w->pattern;
+    size_t unseen = p->repeats_max < left ? p->repeats_max : left;
+    size_t read = 1 + (at > w->position ? at - w->position : 0) + unseen;
+    w->bytes += p->item_bytes + read * p->byte_weight + (p->has_backreferences ? left : 0);
     w->position = at;
     return w->bytes > w->bytes_max ? PCRE2_ERROR_CALLOUT : 0;
+}
+
+/* Returns the most steps that a match without callouts can take: at each starting position it tries
+ * up to `limit` items, and each item may read the whole text. */
+static uint64_t worst_case_steps(const struct pattern *p, struct span text, uint32_t limit)
+{
+    double positions = p->is_anchored ? 1 : (double)text.len + 1;
+    double item = (double)(p->item_bytes + text.len * p->byte_weight);
+    double steps = positions * limit * item / STEP_BYTES;
+    return steps > SCHEMA_STEPS_MAX ? SCHEMA_STEPS_MAX + 1 : (uint64_t)steps;
 }
 
 /* Runs one match, and charges its work. PCRE2_ERROR_CALLOUT: no steps are left. */
@@ -341,12 +384,15 @@ static int match_counted(const struct pattern *pattern, struct span text, uint32
                          pcre2_match_data *data, pcre2_match_context *context, uint64_t *steps)
 {
     *steps += 1 + text.len / 64;
-    if (!pattern->has_callouts) /* Assume that each position takes up to the limit. */
-        *steps += text.len * limit / MATCH_STEPS_FIRST * ITEM_BYTES;
+    if (!pattern->has_callouts)
+        *steps += worst_case_steps(pattern, text, limit);
     if (*steps > SCHEMA_STEPS_MAX)
         return PCRE2_ERROR_CALLOUT;
     struct match_work work = { .pattern = pattern,
                                .bytes_max = (SCHEMA_STEPS_MAX - *steps) * STEP_BYTES };
+    /* One item can read the whole text before the next callout has a chance to stop it. */
+    if (text.len * pattern->byte_weight > work.bytes_max)
+        return PCRE2_ERROR_CALLOUT;
     pcre2_set_match_limit(context, limit);
     pcre2_set_callout(context, count_work, &work);
     int n = pcre2_match(pattern->code, text.len ? text.data : (const uint8_t *)"", text.len, 0,

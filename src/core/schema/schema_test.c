@@ -175,6 +175,48 @@ TEST(schema_steps_and_depth_are_bounded)
     EXPECT(all_back());
 }
 
+/* Validates `length` times `character` against a pattern that has `middle` `times` times. */
+static enum err match_repeated(const char *start, const char *middle, int times, const char *end,
+                               const char *character, int length)
+{
+    struct buf schema, text;
+    buf_open(&schema, &heap);
+    buf_open(&text, &heap);
+    buf_format(&schema, "{\"pattern\":\"%s", start);
+    for (int i = 0; i < times; i++)
+        buf_text(&schema, middle);
+    buf_format(&schema, "%s\"}", end);
+    buf_u8(&schema, 0);
+    buf_u8(&text, '"');
+    for (int i = 0; i < length; i++)
+        buf_text(&text, character);
+    buf_u8(&text, '"');
+    buf_u8(&text, 0);
+    enum err e = ask((const char *)schema.data, (const char *)text.data);
+    buf_close(&schema);
+    buf_close(&text);
+    return e;
+}
+
+TEST(schema_steps_count_the_costly_parts_of_a_pattern)
+{
+    open_arena();
+    EXPECT(match_repeated("[", "a", 300, "b]+[0-9]", "b", 2000) == ERR_SCHEMA_VIOLATED);
+    EXPECT(match_repeated("[", "\u4e00", 300, "\u4e2d]+[0-9]", "\u4e2d", 2000) == ERR_SCHEMA_STEPS);
+    EXPECT(match_repeated("[", "\\\\p{Lu}", 100, "b]+[0-9]", "b", 2000) == ERR_SCHEMA_STEPS);
+    /* pcre2 copies all captures for each item, even those of an alternative that never matches. */
+    EXPECT(match_repeated("b+(?:[0-9]|x", "()", 1000, ")", "b", 2000) == ERR_SCHEMA_STEPS);
+    /* This pattern is too large for callouts, and its lookahead reads the rest of the text. */
+    EXPECT(match_repeated("(?=b*)(?:[0-9]|(?:xyz){", "2000", 1, "})", "b", 20000) ==
+           ERR_SCHEMA_STEPS);
+    /* The first item alone would exceed the budget if it matched, so the match is not started. */
+    EXPECT(match_repeated("^[", "\\\\s", 1000, "]+", "\u4e2d", 100000) == ERR_SCHEMA_STEPS);
+    /* Long texts pass if the pattern reads them once. */
+    EXPECT(match_repeated("^[", "\u4e00", 300, "\u4e2d]+$", "\u4e2d", 100000) == ERR_OK);
+    EXPECT(match_repeated("^b*(?:(?:xyz){", "2000", 1, "})?$", "b", 100000) == ERR_OK);
+    EXPECT(all_back());
+}
+
 TEST(schema_errors_are_bounded)
 {
     struct buf b;
