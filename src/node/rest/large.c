@@ -618,8 +618,8 @@ void batch_handle_rest_write_too_large_for_one_txn(struct call *call)
     throttle_exclude_request_from_client_load(n);
     if (!c->dry_run && n->machine.level < MACHINE_LEVEL_BATCHES) {
         call_refuse_http(call, ERR_LEVEL,
-                         "more changes than one transaction takes want a cluster "
-                         "whose members all run this release");
+                         "these changes need more than one transaction; upgrade all members "
+                         "first, or send fewer changes");
         return;
     }
     struct span user = user_name_for_fair_share_limit(call->rest->world);
