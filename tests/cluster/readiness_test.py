@@ -73,6 +73,19 @@ def test_a_member_is_unhealthy_until_it_catches_up_after_a_partition(cluster: Cl
     assert follower.metrics()["confman_snapshots_received_total"] == 0
 
 
+def test_a_transaction_with_only_compares_needs_a_quorum(cluster: Cluster) -> None:
+    leader, follower = cluster.leader(), cluster.followers()[0]
+    still_mine = pb.TxnRequest(compare=[pb.Compare(key=b"owner", target="VALUE", value=b"me")])
+    with closing(leader.api()) as others, closing(follower.api()) as api:
+        api.Put(pb.PutRequest(key=b"owner", value=b"me"), timeout=SECONDS)
+        assert api.Txn(still_mine, timeout=SECONDS).succeeded
+        cluster.separate([follower.number], cluster.members)
+        others.Put(pb.PutRequest(key=b"owner", value=b"other"), timeout=SECONDS)
+        with pytest.raises(grpc.RpcError) as refused:
+            api.Txn(still_mine, timeout=SECONDS)
+        assert refused.value.code() == grpc.StatusCode.UNAVAILABLE
+
+
 def test_a_member_is_healthy_again_after_a_partition(cluster: Cluster) -> None:
     member = cluster.leader()
     cluster.separate([member.number], cluster.members)

@@ -156,8 +156,11 @@ static enum err decode_txn(struct span in, struct arena *arena, struct request *
     enum err e = pb_txn_request_decode(in, arena, &m);
     if (e != ERR_OK)
         return e;
-    out->serializable =
-        all_serializable(m.success, m.n_success) && all_serializable(m.failure, m.n_failure);
+    /* Unlike in etcd, a transaction with only compares is linearizable. Its caller has not asked
+     * for stale data, and may be checking that it still holds a lock. */
+    bool only_compares = m.n_compare && !m.n_success && !m.n_failure;
+    out->serializable = !only_compares && all_serializable(m.success, m.n_success) &&
+                        all_serializable(m.failure, m.n_failure);
     return txn_of(&m, 1, arena, &out->txn);
 }
 

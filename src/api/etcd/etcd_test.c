@@ -243,6 +243,9 @@ TEST(etcd_decode_serializable_transactions)
                                    { .which_request = 2, .request_put = &write } };
     EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .n_success = 0) == ERR_OK);
     EXPECT(r.serializable);
+    struct pb_compare held = { .key = SPAN("lock") };
+    EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .compare = &held, .n_compare = 1) == ERR_OK);
+    EXPECT(!r.serializable);
     for (size_t i = 0; i < 3; i++) {
         EXPECT(DECODE(&d, PATH_KV "Txn", &r, txn_request, .success = &ops[i], .n_success = 1) ==
                ERR_OK);
