@@ -201,8 +201,8 @@ static void set_state(struct runner *r, const char *state, const char *error)
 }
 
 /* Writes the sink's status key. A server that is out of space may reject the write. The sink
- * continues anyway, because the server cannot compact its history past the sink's position. Only
- * the first of several failures in a row is logged. */
+ * continues anyway, because automatic compaction waits for a sink that is behind, so catching up
+ * lets the server compact its history. Only the first of several failures in a row is logged. */
 static void report(struct runner *r, bool now)
 {
     if (!r->session.holds || !r->unreported ||

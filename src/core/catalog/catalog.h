@@ -396,10 +396,8 @@ static inline enum catalog_status catalog_get_check_status(const struct catalog_
 
 /* The timer of one health check. Its times are milliseconds on the caller's monotonic clock, set by
  * catalog_set_monotonic_clock. Writing an instance's record counts as a heartbeat for all its
- * checks.
- *
- * The field `via` says how the last heartbeat arrived. 0 means that there has been none since the
- * record was written; the caller defines all other values. */
+ * checks, but leaves the field `via` unchanged. That field says how the last real heartbeat
+ * arrived. 0 means that there has been none yet; the caller defines all other values. */
 
 struct catalog_check_timer {
     struct catalog_check_timer *next;
@@ -773,8 +771,9 @@ struct catalog_write {
      * empty if it is allowed to replace an instance of another service that has the same instance
      * ID. */
     struct span service;
-    /* For CATALOG_DEREGISTER: if set, the host to which the instance has moved. The transaction
-     * fails if the instance's record on that host is missing or has changed. */
+    /* For CATALOG_DEREGISTER: if set, the host to which the instance has moved. The write fails
+     * with ERR_INSTANCE_NOT_FOUND unless the instance is still registered there. Its transaction
+     * also fails if that record changes before the commit. */
     struct span moved_to;
     /* For CATALOG_REGISTER with `anew`: the host that the instance is moving from, or empty. The
      * new registration is based on the one from that host, so the transaction fails if the record

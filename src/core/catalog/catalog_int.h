@@ -192,9 +192,7 @@ void catalog_free_agent_if_unused(struct catalog *c, struct catalog_agent *a);
 struct catalog_ns *catalog_find_or_add_namespace(struct catalog *c, struct span name);
 struct catalog_service *catalog_find_or_add_service(struct catalog *c, struct catalog_ns *ns,
                                                     struct span escaped_name);
-void catalog_free_service_if_unused(struct catalog *c,
-                                    /* frees the service if it is unused */
-                                    struct catalog_service *s);
+void catalog_free_service_if_unused(struct catalog *c, struct catalog_service *s);
 void catalog_instance_remove(struct catalog *c, struct catalog_instance *i);
 /* Returns the key of the newest tombstone of this instance ID under any service, or an empty span.
  * Only meaningful while no instance with that ID is registered. */

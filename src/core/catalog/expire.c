@@ -43,12 +43,14 @@ static bool is_critical_too_long(const struct catalog_instance *i, const struct 
     return c->status == CATALOG_CRITICAL && since && now - since >= critical_limit_ms(c);
 }
 
-/* Returns how long to postpone an automatic deregistration, given that the leader has been in
- * contact with all members for contact_ms. A member that is cut off acknowledges registrations and
- * heartbeats, but cannot forward them. After it reconnects, it needs time to commit those writes.
- * The check's next result then takes up to the TTL or probe interval of the timer `t`, which may be
- * NULL. The deregistration is postponed until both periods have passed. The second period is
- * capped, because an agent's checks have a practically infinite TTL. */
+/* Returns how long to postpone an automatic deregistration: CATALOG_POSTPONE_MS, or 0 once the
+ * leader has been in contact with all members for long enough (contact_ms).
+ *
+ * A member that is cut off acknowledges registrations and heartbeats, but cannot forward them.
+ * After it reconnects, it needs time to commit those writes. The next check result then takes up to
+ * the TTL or probe interval of the timer `t`, which may be NULL. The contact must have lasted for
+ * both periods together. The second period is capped, because the checks of an agent have a
+ * practically infinite TTL. */
 static int64_t postponement_ms(const struct catalog_check_timer *t, int64_t contact_ms)
 {
     enum { MERGE_MS = 60 * 1000, TTL_MS_MAX = 3600 * 1000 };

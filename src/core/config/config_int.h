@@ -291,8 +291,8 @@ void change_set_record_unchanged_key(struct change_set *c, struct span key);
  * operator's emergency switch-off. Defined in draft.c. */
 struct change_set *draft_find_scheduled_flags(const struct kv *kv, struct arena *arena);
 /* Removes the changes that would only write a key's current value again, like
- * change_set_drop_noops. It keeps such a change if a running rollout is changing the key, because a
- * direct write to that key ends the rollout. */
+ * change_set_drop_noops. It keeps such a change if writing it would end a running rollout of the
+ * key (see change_would_end_active_rollout). */
 void change_set_drop_noops_except_keys_in_rollout(struct change_set *c, const struct kv *kv,
                                                   struct arena *arena);
 /* Builds the transaction, unless the set has errors, is empty or is too large.

@@ -1,16 +1,16 @@
 /* Builds the compares that make a write fail if a concurrent write has changed the set of values
- * that it affects.
+ * that it affects. For example, one client edits config A while another makes the guarded config B
+ * refer to A. The edit of A never read B, so comparing the keys that it read cannot detect the
+ * race.
  *
- * For example, one client edits config A while another makes the guarded config B refer to A. The
- * edit of A never read B, so comparing the keys that it read cannot detect the race. Therefore a
- * structural write, one that changes such dependencies (impact.structural), also puts the key
- * "confman/fence", and every validated write requires that key to be unchanged. If the edit of A
- * commits second, it fails on that compare. If it commits first, the structural write fails
+ * Therefore a structural write, one that changes such dependencies (impact.structural), also puts
+ * the key "confman/fence", and every validated write requires that key to be unchanged. If the edit
+ * of A commits second, it fails on that compare. If it commits first, the structural write fails
  * instead, because a structural write also compares the keys that it read. Writes that are not
  * structural never conflict with each other.
  *
- * While a guard has "refuse_raw", raw writes (those through etcd's API) follow the same rules. They
- * carry the compares and the put in a struct request_fence.
+ * While a guard has "refuse_raw", raw writes (those through etcd's API or /v1/keys) follow the same
+ * rules. They carry the compares and the put in a struct request_fence.
  *
  * Imports, rollbacks and undos also compare and put the key, even without guards or schemas. A
  * small one does so in its only transaction, and a large one (a batch) in the transaction that

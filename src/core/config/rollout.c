@@ -426,11 +426,11 @@ void rollout_validate_start_request(struct rollout_start *s, const struct kv *kv
         check_free_slot(c->world, out);
 }
 
-/* Returns an error message if a rollout gives a guarded flag new prerequisite flags, or NULL.
- *
- * A flag's guard also protects the flag's prerequisites, but only once the new definition is
- * stored, at the end of the rollout. A plan with a single wave serves the new definition before
- * that. The guarded flag would meanwhile depend on a flag that no guard protects. */
+/* Returns an error message if a rollout changes the prerequisites of a guarded flag, or NULL.
+ * Removing all of them is allowed. A flag's guard also protects the flag's prerequisites, but only
+ * once the new definition is stored, at the end of the rollout. A plan with a single wave serves
+ * the new definition before that. The guarded flag would meanwhile depend on a flag that no guard
+ * protects. */
 static const char *check_prerequisites(const struct rollout_start *s, const struct kv *kv,
                                        struct arena *arena)
 {

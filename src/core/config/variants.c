@@ -85,8 +85,8 @@ static void scope_load(struct variant_checker *c, struct rule_scope *s, struct s
 
 /* Returns true, and sets s->missing, if the rule can return a literal that is not one of the flag's
  * variants. The other search_* functions report their result in the same way. If `truthy` is set,
- * literals that count as false are ignored. Set it for an operand of "or", because "or" skips a
- * false operand instead of returning it. */
+ * literals that count as false are ignored. Set it for each operand of "or" except the last,
+ * because "or" skips such an operand if it is false. */
 static bool search_rule(struct search *s, const struct fval *rule, bool truthy, int depth);
 
 static bool search_shared(struct search *s, struct span name, bool truthy, int depth)

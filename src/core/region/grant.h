@@ -40,7 +40,8 @@ uint64_t grant_revocation_id_for_secret_settings(const struct region_entry *e, s
 
 bool region_entry_contains_access_grant(const struct region_entry *e, uint64_t grant_id,
                                         bool track_soft_deletes, struct alloc *alloc);
-/* True if the entry `e` grants any access, for example through a password or a role. */
+/* True if the entry `e` has any grant. For a secret, that means a version that has not been
+ * destroyed. */
 bool region_entry_grants_any_access(const struct region_entry *e, struct arena *arena);
 
 /* Reports each grant that a write has revoked or added. `replacement` is the new hash if the grant

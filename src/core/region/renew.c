@@ -275,10 +275,9 @@ static uint64_t next_probe(const struct bisection *b, uint64_t serial)
 /* Runs one step of the binary search for the last replication record on which this region and a
  * peer agree. The step compares the two regions' cumulative hashes up to one record. If either
  * region no longer has that hash, the search moves on to later records, whose hashes are more
- * likely to be kept.
- *
- * A region that was restored from a backup knows only the hash at its last record. If that hash
- * matches, all records in the backup are assumed to agree. */
+ * likely to be kept. A region that was restored from a backup knows only the hash at its last
+ * record. Unless that hash is found to differ from the peer's, all records in the backup are
+ * assumed to agree. */
 static void narrow_bisection(struct region_sync *y, struct bisection *b)
 {
     const struct region_state *s = *y->state;

@@ -155,8 +155,8 @@ uint64_t region_last_acked_prefix_rule_change_time(const struct region_state *s)
 
 /* Pauses writes to shared keys if the region table has a rule change that this region does not
  * remember confirming. Every region confirms every rule change, so our disk must have been rolled
- * back. If we kept writing, we could replicate outdated keys before the other regions notice that
- * our history has diverged. */
+ * back. If we kept writing, we could replicate outdated keys before the divergence of our history
+ * is detected. */
 void region_pause_writes_if_disk_rolled_back(struct region_state *s, uint64_t last_acked_time,
                                              int64_t now_ms)
 {

@@ -154,8 +154,8 @@ struct region_state {
     /* The regions that have asked for an anti-entropy repair. Bit i stands for the region at index
      * i of the region table. */
     uint32_t repairs_asked;
-    /* The store's revision when the oldest unfinished anti-entropy run began; 0 if unknown. Until
-     * those runs finish, the store must not be compacted beyond this revision. */
+    /* The store's revision before any of the unfinished anti-entropy runs began; 0 if unknown.
+     * Until those runs finish, the store must not be compacted beyond this revision. */
     int64_t settled_revision;
 
     /* State of the command that is being applied. */
@@ -528,8 +528,8 @@ void region_rereplicate_entry(struct region_state *s, uint8_t space, struct span
 /* ---- restamp.c ---- */
 
 /* Corrects the timestamp of the write `e`, which was made while the clock was wrong, before the
- * write is replicated again. Returns false if another region's write is newer than the corrected
- * timestamp, in which case that write has replaced `e`. */
+ * write is replicated again. Returns false if `e` now loses to another region's write, because it
+ * may have won only through the wrong clock. That write has then replaced `e`. */
 bool clock_correction_retimestamp_write(struct region_state *s, uint32_t group,
                                         struct region_entry *e, uint64_t hlc, int64_t now_ms);
 

@@ -105,7 +105,7 @@ struct region_prefix_rule {
 enum writer_retirement_reason {
     REGION_END_NONE,
     REGION_END_LEFT, /* the region removed itself */
-    /* An operator removed the region from another region. It rejoins only on request. */
+    /* An operator in another region removed this one. It rejoins only on request. */
     REGION_END_REMOVED,
     REGION_END_EXPELLED, /* removed automatically; the region rejoins by itself */
     /* The region was restored from a backup. For this reason and the next two, the region stays in

@@ -229,8 +229,8 @@ enum err region_rewrite_crdt_put_as_merged_value(struct region_state *s, struct 
 {
     if (!region_get_crdt_type_of_key(s->table, put->key))
         return ERR_OK;
-    /* A CRDT value is stored as one part per region. Refuse the write while this region may not
-     * have received all parts of the key yet. The write could otherwise overwrite this region's own
+    /* A CRDT value is stored as several parts. Refuse the write while this region may not have
+     * received all parts of the key yet. The write could otherwise overwrite this region's own
      * earlier part, such as its counter total. */
     if (region_key_awaits_resync(s, put->key))
         return ERR_REGION_JOINING;

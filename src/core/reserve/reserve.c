@@ -516,9 +516,9 @@ static enum log_priority priority_of_delete(const struct kv *kv, const struct kv
 static enum log_priority priority_of_txn(const struct kv *kv, const struct kv_txn *t,
                                          enum log_priority of_puts, struct arena *arena)
 {
-    /* If the write may use the space reserved for emergencies, take the priority from its success
-     * branch, even if its compares would fail now. A write whose compare fails is retried, but it
-     * has to be admitted to the log before the compare can fail. */
+    /* If the write has a reserve class, take the priority from its success branch, even if its
+     * compares would fail now. Such a write is retried when a compare fails, but it has to be
+     * admitted to the log before the compare can fail. */
     bool succeeds = of_puts != LOG_PRIORITY_OTHER || kv_compares_hold(kv, t);
     enum log_priority best = LOG_PRIORITY_OTHER;
     for (size_t i = 0; i < (succeeds ? t->n_success : t->n_failure); i++) {

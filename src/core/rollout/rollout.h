@@ -454,9 +454,9 @@ int64_t rollout_active_set_mod_revision(const struct rollout_index *index);
 const struct rollout_set *rollouts_active_at_revision(const struct rollout_index *index,
                                                       const struct kv *kv, int64_t revision,
                                                       struct arena *arena);
-/* Sets *out to one change event, without a value, for each flag whose served definition a rollout
- * changed in the latest revision. Returns their number. The events must be synthesized, because a
- * rollout does not write the flag's own key. */
+/* A rollout can change the definition that is served for a flag without writing the flag's key, so
+ * the store produces no event. Sets *out to one change event, without a value, for each flag that
+ * the latest revision changed in that way. Returns the number of events. */
 size_t rollout_synthesize_flag_change_events(const struct rollout_index *index, const struct kv *kv,
                                              struct arena *arena, struct kv_change **out);
 /* Says whose registrations to trust when a rollout looks up one of its clients in the service

@@ -78,14 +78,14 @@ enum region_fault {
     REGION_FAULT_STANDBY = 128,
     /* the sender knows that another cluster is running as the same region */
     REGION_FAULT_DUPLICATE,
-    /* The sender is drained, but has no other fault and still publishes its service catalog. This
-     * is a fault value rather than a new region_reported_state, because older releases must still
-     * see the sender's state as drained. */
+    /* The sender is drained, but has no fault that blocks writes, and still publishes its service
+     * catalog. This is a fault value rather than a new region_reported_state, because older
+     * releases must still see the sender's state as drained. */
     REGION_FAULT_ONLY_DRAINED,
 };
 
 /* True if a region with this fault may be unable to write shared keys. Also true for an unknown
- * fault, which a later release may send. */
+ * fault below REGION_FAULT_STANDBY, which a later release may send. */
 static inline bool region_fault_blocks_writes(uint8_t fault)
 {
     return fault >= REGION_FAULT_NO_SPACE && fault < REGION_FAULT_STANDBY;

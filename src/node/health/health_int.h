@@ -29,7 +29,7 @@ struct heartbeats {
     /* This member tells a new leader how long ago it received each TTL check's last heartbeat. The
      * reply is sent in pages, and this is the catalog position at which the next page starts. */
     struct buf told;
-    /* The following fields are used only while this member is the leader. */
+    /* The fields from `phase` to `known_ms` are used only while this member is the leader. */
     enum heartbeat_phase phase;
     uint64_t term;
     /* When this leader began to ask the members for the time of each check's last heartbeat. */

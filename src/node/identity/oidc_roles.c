@@ -126,9 +126,9 @@ static bool merge_rule(struct rule_state *s, const struct oidc_claims *c, size_t
 
 /* A record written by an earlier release does not say which OIDC rule granted a role, so
  * load_record assumes that all rules for that role matched. This function drops those assumed
- * matches for `role`. Whether the user keeps the role is then decided by the next token that has
- * the claim of any of these rules, as it was in that release. Returns true if the record has
- * changed. */
+ * matches for `role`. It is called for a token that has the claim of any of these rules, so that
+ * this token decides whether the user keeps the role, as it did in that release. Returns true if
+ * the record has changed. */
 static bool drop_assumed_matches(const struct oidc *o, struct record *r, struct span role)
 {
     bool changed = false;
@@ -197,8 +197,8 @@ int64_t oidc_plan_roles(struct call *call, const struct oidc_claims *c, bool rec
     struct record r;
     *goal = (struct auth_goal){ .user = goal->user, .roles = grants, .roles_taken = revocations };
     load_record(o, goal->user, &r);
-    /* Propose the record of which rules the user matched before the role changes, so that any
-     * member that has applied the new roles also has the record. */
+    /* Propose the record before proposing any role changes, so that a member that has applied the
+     * new roles also has the record. */
     if (merge_token(o, &r, c, call->caller.by_login) && records)
         propose_record(o, &r);
     for (size_t i = 0; i < o->n_rules; i++) {

@@ -250,7 +250,7 @@ struct region_status {
 };
 void region_status(struct node *n, struct arena *arena, struct region_status *out);
 
-/* ---- listing the writes that would be lost if this region failed; works on any member ---- */
+/* ---- what-if-lost: the writes that would be lost if a region failed; works on any member ---- */
 
 struct region_exposed_write { /* One write that has not been replicated to any other region. */
     uint8_t kind;             /* enum region_op_kind: PUT, DELETE, USER or ROLE */

@@ -21,8 +21,8 @@ enum {
     /* Forwarded Consul requests have a smaller limit, so that blocking queries cannot crowd out
      * writes. */
     CONSUL_CALLS_MAX = CALLS_MAX / 2,
-    /* The number of forwarded and waiting calls at which a login with an unknown credential stops
-     * waiting for replication from the home region. */
+    /* A login with an unknown credential catches up with the home region only while fewer than this
+     * many calls are forwarded or waiting, so that such logins cannot crowd out writes. */
     LOGIN_CALLS_MAX = CALLS_MAX / 10,
 };
 
