@@ -1,5 +1,6 @@
 """Clients of Netflix's Eureka: what they register, renew, override and read, in JSON and XML, and
 that the other doors speak of the same instances."""
+import base64
 import gzip
 import json
 import unittest
@@ -94,6 +95,52 @@ class EurekaTest(unittest.TestCase):
                          ("application", "x&1", "81", "true", "b"))
         self.ask("DELETE", "apps/XML/x%261")
         self.ask("DELETE", "apps/XML/x%261", None, 404)
+
+    def store(self, service, record):
+        """Writes a record as a raw key, which no registration rule checks."""
+        key, value = (base64.b64encode(text.encode()).decode() for text in (
+            "confman/service/default/%s/127.0.0.1/i" % service, json.dumps(record)))
+        body = json.dumps(dict(key=key, value=value)).encode()
+        self.assertEqual(curl(self.node.url + "/v3/kv/put", body=body).status, 200)
+
+    def listed(self, path, app):
+        apps = self.ask("GET", path).json["applications"]["application"]
+        return next(a["instance"][0] for a in apps if a["name"] == app)
+
+    def test_enums_and_booleans_are_spelled_as_java_expects(self):
+        for center, flag, want in (("myown", "no", ("MyOwn", "false")),
+                                   ("AMAZON", "tRue", ("Amazon", "true"))):
+            got = self.told(self.register("spelled", "h1", dataCenterInfo=dict(name=center),
+                                          isCoordinatingDiscoveryServer=flag))
+            self.assertEqual((got["dataCenterInfo"]["name"], got["isCoordinatingDiscoveryServer"]),
+                             want)
+
+    def test_java_can_decode_any_stored_record(self):
+        self.store("odd", dict(
+            meta={"k" * 1000: "", "a_.b": "1", ".c": "2", "d$.e": "3", "f.g": "4"},
+            checks=[dict(id="c", ttl_ms=2 ** 31 * 1000, initial="passing")],
+            more=dict(hostName="h", dataCenter="Azure", isCoordinatingDiscoveryServer="no",
+                      countryId=str(2 ** 31), renewalIntervalInSecs="z" * 18)))
+        seen = [self.listed("apps", "ODD")]
+        xml = tree.fromstring(self.ask("GET", "apps/ODD", None, 200, "-H", "accept: */*").body)
+        self.assertEqual([pair.tag for pair in xml.find("instance/metadata")],
+                         ["a__b", "__c", "d__e", "f.g"])
+        self.ask("DELETE", "apps/ODD/i")
+        seen.append(self.listed("apps/delta", "ODD"))
+        for got in seen:
+            self.assertEqual((got["app"], got["dataCenterInfo"]["name"], got["countryId"],
+                              got["isCoordinatingDiscoveryServer"]), ("ODD", "MyOwn", 1, "false"))
+            lease = got["leaseInfo"]
+            self.assertEqual((lease["renewalIntervalInSecs"], lease["durationInSecs"]),
+                             (30, 2 ** 31 - 1))
+            self.assertEqual(list(got["metadata"]), ["a_.b", ".c", "d$.e", "f.g"])
+
+    def test_a_refused_metadata_update_names_the_reason(self):
+        place = self.register("reason", "h1") + "/metadata?"
+        for query, why in (("a=%ff", "metadata names and values must be valid UTF-8"),
+                           ("a=1&b=%z", "percent escape"), ("k" * 1000 + "=1", "999 bytes")):
+            self.assertIn(why, self.ask("PUT", place + query, None, 400).json["detail"])
+        self.ask("PUT", place + "k" * 999 + "=1")
 
     def test_heartbeats(self):
         place = self.register("beat", "h1", leaseInfo=dict(durationInSecs=1))
@@ -219,6 +266,8 @@ class EurekaTest(unittest.TestCase):
                             (dict(good, ipAddr=None), "Missing ip address"),
                             (dict(good, app="other"), "different apps"),
                             (dict(good, dataCenterInfo=None), "Missing dataCenterInfo"),
+                            (dict(good, dataCenterInfo={"name": "Azure"}), "MyOwn, Netflix or"),
+                            (dict(good, metadata={"k" * 1000: ""}), "999 bytes"),
                             (dict(good, ipAddr="http://x"), "ipAddr must be"),
                             (dict(good, metadata={"a": "x" * 100000}), "at most 64 KiB"),
                             (dict(good, port={"$": 70000}), "port must be")):

@@ -153,6 +153,8 @@ static void write_metadata(struct response_writer *t, const struct catalog_pair 
     else
         object_with_class(t, "metadata", "java.util.Collections$EmptyMap");
     for (size_t i = 0; i < n; i++) {
+        if (list_of[i].name.len > EUREKA_META_NAME_MAX)
+            continue;
         if (t->call->json) {
             jsonw_key(&t->w, list_of[i].name);
             jsonw_text(&t->w, list_of[i].value);
@@ -434,7 +436,8 @@ static void copy_listed(struct response_writer *t, const struct catalog_instance
     struct eureka_listed_instance *x = ARENA_NEW(t->arena, struct eureka_listed_instance);
     *x = (struct eureka_listed_instance){ .deleted = deleted, .begins_app = !t->open };
     eureka_snapshot_instance(i, t->arena, &x->copy);
-    r->bytes += sizeof(*x) + x->copy.record.len + x->copy.id.len + x->copy.maintenance_reason.len;
+    r->bytes += sizeof(*x) + x->copy.record.len + x->copy.service.len + x->copy.id.len +
+                x->copy.maintenance_reason.len;
     if (info) {
         struct span *vips = ARENA_ARRAY(t->arena, struct span, 2);
         vips[0] = arena_copy(t->arena, info->texts[EUREKA_VIP_NAME]);
@@ -562,7 +565,7 @@ static void write_deleted_from_key(struct response_writer *t, const struct catal
     size_t front = p->service.len + 1;
     if (http_decode(p->service, false, &t->scratch, &plain.name) != ERR_OK)
         return;
-    eureka_info_from_record(&plain, p->agent, p->id, &t->scratch, &info);
+    eureka_info_from_record(&plain, p->service, p->agent, p->id, &t->scratch, &info);
     write_deleted(t, &info);
     info.texts[EUREKA_ID] = p->id;
     write_deleted(t, &info);
@@ -588,7 +591,7 @@ static void visit_tombstone(void *context, const struct catalog_key_parts *p,
         write_deleted_from_key(t, p);
         return;
     }
-    eureka_info_from_record(&last, p->agent, p->id, &t->scratch, &info);
+    eureka_info_from_record(&last, p->service, p->agent, p->id, &t->scratch, &info);
     info.updated_ms = kv_updated_ms(tombstone);
     write_deleted(t, &info);
 }
@@ -611,7 +614,7 @@ static void visit_provisional(void *context, const struct catalog_key_parts *p,
     if (!catalog_decode_record(kv_value(record), &t->scratch, &last) &&
         !(stored && catalog_decode_record(kv_value(stored), &t->scratch, &last)))
         return;
-    eureka_info_from_record(&last, p->agent, p->id, &t->scratch, &info);
+    eureka_info_from_record(&last, p->service, p->agent, p->id, &t->scratch, &info);
     info.updated_ms = kv_updated_ms(record);
     write_deleted(t, &info);
 }

@@ -2,6 +2,7 @@
 #include "api/eureka/eureka_int.h"
 #include "api/http/dry_run.h"
 #include "base/check.h"
+#include "base/text.h"
 
 enum { SEGMENTS_MAX = 4 };
 
@@ -124,6 +125,8 @@ static bool read_number(struct span s, int64_t *out)
     return s.len > 0;
 }
 
+static const char BAD_ESCAPE[] = "a percent escape in the query is not valid";
+
 struct query {
     struct arena *arena;
     struct eureka_call *call;
@@ -140,6 +143,13 @@ static enum err read_parameter(void *context, struct span name, struct span valu
         *q->detail = "too many pairs of metadata";
         if (c->n_pairs == EUREKA_META_MAX)
             return ERR_BAD_REQUEST;
+        *q->detail = "a metadata name must have at most 999 bytes";
+        if (name.len > EUREKA_META_NAME_MAX)
+            return ERR_BAD_REQUEST;
+        *q->detail = "metadata names and values must be valid UTF-8";
+        if (!utf8_valid(name) || !utf8_valid(value))
+            return ERR_BAD_REQUEST;
+        *q->detail = BAD_ESCAPE; /* for the next parameter */
         q->pairs[c->n_pairs++] = (struct catalog_pair){ name, value };
     } else if (span_is(name, "lastDirtyTimestamp")) {
         *q->detail = "lastDirtyTimestamp must be a number of milliseconds";
@@ -159,7 +169,7 @@ static enum err read_query(const struct http_request *http, struct arena *arena,
     struct query q = { .arena = arena, .call = c, .detail = detail };
     if (c->op == EUREKA_METADATA)
         c->pairs = q.pairs = ARENA_ARRAY(arena, struct catalog_pair, EUREKA_META_MAX);
-    *detail = "a percent escape in the query is not valid";
+    *detail = BAD_ESCAPE;
     enum err e = http_query_each(http->query, arena, read_parameter, &q);
     if (e == ERR_OK && c->op == EUREKA_OVERRIDE && !q.has_status) {
         *detail = "?value= is missing: the status that shall count";

@@ -4,7 +4,13 @@
  *
  * Fields that the catalog lacks (URLs, VIP addresses, the secure port and others) are stored in the
  * record's `more`, so they are returned as registered. Instances registered through other APIs are
- * returned with the fields that are known. Sources: Netflix/eureka (eureka-core's resources and
+ * returned with the fields that are known.
+ *
+ * A client that cannot decode one field rejects the whole list, and a stored record may hold
+ * anything. Responses therefore keep every enum, boolean, number and name within what Java's
+ * clients accept, whatever the record says.
+ *
+ * Sources: Netflix/eureka (eureka-core's resources and
  * registry, eureka-client's EurekaJacksonCodec), and the responses of the Spring Cloud Netflix 5.1
  * server. */
 #pragma once
@@ -22,9 +28,12 @@ enum {
     EUREKA_RENEW_S = 30, /* default heartbeat interval */
     EUREKA_TTL_S = 90,   /* default lease duration */
     EUREKA_TTL_MAX_S = 86400,
-    /* Maximum number of metadata pairs of an instance. A pair has no size limit of its own, but the
-     * whole record has one. */
+    /* Maximum number of metadata pairs of an instance. A value has no size limit of its own, but
+     * the whole record has one. */
     EUREKA_META_MAX = 256,
+    /* Maximum size of a metadata name. Java's XML parser rejects a document with a name of more
+     * than 1,000 characters, and xml_write_name may add one. */
+    EUREKA_META_NAME_MAX = 999,
     /* Maximum number of addresses in vipAddress, and in secureVipAddress. It applies only if
      * authentication is enabled, because each address must then be authorized. */
     EUREKA_VIPS_MAX = 32,

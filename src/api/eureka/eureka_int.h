@@ -10,7 +10,7 @@ extern const char *const eureka_text_names[EUREKA_TEXTS]; /* such as "instanceId
 /* A copy of all the data about one instance that is needed to build Eureka's InstanceInfo. It has
  * no pointers into the store or the catalog. */
 struct eureka_instance_snapshot {
-    struct span record, agent, id;
+    struct span record, service, agent, id;
     struct span maintenance_reason;
     int64_t registered_ms, updated_ms;
     enum catalog_status health;
@@ -27,7 +27,10 @@ void eureka_info_from_snapshot(const struct eureka_instance_snapshot *snapshot, 
 enum err eureka_parse_instance_info(const struct http_request *http, struct arena *arena,
                                     struct eureka_info *out, const char **detail) MUST_CHECK;
 bool eureka_equal_ignoring_case(struct span a, struct span b);
+/* Returns the value of Java's enum DataCenterInfo.Name that equals `name`, ignoring case, or an
+ * empty span. */
+struct span eureka_parse_data_center(struct span name);
 /* Fills in an InstanceInfo from a record registered through any API, except for the status and
- * timestamps. The strings point into the record. */
-void eureka_info_from_record(const struct catalog_record *r, struct span agent, struct span id,
-                             struct arena *arena, struct eureka_info *out);
+ * timestamps. `service`, `agent` and `id` come from its key. The strings point into the record. */
+void eureka_info_from_record(const struct catalog_record *r, struct span service, struct span agent,
+                             struct span id, struct arena *arena, struct eureka_info *out);

@@ -2,6 +2,7 @@
 #include "api/eureka/eureka_int.h"
 #include "base/check.h"
 #include "base/format.h"
+#include "base/number.h"
 
 static const char *const statuses[EUREKA_STATUSES] = { "DOWN", "OUT_OF_SERVICE", "STARTING",
                                                        "UNKNOWN", "UP" };
@@ -28,6 +29,15 @@ bool eureka_parse_status(struct span text, enum eureka_status *out)
             return true;
         }
     return false;
+}
+
+struct span eureka_parse_data_center(struct span name)
+{
+    static const char *const names[] = { "MyOwn", "Netflix", "Amazon" };
+    for (size_t i = 0; i < sizeof(names) / sizeof(*names); i++)
+        if (eureka_equal_ignoring_case(name, span_text(names[i])))
+            return span_text(names[i]);
+    return SPAN_NONE;
 }
 
 static struct span to_upper_case(struct span s, struct arena *arena)
@@ -204,12 +214,13 @@ const char *eureka_info_to_catalog_record(const struct eureka_info *info, struct
 
 /* ---- from record to InstanceInfo ---- */
 
-static int64_t number_of(struct span s, int64_t absent)
+/* Reads one of the record's extra pairs. Returns `absent` unless it is a number from 0 to `max`. */
+static int64_t load_number(const struct catalog_record *r, const char *name, int64_t max,
+                           int64_t absent)
 {
-    int64_t n = 0;
-    for (size_t i = 0; i < s.len && i < 18; i++)
-        n = n * 10 + (s.data[i] - '0');
-    return s.len ? n : absent;
+    struct span s = find_pair(r->more, r->n_more, name);
+    uint64_t n;
+    return s.len && number_digits(s, &n) == s.len && n <= (uint64_t)max ? (int64_t)n : absent;
 }
 
 static void load_center(const struct catalog_record *r, struct arena *arena,
@@ -222,7 +233,7 @@ static void load_center(const struct catalog_record *r, struct arena *arena,
             pairs[out->n_center_meta++] =
                 (struct catalog_pair){ span_from(r->more[i].name, front.len), r->more[i].value };
     out->center_meta = pairs;
-    struct span name = find_pair(r->more, r->n_more, "dataCenter");
+    struct span name = eureka_parse_data_center(find_pair(r->more, r->n_more, "dataCenter"));
     out->center = name.len ? name : SPAN("MyOwn");
 }
 
@@ -231,15 +242,13 @@ static void load_more(const struct catalog_record *r, struct arena *arena, struc
     for (int i = 0; i < EUREKA_TEXTS; i++)
         if (i != EUREKA_ID && i != EUREKA_APP_NAME && i != EUREKA_IP)
             out->texts[i] = find_pair(r->more, r->n_more, eureka_text_names[i]);
-    struct span off = find_pair(r->more, r->n_more, "port");
-    out->port_on = !off.len;
-    out->port = off.len ? (uint16_t)number_of(off, 0) : r->port;
-    out->secure_port = (uint16_t)number_of(find_pair(r->more, r->n_more, "securePort"), 0);
+    out->port_on = !find_pair(r->more, r->n_more, "port").len;
+    out->port = (uint16_t)load_number(r, "port", UINT16_MAX, r->port);
+    out->secure_port = (uint16_t)load_number(r, "securePort", UINT16_MAX, 0);
     out->secure_on = find_pair(r->more, r->n_more, "secure").len > 0;
-    out->country = number_of(find_pair(r->more, r->n_more, "countryId"), 1);
-    out->renew_s =
-        number_of(find_pair(r->more, r->n_more, "renewalIntervalInSecs"), EUREKA_RENEW_S);
-    out->dirty_ms = number_of(find_pair(r->more, r->n_more, "lastDirtyTimestamp"), 0);
+    out->country = load_number(r, "countryId", INT32_MAX, 1);
+    out->renew_s = load_number(r, "renewalIntervalInSecs", INT32_MAX, EUREKA_RENEW_S);
+    out->dirty_ms = load_number(r, "lastDirtyTimestamp", INT64_MAX, 0);
     load_center(r, arena, out);
 }
 
@@ -283,6 +292,7 @@ void eureka_snapshot_instance(const struct catalog_instance *i, struct arena *ar
             last = all[k];
     bool in_maintenance = catalog_instance_is_in_maintenance(i, arena, &reason);
     *out = (struct eureka_instance_snapshot){ .record = arena_copy(arena, kv_value(i->record)),
+                                              .service = arena_copy(arena, i->service->key),
                                               .agent = arena_copy(arena, i->agent->text),
                                               .id = arena_copy(arena, catalog_instance_id(i)),
                                               .maintenance_reason = arena_copy(arena, reason),
@@ -368,8 +378,8 @@ bool eureka_get_effective_status(const struct catalog_instance *i, struct arena 
     return true;
 }
 
-void eureka_info_from_record(const struct catalog_record *r, struct span agent, struct span id,
-                             struct arena *arena, struct eureka_info *out)
+void eureka_info_from_record(const struct catalog_record *r, struct span service, struct span agent,
+                             struct span id, struct arena *arena, struct eureka_info *out)
 {
     *out = (struct eureka_info){ .meta = r->meta, .n_meta = r->n_meta, .ttl_s = EUREKA_TTL_S };
     out->texts[EUREKA_IP] = r->address.len ? r->address : arena_copy(arena, agent);
@@ -377,13 +387,15 @@ void eureka_info_from_record(const struct catalog_record *r, struct span agent, 
         load_more(r, arena, out);
     else
         load_plain(r, out);
-    if (!out->texts[EUREKA_COORDINATES].len)
-        out->texts[EUREKA_COORDINATES] = SPAN("false");
+    bool coordinates = eureka_equal_ignoring_case(out->texts[EUREKA_COORDINATES], SPAN("true"));
+    out->texts[EUREKA_COORDINATES] = coordinates ? SPAN("true") : SPAN("false");
     out->texts[EUREKA_ID] = arena_copy(arena, name_of(r, agent, id, arena));
-    out->texts[EUREKA_APP_NAME] = to_upper_case(r->name, arena);
+    out->texts[EUREKA_APP_NAME] = to_upper_case(r->name.len ? r->name : service, arena);
     for (size_t k = 0; k < r->n_checks; k++)
         if (r->checks[k].ttl_ms)
             out->ttl_s = r->checks[k].ttl_ms / 1000;
+    if (out->ttl_s > INT32_MAX)
+        out->ttl_s = INT32_MAX;
 }
 
 void eureka_info_from_snapshot(const struct eureka_instance_snapshot *snapshot, struct arena *arena,
@@ -391,7 +403,7 @@ void eureka_info_from_snapshot(const struct eureka_instance_snapshot *snapshot, 
 {
     struct catalog_record r;
     CHECK(catalog_decode_record(snapshot->record, arena, &r));
-    eureka_info_from_record(&r, snapshot->agent, snapshot->id, arena, out);
+    eureka_info_from_record(&r, snapshot->service, snapshot->agent, snapshot->id, arena, out);
     out->status = status_of(snapshot, &r);
     out->overridden = overridden(snapshot, &r);
     out->registered_ms = snapshot->registered_ms;
@@ -437,7 +449,7 @@ bool eureka_registration_is_up_to_date(const struct catalog_record *r, int64_t l
         if (r->checks[k].ttl_ms)
             *check_id = arena_copy(arena, r->checks[k].id);
     return !registered_via_eureka(r) ||
-           last_dirty_ms <= number_of(find_pair(r->more, r->n_more, "lastDirtyTimestamp"), 0);
+           last_dirty_ms <= load_number(r, "lastDirtyTimestamp", INT64_MAX, 0);
 }
 
 const char *eureka_merge_request_metadata_into_record(const struct catalog_instance *i,

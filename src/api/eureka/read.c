@@ -89,7 +89,8 @@ static bool read_pairs(struct info_reader *r, const struct jdoc *v, const struct
         if (span_is(v->items[i].name, "@class"))
             continue;
         pairs[*n].name = v->items[i].name;
-        if (!v->items[i].name.len || !text_of(&v->items[i], &pairs[*n].value))
+        if (!v->items[i].name.len || v->items[i].name.len > EUREKA_META_NAME_MAX ||
+            !text_of(&v->items[i], &pairs[*n].value))
             return false;
         ++*n;
     }
@@ -112,10 +113,14 @@ static enum err read_lease(struct info_reader *r, const struct jdoc *v)
 static enum err read_data_center(struct info_reader *r, const struct jdoc *v)
 {
     const struct jdoc *name = jdoc_get(v, "name"), *meta = jdoc_get(v, "metadata");
-    if (name && !text_of(name, &r->info->center))
+    struct span text = SPAN_NONE;
+    bool scalar = !name || text_of(name, &text);
+    r->info->center = eureka_parse_data_center(text);
+    if (!scalar || (text.len && !r->info->center.len))
         return field_error(r, "dataCenterInfo", "must have a name: MyOwn, Netflix or Amazon");
     if (meta && !read_pairs(r, meta, &r->info->center_meta, &r->info->n_center_meta))
-        return field_error(r, "dataCenterInfo", "must have metadata of texts");
+        return field_error(r, "dataCenterInfo",
+                           "must have metadata of texts, with names of 1 to 999 bytes");
     return ERR_OK;
 }
 
@@ -146,7 +151,8 @@ static enum err read_others(struct info_reader *r, const struct jdoc *v)
     if (span_is(v->name, "dataCenterInfo") && v->type == JDOC_OBJECT)
         return read_data_center(r, v);
     if (span_is(v->name, "metadata") && !read_pairs(r, v, &info->meta, &info->n_meta))
-        return field_error(r, "metadata", "must be an object of up to 256 texts");
+        return field_error(r, "metadata",
+                           "must be an object of up to 256 texts, with names of 1 to 999 bytes");
     read_status(r, v);
     return ERR_OK;
 }

@@ -198,6 +198,8 @@ void xml_write_name(struct span s, struct buf *out)
 {
     if (!s.len || !is_name(s.data[0], true))
         buf_u8(out, '_');
-    for (size_t i = 0; i < s.len; i++)
-        buf_u8(out, is_name(s.data[i], false) ? s.data[i] : '_');
+    for (size_t i = 0; i < s.len; i++) {
+        bool starts_escape = s.data[i] == '.' && out->data[out->len - 1] == '_';
+        buf_u8(out, is_name(s.data[i], false) && !starts_escape ? s.data[i] : '_');
+    }
 }

@@ -24,5 +24,6 @@ enum err xml_to_json(struct span text, struct buf *json, char *why) MUST_CHECK;
 
 /* Escapes text for an element or attribute. Characters that XML cannot represent become U+FFFD. */
 void xml_write_text(struct span s, struct buf *out);
-/* Writes an element name. Characters other than letters, digits, '.', '-' and '_' become '_'. */
+/* Writes an element name. Characters other than letters, digits, '.', '-' and '_' become '_'. So
+ * does a '.' after '_', because Java's XStream reads "_." as the start of an escape and fails. */
 void xml_write_name(struct span s, struct buf *out);
