@@ -79,6 +79,15 @@ class ConsulTest(unittest.TestCase):
 
     # ---- services ----
 
+    def test_durations_fit_into_go(self):
+        check = dict(Name="c", Definition=dict(TCP=self.node.endpoint, Interval="1h",
+                                               Timeout=2 ** 63 - 1))
+        answer = self.put("catalog/register", dict(Node="long", Address="127.0.0.1", Check=check))
+        self.assertEqual(answer.status, 200, answer)
+        self.addCleanup(self.put, "catalog/deregister", dict(Node="long"))
+        self.assertEqual(self.get("health/node/long").json[0]["Definition"]["Timeout"],
+                         "2562047h47m16.854s")
+
     def test_python_consul_registers_and_finds(self):
         agent = self.client.agent
         self.assertTrue(agent.service.register(

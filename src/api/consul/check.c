@@ -250,9 +250,12 @@ struct catalog_check consul_check_to_catalog(const struct parsed_check *check)
 
 /* ---- definitions in responses ---- */
 
-/* Writes a duration as Go prints it, such as "1m30s", unless it is 0. */
+/* Writes a duration as Go prints it, such as "1m30s", unless it is 0. It is capped at Go's maximum
+ * of about 292 years, because Go clients reject a whole list that contains a longer one. */
 static void write_duration(struct jsonw *w, const char *name, int64_t ms, struct arena *arena)
 {
+    if (ms > INT64_MAX / 1000000)
+        ms = INT64_MAX / 1000000;
     long long s = ms / 1000;
     struct buf b;
     if (ms <= 0)
