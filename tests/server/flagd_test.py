@@ -286,6 +286,16 @@ class FlagdTest(ServerTest):
         self.assertIn("new", json.loads(all_flags.flag_configuration)["flags"])
         stream.cancel()
 
+    def test_sync_is_decodable(self):
+        self.put("no-off", {"percentage": 5, "variants": {"on": 1}, "metadata": {"": 1, "a": 2}})
+        self.put_key("confman/flagset/" + self.environment,
+                     json.dumps({"$evaluators": {"nobody": [], "age": 18, "limit": 100}}))
+        sent = json.loads(self.sync("FetchAllFlags", pb.FetchAllFlagsResponse).flag_configuration)
+        self.assertIsNone(sent["flags"]["no-off"]["defaultVariant"])
+        self.assertEqual(sent["flags"]["no-off"]["metadata"], {"a": 2})
+        self.assertEqual(sent["$evaluators"], {"nobody": {"if": [True, [], None]},
+                                               "age": {"if": [True, 18, None]}, "limit": 100})
+
     def test_inherited(self):
         heir = self.environment + "-heir"
         record = self.node.url + "/v1/environments/" + heir

@@ -215,17 +215,38 @@ static void targeting_write(const struct fval *def, struct writing *w)
 
 /* ---- flags ---- */
 
+/* Python's provider rejects the whole document if a metadata name is empty, so providers do not get
+ * such an entry. */
+static void metadata_write(const struct fval *def, struct writing *w)
+{
+    const struct fval *metadata = fval_find(def, SPAN("metadata"));
+    struct writing inner = { .out = w->out };
+    if (!metadata || metadata->type != FVAL_OBJECT)
+        return;
+    name_write(w, SPAN("metadata"));
+    buf_u8(w->out, '{');
+    for (uint32_t i = 0; i < metadata->n; i++)
+        if (metadata->members[i].name.len || w->merged) {
+            name_write(&inner, metadata->members[i].name);
+            buf_span(w->out, metadata->members[i].raw);
+        }
+    buf_u8(w->out, '}');
+}
+
 void flagset_plain_write(const struct fval *def, bool merged, struct buf *out)
 {
-    static const char *const same[] = { "state", "variants", "defaultVariant", "metadata" };
-    static const char *const otherwise[] = { "\"ENABLED\"", "{\"on\":true,\"off\":false}",
-                                             "\"off\"", NULL };
+    static const char *const same[] = { "state", "variants", "defaultVariant" };
+    const struct fval *variants = fval_find(def, SPAN("variants"));
+    /* Go's provider rejects the whole document if a default variant does not exist. */
+    bool has_off = !variants || fval_find(variants, SPAN("off"));
+    const char *const otherwise[] = { "\"ENABLED\"", "{\"on\":true,\"off\":false}",
+                                      has_off ? "\"off\"" : "null" };
     bool shorthand = is_short(def);
     struct writing w = { .out = out, .merged = merged };
     buf_u8(out, '{');
-    for (int i = 0; i < 4; i++) {
+    for (int i = 0; i < 3; i++) {
         const struct fval_member *m = flagset_member(def, same[i]);
-        if (!m && (!otherwise[i] || (i > 0 && !shorthand)))
+        if (!m && i > 0 && !shorthand)
             continue;
         name_write(&w, span_text(same[i]));
         if (m)
@@ -233,6 +254,7 @@ void flagset_plain_write(const struct fval *def, bool merged, struct buf *out)
         else
             buf_text(out, otherwise[i]);
     }
+    metadata_write(def, &w);
     targeting_write(def, &w);
     buf_u8(out, '}');
 }
@@ -272,6 +294,26 @@ static void entry_write(struct flagset *s, const struct entry *e, enum flagset_h
     flagset_plain_write(&def, false, w->out);
 }
 
+/* Go's provider rejects the whole document if a shared rule has fewer than 3 bytes, such as [] or
+ * 18. Such a constant is sent as a longer rule that gives the same value. */
+static void shared_write(const struct fval *shared, struct buf *out)
+{
+    struct writing w = { .out = out };
+    buf_u8(out, '{');
+    for (uint32_t i = 0; i < shared->n; i++) {
+        name_write(&w, shared->members[i].name);
+        size_t start = out->len;
+        fval_write(&shared->members[i].value, out);
+        if (out->len - start >= 3)
+            continue;
+        out->len = start;
+        buf_text(out, "{\"if\":[true,");
+        fval_write(&shared->members[i].value, out);
+        buf_text(out, ",null]}");
+    }
+    buf_u8(out, '}');
+}
+
 enum err flagset_document(struct flagset *s, enum flagset_hash hash, struct span *out)
 {
     struct buf *b = &s->document[hash];
@@ -289,7 +331,7 @@ enum err flagset_document(struct flagset *s, enum flagset_hash hash, struct span
         if (flagset_sound(s, i))
             entry_write(s, s->entries.items[i], hash, &w);
     buf_text(b, "},\"$evaluators\":");
-    fval_write(&s->shared, b);
+    shared_write(&s->shared, b);
     buf_text(b, ",\"metadata\":{\"flagSetId\":");
     fval_write(&id, b);
     buf_format(b, ",\"version\":\"%lld\"}}", (long long)kv_revision(s->kv));
