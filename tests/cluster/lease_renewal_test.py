@@ -1,12 +1,13 @@
 """A leader renews a lease only after a quorum has confirmed that it still leads."""
 import contextlib
+import time
 
 import grpc
 import pytest
 
 from lib.cluster import Cluster
 from lib.etcd_api import pb
-from lib.node import confman_only
+from lib.node import confman_only, wait_until
 
 
 @confman_only
@@ -25,3 +26,18 @@ def test_a_leader_without_followers_renews_nothing() -> None:
         with pytest.raises(grpc.RpcError) as error:
             renew()
         assert error.value.code() == grpc.StatusCode.UNAVAILABLE
+
+
+@confman_only
+@pytest.mark.check
+def test_a_pause_of_the_leader_does_not_count_against_a_lease() -> None:
+    with Cluster(1) as cluster, contextlib.closing(cluster.leader().api()) as api:
+        leader = cluster.leader()
+        lease = api.LeaseGrant(pb.LeaseGrantRequest(TTL=6), timeout=60).ID
+        leader.pause()
+        time.sleep(7)  # A paused server shows no event when the TTL has passed.
+        leader.resume()
+        requests = iter([pb.LeaseKeepAliveRequest(ID=lease)])
+        assert next(api.LeaseKeepAlive(requests, timeout=60)).TTL == 6
+        expired = "etcd_debugging_server_lease_expired_total"
+        wait_until(lambda: leader.metrics()[expired], 60, "it still expires")

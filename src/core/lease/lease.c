@@ -391,6 +391,25 @@ void lease_restart(struct lease_table *t, int64_t now_ms)
     tree_walk(&t->by_id, restart_one, &r);
 }
 
+struct pause {
+    struct lease_table *table;
+    int64_t paused_ms, now_ms;
+};
+
+static void extend_one(struct tree_node *n, void *context)
+{
+    const struct pause *p = context;
+    struct lease *l = lease_of(n);
+    int64_t moved_ms = l->deadline_ms + p->paused_ms, limit_ms = p->now_ms + least_ms(l);
+    if (!l->expiring && l->deadline_ms < limit_ms)
+        set_deadline(p->table, l, moved_ms < limit_ms ? moved_ms : limit_ms, false);
+}
+
+void lease_extend_after_pause(struct lease_table *t, int64_t paused_ms, int64_t now_ms)
+{
+    tree_walk(&t->by_id, extend_one, &(struct pause){ t, paused_ms, now_ms });
+}
+
 enum lease_renewal lease_renew(struct lease_table *t, int64_t id, int64_t now_ms, int64_t *ttl_s)
 {
     struct lease *l = find(t, id);

@@ -9,6 +9,22 @@
 
 _Static_assert((int)NODE_TICK_MS >= (int)LEASE_NOTE_MS_MIN, "notes are proposed by the sweep");
 
+/* Gives the leases back the time during which this process did not run, because no client could
+ * renew then. Called at every tick and before a deadline is acted on, so a gap of two ticks is a
+ * pause. Returns the current time.
+ *
+ * It reads the clock instead of using the loop's cached time: the process may have been suspended
+ * since the iteration began, and a request may have arrived later. */
+static int64_t compensate_for_pause(struct node *n)
+{
+    struct replica *r = n->state.replica;
+    int64_t now_ms = loop_clock_us() / 1000, gap_ms = now_ms - r->counted_ms;
+    if (gap_ms >= 2 * NODE_TICK_MS)
+        lease_extend_after_pause(n->machine.lease, gap_ms, now_ms);
+    r->counted_ms = now_ms;
+    return now_ms;
+}
+
 void leasing_on_raft_update(struct node *n, const struct raft_update *u)
 {
     if (u->role != RAFT_LEADER || u->term != n->state.replica->update.term)
@@ -22,6 +38,7 @@ void leasing_before_apply(struct node *n, uint64_t term)
         return;
     lease_restart(n->machine.lease, loop_now_ms(n->loop));
     n->state.replica->counting = true;
+    n->state.replica->counted_ms = loop_now_ms(n->loop);
     n->state.replica->level_news = true;
     leasing_arm_timer(n);
 }
@@ -54,6 +71,7 @@ static void keep_leases_with_waiting_renewals(struct node *n, int64_t now_ms)
 static enum err expire_leases(struct node *n)
 {
     int64_t now = loop_now_ms(n->loop);
+    compensate_for_pause(n);
     if (lease_deadline_ms(n->machine.lease) <= now)
         keep_leases_with_waiting_renewals(n, now);
     for (int i = 0; i < EXPIRE_PER_TURN; i++) {
@@ -107,9 +125,10 @@ enum err leasing_clear_ttl_checkpoint(struct node *n, int64_t lease)
 void leasing_propose_ttl_checkpoints(struct node *n)
 {
     struct lease_note *notes;
-    size_t count = n->state.replica->counting
-                       ? lease_notes_due(n->machine.lease, loop_now_ms(n->loop), &n->turn, &notes)
-                       : 0;
+    if (!n->state.replica->counting)
+        return;
+    compensate_for_pause(n);
+    size_t count = lease_notes_due(n->machine.lease, loop_now_ms(n->loop), &n->turn, &notes);
     /* If the proposal fails, the next tick proposes the TTL checkpoints again. */
     if (count && propose_notes(n, notes, count, 0) == ERR_OK)
         n->metrics.lease_notes += count;
@@ -127,9 +146,7 @@ static bool try_renew(struct node *n, struct renewal r, enum err *e, int64_t *tt
                                                                : ERR_OK;
     if (*e != ERR_OK)
         return true;
-    /* Read the clock instead of using the loop's cached time: the process may have been suspended
-     * since the iteration began, and the request may have arrived later. */
-    switch (lease_renew(n->machine.lease, r.lease, loop_clock_us() / 1000, ttl_s)) {
+    switch (lease_renew(n->machine.lease, r.lease, compensate_for_pause(n), ttl_s)) {
     case LEASE_RENEWED:
         /* A renewal only extends a deadline. If the timer fires too early, it is set again. */
         n->metrics.leases_renewed++;

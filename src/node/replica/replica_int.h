@@ -170,6 +170,7 @@ struct replica {
     /* This node counts down lease TTLs: it is the leader and has applied all entries of earlier
      * terms. */
     bool counting;
+    int64_t counted_ms;        /* while `counting`: when this process was last seen running */
     struct raft_update update; /* the latest update: role, term, leader, commit index */
     struct buf commands;       /* pending commands, concatenated */
     VEC(size_t) command_ends;
