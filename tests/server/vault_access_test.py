@@ -152,6 +152,17 @@ class TokenTest(Case):
         role = self.root.approle("few", policies="app", secret_id_num_uses=4)
         self.assertEqual(self.successes(self.nobody, "PUT", "auth/approle/login", role), 4)
 
+    def test_a_secret_id_cannot_ask_for_no_limit_if_its_role_has_one(self) -> None:
+        self.root.approle("bounded", policies="app", secret_id_num_uses=3, secret_id_ttl="1h")
+        self.root.approle("unbounded", policies="app")
+        path = "auth/approle/role/%s/secret-id"
+        for field in "num_uses", "ttl":
+            self.refused(self.root, path % "bounded", "cannot be higher", **{field: 0})
+            self.root.write(path % "unbounded", **{field: 0})
+        for body in {}, {"num_uses": None, "ttl": None}:
+            data = self.root.write(path % "bounded", **body)
+            self.assertEqual((data["secret_id_num_uses"], data["secret_id_ttl"]), (3, 3600))
+
     def test_a_rate_limited_request_is_no_use_of_the_token(self) -> None:
         def limited_token() -> Client | None:
             once = self.root.login("token/create", num_uses=1, policies=["app"])

@@ -474,13 +474,13 @@ bool vault_handle_approle_field_request(struct vault_work *w)
 /* ---- secret IDs ---- */
 
 /* Reads a numeric limit of a new secret ID. The request may ask for a stricter limit than the
- * AppRole's, but not for a looser one. */
+ * AppRole's, but not for a looser one. 0 means no limit. */
 static bool narrow_number(struct vault_work *w, json_t *role, const char *own, const char *of_role,
                           int64_t *out)
 {
     int64_t limit = jsonr_get_integer(role, of_role);
-    *out = jsonr_get_integer(w->in, own) ? jsonr_get_integer(w->in, own) : limit;
-    return !limit || *out <= limit ||
+    *out = json_object_get(w->in, own) ? jsonr_get_integer(w->in, own) : limit;
+    return !limit || (*out && *out <= limit) ||
            VAULT_BAD(w, "%s cannot be higher than the role's %s", own, of_role);
 }
 
