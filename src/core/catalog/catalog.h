@@ -279,8 +279,10 @@ bool catalog_rebuild_step(struct catalog *c, const struct kv *kv, size_t budget)
 bool catalog_is_ready(const struct catalog *c);
 
 /* Sets the list of cluster members, in any order. If several share an address, the first is
- * used. */
-void catalog_set_members(struct catalog *c, const struct catalog_member *members, size_t n);
+ * used. If that changes anything, replaces the list of changed queries and returns true. */
+bool catalog_set_members(struct catalog *c, const struct catalog_member *members, size_t n);
+/* Rises when the members' nodes change. No revision does, so caches must compare this as well. */
+uint64_t catalog_count_member_changes(const struct catalog *c);
 
 /* Identifies query responses that the last catalog_apply_kv_changes may have changed, so that
  * blocking queries on them can be woken. */

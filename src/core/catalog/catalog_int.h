@@ -145,6 +145,7 @@ struct catalog {
     struct catalog_probers probers, before;
     uint64_t self;   /* this member's ID */
     int64_t wall_ms; /* offset from now_ms to Unix time */
+    uint64_t member_changes;
     struct catalog_member_node *members;
     size_t n_members;
     struct tree namespaces, tombstones;
@@ -292,6 +293,8 @@ void catalog_reindex_cluster_members(struct catalog *c);
  * an instance with the same service name and ID there. */
 void catalog_add_builtin_consul_service(struct catalog *c, struct catalog_agent *a);
 void catalog_free_cluster_members(struct catalog *c);
+/* Adds the agent's node and services to the list of changed queries. Raises no revision. */
+void catalog_touch_agent(struct catalog *c, const struct catalog_agent *a);
 
 /* list.c */
 /* Allocates an instance that is not yet in any list. */

@@ -75,10 +75,25 @@ void catalog_free_cluster_members(struct catalog *c)
     c->n_members = 0;
 }
 
-void catalog_set_members(struct catalog *c, const struct catalog_member *members, size_t n)
+static void touch_members(struct catalog *c)
+{
+    for (size_t i = 0; i < c->n_members; i++)
+        if (c->members[i].agent)
+            catalog_touch_agent(c, c->members[i].agent);
+}
+
+uint64_t catalog_count_member_changes(const struct catalog *c)
+{
+    return c->member_changes;
+}
+
+bool catalog_set_members(struct catalog *c, const struct catalog_member *members, size_t n)
 {
     if (members_unchanged(c, members, n))
-        return;
+        return false;
+    c->member_changes++;
+    catalog_clear_blocking_query_wake_list(c);
+    touch_members(c);
     for (size_t i = 0; i < c->n_members; i++) {
         struct catalog_agent *a = c->members[i].agent;
         if (!a)
@@ -97,4 +112,6 @@ void catalog_set_members(struct catalog *c, const struct catalog_member *members
                                                         .address = copy(c, members[i].address),
                                                         .port = members[i].port };
     catalog_reindex_cluster_members(c);
+    touch_members(c);
+    return true;
 }

@@ -43,6 +43,7 @@ static const char *why_not_ready(const struct node *n)
            : cluster_lacks_required_auth(n) && !empty ? "authentication is not enabled yet"
            : !cluster_can_serve_reads(n)              ? "it has not received any data yet"
            : why_behind(n)                            ? why_behind(n)
+           : n->state.catalog_awaits_members          ? "it is looking up the members' addresses"
            : n->state.serve->awaits_certificate       ? "its certificate lacks its new address"
            : awaits_vote(n)                           ? "it was added and has no vote yet"
                                                       : "";

@@ -16,7 +16,7 @@ void consul_cache_clear(struct node *n)
     response_cache_clear(&n->state.consul->large_lists);
 }
 
-void consul_cache_clear_on_state_machine_dropped(struct node *n)
+void consul_cache_invalidate(struct node *n)
 {
     consul_cache_clear(n);
     n->state.consul->encoding_is_outdated = true;

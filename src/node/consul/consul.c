@@ -859,6 +859,19 @@ static void installed(struct node *n)
     consul_wake_all_queries(n);
 }
 
+/* A change of the members' nodes raises no X-Consul-Index, so neither the response cache nor a
+ * blocking query would notice it. */
+static void on_catalog_changed(struct node *n, const struct catalog *c)
+{
+    uint64_t changes = catalog_count_member_changes(registry_mutable_catalog(n));
+    consul_wake_affected_queries(n, c);
+    if (changes == n->state.consul->member_changes)
+        return;
+    n->state.consul->member_changes = changes;
+    consul_cache_invalidate(n);
+    consul_end_waits_of_catalog_queries(n);
+}
+
 static void tick(struct node *n)
 {
     consul_session_checks_tick(n);
@@ -867,16 +880,14 @@ static void tick(struct node *n)
     consul_cache_clear(n);
 }
 
-/* The callbacks of the Consul subsystem. `tick` clears the response cache every second, because
- * nothing else invalidates cached responses when the cluster's membership changes. */
 const struct subsystem consul_subsystem = { .name = "consul",
                                             .open = open,
                                             .begin = begin,
                                             .close = close,
                                             .changed = changed,
                                             .ours_alone = true,
-                                            .catalog = consul_wake_affected_queries,
-                                            .dropped = consul_cache_clear_on_state_machine_dropped,
+                                            .catalog = on_catalog_changed,
+                                            .dropped = consul_cache_invalidate,
                                             .installed = installed,
                                             .iteration = turn,
                                             .tick = tick,

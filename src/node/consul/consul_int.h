@@ -174,6 +174,8 @@ void consul_wake_queries_on_acl_change(struct node *n);
 void consul_wake_queries_on_remote_catalog_reload(struct node *n);
 /* Makes all blocked queries respond, a few in each loop iteration. */
 void consul_wake_all_queries(struct node *n);
+/* The same for all but the queries of keys and sessions. */
+void consul_end_waits_of_catalog_queries(struct node *n);
 bool consul_resume_blocking_queries_step(struct node *n);
 
 /* ---- cache.c ---- */
@@ -182,7 +184,8 @@ bool consul_resume_blocking_queries_step(struct node *n);
  * a large list, and the query is then answered later. */
 void consul_respond_from_catalog(struct consul_query *q, const struct catalog *c);
 void consul_cache_clear(struct node *n);
-void consul_cache_clear_on_state_machine_dropped(struct node *n);
+/* Also keeps the list that the worker thread is writing out of the cache. */
+void consul_cache_invalidate(struct node *n);
 
 /* ---- consul.c ---- */
 
@@ -217,9 +220,10 @@ struct consul_api {
     /* True while a worker thread writes a list. It writes one at a time, which limits the memory
      * for copies of the catalog. */
     bool encoding;
-    /* True if a checkpoint has replaced the store since the worker thread began its list. The
-     * finished list is then not cached. */
+    /* True if the store was replaced or the members' nodes have changed since the worker thread
+     * began its list. The finished list is then not cached. */
     bool encoding_is_outdated;
+    uint64_t member_changes; /* the last value seen of catalog_count_member_changes */
     struct consul_sessions sessions;
     struct consul_session_checks session_checks;
 };

@@ -275,6 +275,20 @@ void consul_wake_all_queries(struct node *n)
     }
 }
 
+void consul_end_waits_of_catalog_queries(struct node *n)
+{
+    struct consul_blocking_queries *w = waits_of(n);
+    for (size_t i = 0; i < w->topics.cap; i++) {
+        struct consul_topic *t = w->topics.slots[i].value;
+        for (struct consul_query *q = t ? t->first : NULL; q; q = q->next) {
+            if (q->call.kind == CONSUL_KEYS)
+                continue;
+            q->request.timed_out = true;
+            set_due(w, t);
+        }
+    }
+}
+
 void consul_wake_queries_on_remote_catalog_reload(struct node *n)
 {
     struct consul_blocking_queries *w = waits_of(n);

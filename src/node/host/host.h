@@ -66,9 +66,11 @@ struct subsystem {
      * changed. */
     bool ours_alone;
     /* Called when the service catalog c has changed. Either c is this region's catalog and a
-     * registration was accepted without a quorum, or c is the local copy of another region's
-     * catalog. */
+     * registration was accepted without a quorum or a member's node has changed, or c is the local
+     * copy of another region's catalog. */
     void (*catalog)(struct node *n, const struct catalog *c);
+    /* Called when replica_members may have changed, also before `open`. It must not call Raft. */
+    void (*members)(struct node *n);
     /* Called after a command on users, roles or logins was applied, and before the `changed`
      * callback. */
     void (*authorized)(struct node *n, const struct reply *reply);
@@ -138,6 +140,7 @@ void subsystems_close(struct node *n);
 void subsystems_on_keys_changed(struct node *n, const struct machine_done *d);
 void subsystems_on_auth_command_applied(struct node *n, const struct reply *reply);
 void subsystems_on_catalog_changed(struct node *n, const struct catalog *c);
+void subsystems_on_members_changed(struct node *n);
 void subsystems_recheck_permissions(struct node *n);
 bool subsystems_try_release_mvcc_version_refs(
     struct node *n); /* true if no subsystem pins a version any more */
@@ -191,6 +194,8 @@ struct states {
     struct mesh *mesh;
     struct doctor *doctor;
     struct enroll *enroll;
+    /* The catalog is not built yet, because it had to wait for the members' addresses. */
+    bool catalog_awaits_members;
     bool stopping;
     bool again; /* the next loop iteration must run without waiting */
     bool room;  /* output was sent, so waiters for send buffer space may proceed */

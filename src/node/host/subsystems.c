@@ -187,6 +187,13 @@ void subsystems_on_catalog_changed(struct node *n, const struct catalog *c)
             n->subsystems.table[i]->catalog(n, c);
 }
 
+void subsystems_on_members_changed(struct node *n)
+{
+    for (size_t i = 0; i < n->subsystems.n && !n->subsystems.ended; i++)
+        if (n->subsystems.table[i]->members)
+            n->subsystems.table[i]->members(n);
+}
+
 void subsystems_write_readiness_check_response(struct node *n, struct buf *out)
 {
     for (size_t i = 0; i < n->subsystems.n; i++)

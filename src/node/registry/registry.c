@@ -46,12 +46,12 @@ static void changed(struct node *n, const struct machine_done *d)
 
 /* ---- cluster members as catalog nodes ---- */
 
-static bool resolve_url(struct node *n, struct span url, struct tcp_address *a,
-                        struct catalog_address *ip)
+static enum resolver_status resolve_url(struct node *n, struct span url, struct tcp_address *a,
+                                        struct catalog_address *ip)
 {
-    return tcp_parse(arena_text(&n->turn, url), a, NULL) == ERR_OK && a->port[0] &&
-           resolver_find_address(node_get_resolver(n), RESOLVER_MEMBERS, span_text(a->host), ip) ==
-               RESOLVER_FOUND;
+    if (tcp_parse(arena_text(&n->turn, url), a, NULL) != ERR_OK || !a->port[0])
+        return RESOLVER_FAILED;
+    return resolver_find_address(node_get_resolver(n), RESOLVER_MEMBERS, span_text(a->host), ip);
 }
 
 /* Finds and stores the local IP address from which this machine reaches the other members. If there
@@ -63,7 +63,8 @@ static bool update_source_address(struct node *n)
         struct catalog_address ip;
         char to[CATALOG_ADDRESS_TEXT + 1], source[TCP_PEER_MAX];
         if (replica_members(n)->members[i].id == n->header.member_id ||
-            !resolve_url(n, replica_members(n)->members[i].info.peer_url, &a, &ip) ||
+            resolve_url(n, replica_members(n)->members[i].info.peer_url, &a, &ip) !=
+                RESOLVER_FOUND ||
             registry_is_loopback(&ip))
             continue;
         to[catalog_format_address(&ip, to)] = 0;
@@ -84,7 +85,7 @@ static bool address_of(struct node *n, struct span url, struct arena *arena,
     struct tcp_address a;
     struct catalog_address ip, literal;
     char text[CATALOG_ADDRESS_TEXT];
-    if (!resolve_url(n, url, &a, &ip))
+    if (resolve_url(n, url, &a, &ip) != RESOLVER_FOUND)
         return false;
     /* If a host name resolves to a loopback address, use the address from which we reach the other
      * members instead. Debian resolves a machine's own name to 127.0.1.1, which other machines
@@ -97,42 +98,74 @@ static bool address_of(struct node *n, struct span url, struct arena *arena,
     return true;
 }
 
+static struct span url_of_member(struct node *n, size_t member_index)
+{
+    if (replica_members(n)->n == 1)
+        return span_of(replica_client_url(n), strcspn(replica_client_url(n), ","));
+    return replica_members(n)->members[member_index].info.peer_url;
+}
+
 bool registry_member_to_catalog_node(struct node *n, size_t member_index, struct arena *arena,
                                      struct catalog_member *out)
 {
-    const struct peer_info *info = &replica_members(n)->members[member_index].info;
-    struct span url = info->peer_url;
-    if (replica_members(n)->n == 1)
-        url = span_of(replica_client_url(n), strcspn(replica_client_url(n), ","));
-    out->name = info->name;
-    return address_of(n, url, arena, out);
+    out->name = replica_members(n)->members[member_index].info.name;
+    return address_of(n, url_of_member(n, member_index), arena, out);
 }
 
+/* Starts to look up the members' host names. Returns true while a first lookup is running and does
+ * not count as slow yet. */
+static bool awaits_lookup(struct node *n)
+{
+    struct tcp_address a;
+    struct catalog_address ip;
+    bool pending = false;
+    for (size_t i = 0; i < replica_members(n)->n; i++)
+        pending |= resolve_url(n, url_of_member(n, i), &a, &ip) == RESOLVER_PENDING;
+    return pending;
+}
+
+/* The nodes stay as they are during a lookup, so that a member with a new URL does not vanish. */
 static void update_member_nodes(struct node *n)
 {
+    struct registry *d = n->state.registry;
     struct catalog_member members[RAFT_MEMBERS_MAX];
     size_t count = 0;
-    if (n->state.registry->has_source)
+    if (!d || !d->state)
+        return;
+    d->addresses_changed = false;
+    if (awaits_lookup(n))
+        return;
+    if (d->has_source)
         update_source_address(n);
     for (size_t i = 0; i < replica_members(n)->n; i++)
         count += registry_member_to_catalog_node(n, i, &n->turn, &members[count]);
-    catalog_set_members(n->state.registry->catalog, members, count);
+    if (catalog_set_members(d->catalog, members, count)) {
+        subsystems_on_catalog_changed(n, d->catalog);
+        node_request_loop_iteration(n);
+    }
 }
 
-static void tick(struct node *n)
+static void on_addresses_changed(void *context)
 {
-    if (n->state.registry->state)
-        update_member_nodes(n);
+    struct node *n = context;
+    n->state.registry->addresses_changed = true;
+    node_request_loop_iteration(n);
 }
 
 static bool rebuild(struct node *n)
 {
     struct registry *d = n->state.registry;
+    /* Without the members' nodes, the catalog would give their hosts wrong names. */
+    if (awaits_lookup(n) || cluster_is_catching_up_after_join(n)) {
+        n->state.catalog_awaits_members = true;
+        return false;
+    }
+    update_member_nodes(n);
     loop_spend(n->loop, REGISTRY_REBUILD_US);
     while (catalog_rebuild_step(d->catalog, n->machine.kv, REGISTRY_STEP))
         if (!loop_left(n->loop))
             return true;
-    update_member_nodes(n);
+    n->state.catalog_awaits_members = false;
     provisional_writes_make_visible_in_catalog(registry_get_mutable_provisional_writes(n),
                                                replica_leader_id(n) != 0);
     registry_notify_watchers_of_provisional_writes(n);
@@ -144,6 +177,8 @@ static bool turn(struct node *n)
     const struct registry *d = n->state.registry;
     if (!d->state)
         return false;
+    if (d->addresses_changed)
+        update_member_nodes(n);
     if (!catalog_is_ready(d->catalog) && rebuild(n))
         return true;
     /* If frames were queued, return true to run another loop iteration, which sends them. */
@@ -171,6 +206,7 @@ static bool open(struct node *n)
 
 static bool begin(struct node *n)
 {
+    resolver_set_change_callback(node_get_resolver(n), RESOLVER_MEMBERS, on_addresses_changed, n);
     installed(n);
     return true;
 }
@@ -178,6 +214,7 @@ static bool begin(struct node *n)
 static void close(struct node *n)
 {
     struct registry *d = n->state.registry;
+    resolver_set_change_callback(node_get_resolver(n), RESOLVER_MEMBERS, NULL, NULL);
     buf_close(&d->heartbeats);
     buf_close(&d->retired);
     catalog_close(d->catalog);
@@ -192,7 +229,8 @@ const struct subsystem registry_subsystem = { .name = "registry",
                                               .close = close,
                                               .changed = changed,
                                               .ours_alone = true,
+                                              .members = update_member_nodes,
                                               .dropped = dropped,
                                               .installed = installed,
                                               .iteration = turn,
-                                              .tick = tick };
+                                              .tick = update_member_nodes };

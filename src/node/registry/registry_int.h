@@ -89,6 +89,7 @@ struct registry {
     /* The last known address from which this machine reaches other members. */
     struct catalog_address source;
     bool has_source;
+    bool addresses_changed; /* the lookup of a member's host name has a new result */
 };
 
 /* True if a lookup has to fail over, but the other regions' catalogs are still loading. The local

@@ -78,6 +78,7 @@ static void refresh_members(struct node *n)
              "member=%llx", (unsigned long long)m[i].id);
     }
     update_peer_list(n, m, count);
+    subsystems_on_members_changed(n);
 }
 
 void cluster_on_members_applied(struct node *n)

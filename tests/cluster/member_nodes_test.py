@@ -1,0 +1,66 @@
+"""The catalog's nodes follow the membership at once."""
+import contextlib
+import json
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from urllib.request import urlopen
+
+from lib.cluster import Cluster, Member
+from lib.node import confman_only, free_port, wait_until
+from lib.web import curl
+
+
+def listen_for_consul(member: Member) -> str:
+    address = "127.0.0.1:%d" % free_port()
+    member.args = ["--listen-consul", address]
+    return "http://%s/v1/" % address
+
+
+@confman_only
+def test_the_first_answer_of_a_new_member_names_the_nodes() -> None:
+    with Cluster(3) as cluster:
+        leader, new = cluster.leader(), cluster.add(4)
+        consul = listen_for_consul(new)
+        new.joins = leader.peer
+        cluster.etcdctl("member", "add", new.name, "--peer-urls", "http://" + new.peer)
+        new.start()
+
+        def first_answer() -> bytes | None:
+            with contextlib.suppress(OSError), urlopen(consul + "catalog/nodes?stale") as answer:
+                return bytes(answer.read())
+            return None
+
+        nodes = json.loads(wait_until(first_answer, 30, "it answers"))
+        assert [node["Node"] for node in nodes] in [[m.name] for m in cluster.members.values()]
+
+
+@confman_only
+def test_a_change_of_the_members_reaches_cached_and_blocking_queries() -> None:
+    cluster = Cluster(1)
+    first = cluster.members[1]
+    consul = listen_for_consul(first)
+    with cluster, ThreadPoolExecutor(1) as pool, socket.socket() as unused:
+        def addresses(query: str = "") -> list[str]:
+            return sorted(node["Address"] for node in curl(consul + "catalog/nodes" + query).json)
+
+        unused.bind(("127.0.0.2", 0))
+        index = curl(consul + "catalog/nodes").headers["x-consul-index"]
+        calls = first.metrics()["confman_calls"]
+        waiting = pool.submit(addresses, "?wait=45s&index=" + index)
+        wait_until(lambda: first.metrics()["confman_calls"] > calls, 30, "the query waits")
+        assert addresses() == ["127.0.0.1"]
+        cluster.etcdctl("member", "add", "n2", "--learner",
+                        "--peer-urls", "http://%s:%d" % unused.getsockname())
+        assert addresses() == ["127.0.0.1", "127.0.0.2"]
+        assert waiting.result(30) == ["127.0.0.1", "127.0.0.2"]
+
+
+@confman_only
+def test_a_ready_member_has_looked_up_its_host_name() -> None:
+    cluster = Cluster(1)
+    first = cluster.members[1]
+    consul = listen_for_consul(first)
+    # Only the lowercase spelling needs no lookup.
+    first.args += ["--advertise-client", "http://LOCALHOST:%d" % first.port]
+    with cluster:
+        assert curl(consul + "catalog/node/n1").json["Node"]["Address"] == "127.0.0.1"
