@@ -41,3 +41,17 @@ def test_a_pause_of_the_leader_does_not_count_against_a_lease() -> None:
         assert next(api.LeaseKeepAlive(requests, timeout=60)).TTL == 6
         expired = "etcd_debugging_server_lease_expired_total"
         wait_until(lambda: leader.metrics()[expired], 60, "it still expires")
+
+
+@confman_only
+def test_repeated_pauses_do_not_keep_a_lease_alive() -> None:
+    with Cluster(1) as cluster, contextlib.closing(cluster.leader().api()) as api:
+        leader = cluster.leader()
+        api.LeaseGrant(pb.LeaseGrantRequest(TTL=2), timeout=60)
+        for _ in range(10):
+            leader.pause()
+            time.sleep(2.1)  # A shorter gap does not count as a pause.
+            leader.resume()
+            if leader.metrics()["etcd_debugging_server_lease_expired_total"]:
+                return
+        pytest.fail("the lease has not expired")

@@ -113,7 +113,7 @@ void lease_restart(struct lease_table *t, int64_t now_ms);
 
 /* The leader could not take renewals for paused_ms. Moves each deadline by that much, but not
  * beyond LEASE_LEAST_MS from now, or the TTL if that is shorter. A new leader would give as much,
- * so notes stay valid. The time between pauses counts, so they cannot keep a lease alive. */
+ * so notes stay valid. */
 void lease_extend_after_pause(struct lease_table *t, int64_t paused_ms, int64_t now_ms);
 
 enum lease_renewal {

@@ -11,7 +11,8 @@ _Static_assert((int)NODE_TICK_MS >= (int)LEASE_NOTE_MS_MIN, "notes are proposed 
 
 /* Gives the leases back the time during which this process did not run, because no client could
  * renew then. Called at every tick and before a deadline is acted on, so a gap of two ticks is a
- * pause. Returns the current time.
+ * pause. The process may have run for up to a tick before the pause began. Half a tick therefore
+ * counts, so that repeated pauses cannot keep a lease alive. Returns the current time.
  *
  * It reads the clock instead of using the loop's cached time: the process may have been suspended
  * since the iteration began, and a request may have arrived later. */
@@ -20,7 +21,7 @@ static int64_t compensate_for_pause(struct node *n)
     struct replica *r = n->state.replica;
     int64_t now_ms = loop_clock_us() / 1000, gap_ms = now_ms - r->counted_ms;
     if (gap_ms >= 2 * NODE_TICK_MS)
-        lease_extend_after_pause(n->machine.lease, gap_ms, now_ms);
+        lease_extend_after_pause(n->machine.lease, gap_ms - NODE_TICK_MS / 2, now_ms);
     r->counted_ms = now_ms;
     return now_ms;
 }
