@@ -1,13 +1,34 @@
 """The catalog's nodes follow the membership at once."""
 import contextlib
 import json
+import os
 import socket
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from unittest import mock
 from urllib.request import urlopen
 
 from lib.cluster import Cluster, Member
 from lib.node import confman_only, free_port, wait_until
 from lib.web import curl
+
+# Replaces the C library's lookup of one name with a slow failure.
+SLOW_RESOLVER = b"""
+#include <dlfcn.h>
+#include <netdb.h>
+#include <string.h>
+#include <unistd.h>
+int getaddrinfo(const char *name, const char *port, const struct addrinfo *hints,
+                struct addrinfo **out)
+{
+    __typeof__(getaddrinfo) *real = dlsym(RTLD_NEXT, "getaddrinfo");
+    if (!name || strcmp(name, "slow.invalid") != 0)
+        return real(name, port, hints, out);
+    sleep(4);
+    return EAI_AGAIN;
+}
+"""
 
 
 def listen_for_consul(member: Member) -> str:
@@ -64,3 +85,32 @@ def test_a_ready_member_has_looked_up_its_host_name() -> None:
     first.args += ["--advertise-client", "http://LOCALHOST:%d" % first.port]
     with cluster:
         assert curl(consul + "catalog/node/n1").json["Node"]["Address"] == "127.0.0.1"
+
+
+@confman_only
+def test_sessions_wait_for_the_catalog_during_a_slow_lookup(tmp_path: Path) -> None:
+    library = str(tmp_path / "slow.so")
+    subprocess.run(["gcc", "-D_GNU_SOURCE", "-shared", "-fPIC", "-o", library, "-x", "c", "-"],
+                   input=SLOW_RESOLVER, check=True)
+    cluster = Cluster(1)
+    first = cluster.members[1]
+    consul = listen_for_consul(first)
+
+    def put(path: str, **body: object) -> None:
+        answer = curl(consul + path, "-X", "PUT", body=json.dumps(body).encode())
+        assert answer.status == 200, answer
+
+    with cluster, ThreadPoolExecutor(1) as pool:
+        put("catalog/register", Node="db", Address="127.0.0.9",
+            Check=dict(Name="disk", Status="passing"))
+        put("session/create", Node="db", NodeChecks=["disk"])
+        first.kill()
+        first.args += ["--advertise-client", "http://slow.invalid:%d" % first.port]
+        asan = "verify_asan_link_order=0:" + os.getenv("ASAN_OPTIONS", "")
+        with mock.patch.dict(os.environ, LD_PRELOAD=library, ASAN_OPTIONS=asan):
+            first.start()
+        wait_until(first.status, 30, "it answers")
+        listed = pool.submit(curl, consul + "session/node/db")
+        put("session/create", Node="db", NodeChecks=["disk"])
+        assert listed.result(30).json[0]["Node"] == "db"
+        first.wait_ready()

@@ -228,7 +228,7 @@ static uint64_t index_for_client(const struct consul_query *q, const struct cata
 bool consul_query_result_has_changed(const struct consul_query *q, const struct catalog *c)
 {
     if (q->call.kind == CONSUL_KEYS)
-        return consul_query_keys_may_have_changed(q);
+        return q->unready_ms || consul_query_keys_may_have_changed(q);
     if (datacenter_is_gone(q))
         return true;
     return c && (q->call.kind != CONSUL_STATE || index_for_client(q, c) != q->call.index);
@@ -350,6 +350,29 @@ static void wait_for_catalog(struct consul_query *q)
     consul_suspend_blocking_query(q, CONSUL_OF_NODES, SPAN_NONE, SPAN_NONE, CONSUL_UNREADY_STEP_MS);
 }
 
+/* Time spent waiting for the catalog to be built does not count as the client's wait time. */
+static void end_wait_for_catalog(struct consul_query *q)
+{
+    if (q->unready_ms)
+        q->request.timed_out = false;
+    q->unready_ms = 0;
+}
+
+/* Creating or reading a session needs the catalog, for the session's node and checks. A renewal
+ * does not wait for it, because the session could expire meanwhile. */
+static void run_kv_session_or_event_request(struct consul_query *q)
+{
+    enum consul_op op = q->call.op;
+    bool needs_catalog = op == CONSUL_SESSION_CREATE || op == CONSUL_SESSION_INFO ||
+                         op == CONSUL_SESSION_LIST || op == CONSUL_SESSION_NODE;
+    if (needs_catalog && !registry_get_catalog_if_ready(q->owner->node)) {
+        wait_for_catalog(q);
+        return;
+    }
+    end_wait_for_catalog(q);
+    consul_handle_kv_session_or_event_request(q);
+}
+
 static void refuse_datacenter(struct call *call, const char *text)
 {
     struct http_answer a;
@@ -376,11 +399,8 @@ static void look_at_catalog(struct consul_query *q)
         /* Treat the catalog as not ready until the other regions' catalogs are loaded, because a
          * prepared query may fail over to them. */
         c = NULL;
-    /* Time spent waiting for the catalog to be built does not count as the client's wait time. */
-    if (c && q->unready_ms) {
-        q->unready_ms = 0;
-        q->request.timed_out = false;
-    }
+    if (c)
+        end_wait_for_catalog(q);
     if (consul_refuse_if_datacenter_was_removed(q))
         return;
     if (!c)
@@ -425,7 +445,7 @@ static void run(struct call_request *request)
     else if (q->call.kind == CONSUL_WRITE)
         consul_handle_agent_write(q->owner);
     else if (q->call.kind == CONSUL_KEYS)
-        consul_handle_kv_session_or_event_request(q);
+        run_kv_session_or_event_request(q);
     else if (q->call.kind == CONSUL_PREPARED && q->call.op != CONSUL_QUERY_EXECUTE)
         consul_handle_prepared_query(q);
     else
