@@ -3,6 +3,8 @@
 SIGTERM, and when it has ended, start again; a leader hands over before it goes. No request may fail
 other than by UNAVAILABLE, which tells a client to ask another node; none may be lost on the way,
 and the next term must have begun by the time a leader has exited.
+
+With --upgrade-from BINARY the nodes start as that build, and the first round upgrades them.
 """
 import argparse
 import os
@@ -10,7 +12,7 @@ import random
 import time
 
 from lib.cluster import Cluster, target
-from lib.node import wait_until
+from lib.node import confman_bin, wait_until
 from lib.witness import Witness, show
 
 CLIENTS = 6
@@ -64,8 +66,12 @@ def main():
     parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 31))
     parser.add_argument("--target", default=target())
+    parser.add_argument("--upgrade-from")
     options = parser.parse_args()
+    current = confman_bin()
+    os.environ["CONFMAN_BIN"] = options.upgrade_from or current
     with Cluster(options.nodes, options.target, args=ARGS[options.target]) as cluster:
+        os.environ["CONFMAN_BIN"] = current
         witness = Witness(cluster, options.seed, CLIENTS, 1, PACE_SECONDS).start()
         time.sleep(1)
         moments, faults = [], []
