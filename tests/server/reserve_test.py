@@ -320,6 +320,21 @@ class Reserve(CommandTest):
         for grown in (info("shop", "two"), info("shop", "one", metadata=dict(a="x" * 500))):
             self.refused("rest", "POST", EUREKA, dict(instance=grown))
 
+    def test_maintenance_over_a_quota_needs_a_short_reason(self):
+        self.start()
+        mode = dict(instance_id=self.register("web"), on=True)
+        self.ok("consul", "PUT", "/v1/agent/service/register", dict(Name="db"))
+        self.ok("consul", "PUT", "/v1/agent/maintenance?enable=true")
+        self.ok("rest", "PUT", "/v1/maintenance", dict(mode, reason="x" * 60000))
+        self.cli("quota", "set", "prefix", "confman/maintenance/", "--max-bytes", "1")
+        self.ok("rest", "PUT", "/v1/maintenance", dict(mode, on=False))
+        self.refused("rest", "PUT", "/v1/maintenance", dict(mode, reason="x" * 4096))
+        self.ok("rest", "PUT", "/v1/maintenance", dict(mode, reason="x" * 4000))
+        self.assertEqual(self.instances("web"), 0)
+        for path in ("/v1/agent/service/maintenance/db", "/v1/agent/maintenance"):
+            self.refused("consul", "PUT", path + "?enable=true&reason=" + "x" * 4096)
+            self.ok("consul", "PUT", path + "?enable=true&reason=" + "x" * 4000)
+
     def test_the_reserve_is_limited_and_compaction_refills_it(self):
         self.start("--quota-backend-bytes", "2000000")
         self.ok("rest", "PUT", "/v1/flags/checkout", FLAG)

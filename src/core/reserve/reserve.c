@@ -14,6 +14,8 @@ enum { FIELD_BYTES = 32 };
 /* Size limit for a wrapped Vault response that may use the log space reserved for logins. It is
  * enough for a login response; larger responses would quickly use up that space. */
 enum { WRAPPED_BYTES_MAX = 8 << 10 };
+/* Size limit for a stored maintenance state, with its reason, that is exempt from prefix quotas. */
+enum { EXEMPT_MAINTENANCE_BYTES_MAX = 4096 };
 
 /* One put of the transaction that is being classified. */
 struct write {
@@ -151,6 +153,11 @@ static bool reports_status(const struct write *w)
     size_t rest = updates_instance(w) ? size_without_status(w->put->value, w->arena) : 0;
     return rest && w->put->value.len <= rest + CATALOG_OUTPUT_MAX &&
            rest <= size_without_status(kv_value(w->old), w->arena);
+}
+
+static bool has_short_reason(const struct write *w)
+{
+    return w->put->value.len <= EXEMPT_MAINTENANCE_BYTES_MAX;
 }
 
 /* True if the put writes a host's registry record in a transaction that also turns on maintenance
@@ -345,7 +352,8 @@ static const struct rule {
     /* Maintenance mode gets a lower priority for reserved space than emergency writes. Any service
      * can toggle it indefinitely, which could otherwise use up the space that kill switches
      * need. */
-    { KEYS_MAINTENANCE, always, RESERVE_UPKEEP, true },
+    { KEYS_MAINTENANCE, has_short_reason, RESERVE_UPKEEP, true },
+    { KEYS_MAINTENANCE, always, RESERVE_UPKEEP, false },
     { KEYS_SERVICE, adds_host_for_maintenance, RESERVE_UPKEEP, false },
     { KEYS_SERVICE, reports_status, RESERVE_UPKEEP, true },
     { KEYS_SERVICE, updates_instance, RESERVE_UPKEEP, false },
