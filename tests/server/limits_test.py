@@ -287,8 +287,18 @@ class LoadTest(unittest.TestCase):
     def test_many_who_do_not_read(self):
         """Each stream may hold watch-queue-bytes, all together queue-bytes-max and a message each;
         and whoever reads on misses nothing."""
+        self.check_memory_of_unread_watches(0, 4000000 + 30 * 3 * 60000)
+
+    @pytest.mark.check
+    def test_many_who_do_not_read_with_network_threads(self):
+        """If a network thread is slow, its watches fall behind and then get larger updates. Those
+        stop at twice queue-bytes-max, and buffers can take twice the size of their contents.
+        Without the total limit, the streams would hold 30 MB."""
+        self.check_memory_of_unread_watches(2, 2 * 2 * 4000000 + 8000000)
+
+    def check_memory_of_unread_watches(self, threads, most):
         streams, value, puts = 30, "x" * 60000, 120   # the system itself keeps some MB of each
-        with Node(args=("--queue-bytes-max", "4000000")) as node:
+        with Node(args=("--queue-bytes-max", "4000000", "--network-threads", str(threads))) as node:
             url = urllib.parse.urlsplit(node.url)
             lazy = []
             for _ in range(streams):
@@ -311,7 +321,7 @@ class LoadTest(unittest.TestCase):
                 answer.read()
             held = samples(node.url)["confman_memory_bytes", ""]
             self.assertGreater(held, 4000000)
-            self.assertLess(held, 4000000 + streams * 3 * len(value))
+            self.assertLess(held, most)
             lazy[0].settimeout(20)
             seen, names = b"", [b'"key":"k%03d"' % i for i in range(puts)]
             while names[-1] not in seen:
