@@ -159,7 +159,8 @@ class TokenTest(Case):
         for field in "num_uses", "ttl":
             self.refused(self.root, path % "bounded", "cannot be higher", **{field: 0})
             self.root.write(path % "unbounded", **{field: 0})
-        for body in {}, {"num_uses": None, "ttl": None}:
+        bodies: list[dict[str, None]] = [{}, {"num_uses": None, "ttl": None}]
+        for body in bodies:
             data = self.root.write(path % "bounded", **body)
             self.assertEqual((data["secret_id_num_uses"], data["secret_id_ttl"]), (3, 3600))
 
