@@ -312,7 +312,7 @@ static bool reject_without_authority(struct routing_call_state *x, bool bounded)
 }
 
 /* True for a linearizable read with max_staleness_ms=0 of keys that only this region writes.
- * Staleness is normally judged by the other regions' last heartbeats, which are always more than 0
+ * Staleness is normally the age of the other regions' last heartbeats, which is always more than 0
  * ms old. This read is allowed anyway, because it cannot miss a write. */
 static bool meets_zero_staleness_at_home(const struct routing_call_state *x)
 {
