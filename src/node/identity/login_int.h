@@ -19,6 +19,9 @@
 #include "node/identity/token.h"
 #include "node/identity/user_age.h"
 
+/* Interval at which the credentials of all open streams are rechecked even if nothing changes. */
+enum { LOGIN_RECHECK_MS = 10000 };
+
 /* The node's authentication state. */
 struct logins {
     /* etcd-style simple tokens, keyed by the SHA-256 of their random part. Each entry's number is
@@ -120,6 +123,9 @@ enum err login_check_forwarded_author(struct node *n, const struct request *r);
  * keys. Returns true if any call resumed, since it may have proposed a write. */
 bool login_resume_waiting_calls(struct node *n);
 void login_tick(struct node *n);
+void login_recheck_streams_if_due(struct node *n);
+/* False if the user was deleted, or got a new password, after the credential was verified. */
+bool login_user_is_unchanged(const struct call *call, struct span user);
 
 /* Adds the simple token of an applied login, unless it has already expired. */
 void login_cache_newly_issued_token(struct node *n, const struct reply *reply);
