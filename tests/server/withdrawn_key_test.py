@@ -1,5 +1,4 @@
 """Streams and waiting queries end when their OIDC signing key or their URL ticket is revoked."""
-import glob
 import http.client
 import json
 import os
@@ -9,12 +8,12 @@ import unittest
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 import grpc
 import pytest
 
 from lib import mesh_kit
+from lib.clock import fake_clock
 from lib.etcd_api import pb
 from lib.issuer import Issuer
 from lib.node import confman_only, free_port, wait_until
@@ -123,18 +122,7 @@ class WithdrawnKey(unittest.TestCase):
 
     def start_with_clock(self, *args: str) -> Callable[[int], None]:
         """Returns a function that sets the server's clock ahead by a number of days."""
-        library, = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
-        folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
-
-        def set_clock(days: int) -> None:
-            (folder / "new").write_text("+%dd" % days)
-            (folder / "new").rename(folder / "clock")
-
-        set_clock(0)
-        with mock.patch.dict(
-                os.environ, LD_PRELOAD=library, FAKETIME_DONT_FAKE_MONOTONIC="1",
-                FAKETIME_NO_CACHE="1", FAKETIME_TIMESTAMP_FILE=str(folder / "clock"),
-                ASAN_OPTIONS="verify_asan_link_order=0:" + os.getenv("ASAN_OPTIONS", "")):
+        with fake_clock(Path(self.enterContext(tempfile.TemporaryDirectory()))) as set_clock:
             self.start(*args)
         return set_clock
 

@@ -44,6 +44,10 @@ enum {
 
 enum { BEARER_ENDED = 1 }; /* a time long ago; a time of 0 means never */
 int64_t bearer_sooner(int64_t a_ms, int64_t b_ms);
+static inline bool bearer_has_ended(int64_t end_ms, int64_t now_ms)
+{
+    return end_ms && end_ms <= now_ms;
+}
 
 /* The credential that a token was created with, and ends with. The numbers are stored. */
 struct bearer_origin {

@@ -175,10 +175,12 @@ static inline struct vault_work *call_vault(const struct call *call)
     return call->api == CALL_API_VAULT ? call->protocol : NULL;
 }
 
-/* Keeps a call that waits on purpose, such as a blocking query, out of the log of slow requests. */
+/* Marks a call that waits on purpose, such as a blocking query. It stays out of the log of slow
+ * requests, and its credential is watched for expiry. */
 static inline void call_expect_wait(struct call *call)
 {
     call->slow.began_us = 0;
+    call->caller.long_lived = true;
 }
 
 /* Returns the name of the call's protocol, for the audit log and the server's log. */

@@ -14,10 +14,10 @@ static void on_close_timer(void *context)
 static void close_if_revoked(struct conn *c)
 {
     struct node *n = c->node;
-    if (!c->from.mesh || c->from.mesh_revoked ||
+    if (!c->from.mesh || c->from.mesh_expiry_ms == BEARER_ENDED ||
         !n->subsystems.hooks->mesh_serial_is_revoked(n, buf_all(&c->from.mesh_serial)))
         return;
-    c->from.mesh_revoked = true;
+    c->from.mesh_expiry_ms = BEARER_ENDED;
     c->mesh_close = (struct loop_timer){ .callback = on_close_timer, .context = &c->net };
     loop_timer_set(n->loop, &c->mesh_close, loop_now_ms(n->loop) + 1);
 }
@@ -51,6 +51,8 @@ static bool verify_mesh_certificate(struct conn *c)
     buf_reset(&c->from.mesh_serial);
     c->mesh_until_ms = c->node->subsystems.hooks->mesh_authenticate_certificate(
         c->node, buf_all(&c->from.certificate), &c->from);
+    if (c->from.mesh_expiry_ms != BEARER_ENDED)
+        c->from.mesh_expiry_ms = c->mesh_until_ms;
     return c->mesh_until_ms > 0;
 }
 

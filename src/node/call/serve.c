@@ -61,6 +61,8 @@ static void calls_tick(struct node *n)
         call_end_leaderless(n);
     if (replica_is_stalled(n))
         call_end_strict_blocking_queries(n);
+    if (!n->subsystems.loading)
+        login_recheck_streams_if_due(n, n->state.serve->calls.items, n->state.serve->calls.n);
     slow_log_flush_suppressed_request_count(n);
 }
 

@@ -42,28 +42,28 @@ bool account_key_is_valid(struct node *n, struct span token)
     return key_of(n, token, &a, &name) != NULL;
 }
 
-bool account_key_is_still_valid(struct call *call)
+int64_t account_key_expiry_ms(struct call *call)
 {
     struct node *n = call->node;
     struct verified_key *verified = &call->caller.verified;
     struct span token = call->caller.said, name, id, secret;
     if (!account_token_split(token, &name, &id, &secret))
-        return false;
+        return BEARER_ENDED;
     const struct kv_version *v = kv_get(n->machine.kv, account_place(name, &n->turn), 0);
     if (!v)
-        return false;
+        return BEARER_ENDED;
     struct verified_key current = { .account_revision = v->mod_revision };
     token_hash(token, current.token_hash);
     if (current.account_revision == verified->account_revision &&
         memcmp(current.token_hash, verified->token_hash, TOKEN_HASH) == 0)
-        return !verified->expires_ms || verified->expires_ms > loop_wall_ms(n->loop);
+        return verified->expires_ms;
     struct account a;
     const struct account_key *key = key_of(n, token, &a, &name);
     if (!key)
-        return false;
+        return BEARER_ENDED;
     current.expires_ms = key->expires_ms;
     *verified = current;
-    return true;
+    return key->expires_ms;
 }
 
 /* The holder of an imported Consul token can derive its key, but gets no other API with it. */

@@ -11,9 +11,10 @@ bool account_token_has_key_prefix(
     struct span token); /* true if token has the prefix of an account key */
 /* True if token is a currently valid account key. */
 bool account_key_is_valid(struct node *n, struct span token);
-/* The same for the call's credential. It parses the account only if that has changed, because every
- * stream is rechecked periodically. */
-bool account_key_is_still_valid(struct call *call);
+/* Returns when the call's key expires, in Unix milliseconds: 0 if never, BEARER_ENDED if it is
+ * invalid. It parses the account only if that has changed, because every stream is rechecked
+ * periodically. */
+int64_t account_key_expiry_ms(struct call *call);
 /* Authenticates the call by a service account key, using this member's applied state, and sets the
  * caller's user. Returns ERR_AUTH_TOKEN if the key is invalid. */
 enum err account_authenticate(struct call *call, struct span token) MUST_CHECK;

@@ -79,7 +79,7 @@ static bool has_expired(struct node *n, const struct kv_version *v, const struct
                 has_expired_itself(n, v, &above);
     }
     int64_t end_ms = ended ? BEARER_ENDED : credential_expiry_ms(n, &above);
-    return end_ms && end_ms <= loop_wall_ms(n->loop);
+    return bearer_has_ended(end_ms, loop_wall_ms(n->loop));
 }
 
 /* True if the token's creation time is far in the future. A token that was issued while the clock
@@ -109,6 +109,22 @@ struct span client_token_to_store_key(struct node *n, struct span vault_token,
         return SPAN_NONE;
     login_hash_secret(hashed, hash);
     return bearer_token_key(hash, &n->turn);
+}
+
+int64_t client_token_expiry_ms(struct node *n, struct span key)
+{
+    struct bearer_token t;
+    int64_t end_ms = 0;
+    for (int i = 0; i <= CLIENT_TOKEN_GENERATIONS_MAX; i++) {
+        const struct kv_version *v = kv_get(n->machine.kv, key, 0);
+        if (!v || bearer_token_read(kv_value(v), &t) != ERR_OK)
+            break;
+        end_ms = bearer_sooner(end_ms, t.expires_ms);
+        key = bearer_parent(&t, &n->turn);
+        if (!key.len)
+            return bearer_sooner(end_ms, credential_expiry_ms(n, &t));
+    }
+    return end_ms;
 }
 
 /* Replaces the token *t with its oldest ancestor, and returns the number of parent links

@@ -179,25 +179,6 @@ bool credential_is_trusted(struct node *n, const struct bearer_origin *o)
 
 /* ---- references to credentials, for writes that are authorized again later ---- */
 
-/* Returns the time at which the Vault token stored at `key` stops working. That is the earliest
- * expiry of the token, of its ancestors, and of the credential with which the first ancestor was
- * obtained. Returns 0 if none of them expires. */
-static int64_t vault_token_end_ms(struct node *n, struct span key)
-{
-    struct bearer_token t;
-    int64_t end_ms = 0;
-    for (int i = 0; i <= CLIENT_TOKEN_GENERATIONS_MAX; i++) {
-        const struct kv_version *v = kv_get(n->machine.kv, key, 0);
-        if (!v || bearer_token_read(kv_value(v), &t) != ERR_OK)
-            break;
-        end_ms = bearer_sooner(end_ms, t.expires_ms);
-        key = bearer_parent(&t, &n->turn);
-        if (!key.len)
-            return bearer_sooner(end_ms, credential_expiry_ms(n, &t));
-    }
-    return end_ms;
-}
-
 /* Encodes a reference to the caller's credential (a struct bearer_origin), with which the server
  * can later check whether the credential was revoked. That check works only until the reference's
  * ends_ms, because the cluster forgets or refuses an expired credential. */
@@ -216,7 +197,7 @@ struct span credential_encode_id_for_revocation_check(struct call *call)
          * because changing the password must not revoke it. */
         t.origin.password = SPAN_NONE;
     else if (t.origin.kind == BEARER_ORIGIN_TOKEN)
-        t.origin.ends_ms = vault_token_end_ms(n, t.origin.id);
+        t.origin.ends_ms = client_token_expiry_ms(n, t.origin.id);
     else
         t.origin.ends_ms = t.origin.kind == BEARER_ORIGIN_KEY ? account_end_ms(n, &t) : 0;
     buf_open(&bytes, call->arena.alloc);

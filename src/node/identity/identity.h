@@ -78,10 +78,11 @@ struct origin {
     /* The peer is a service, authenticated by a mesh certificate; `author` holds its name. */
     bool mesh;
     bool mesh_changed; /* the mesh CA has changed since the certificate was verified */
-    bool mesh_revoked; /* the certificate was revoked, and the connection is about to close */
     /* True if the connection was accepted before this member first loaded a mesh CA. */
     bool predates_mesh_ca;
     bool must_reconnect; /* the connection closes once its open requests have finished */
+    /* When the mesh certificate expires, in Unix milliseconds; BEARER_ENDED if it was revoked. */
+    int64_t mesh_expiry_ms;
     struct buf mesh_serial;
     struct buf author; /* common name of the client certificate */
     /* The client certificate: PEM if it is a mesh certificate, otherwise DER. */
@@ -139,6 +140,10 @@ struct caller {
     bool by_login;
     bool ticket;   /* authenticated by a signed URL parameter (ticket.h) */
     bool informed; /* the issuer's userinfo endpoint has been queried */
+    bool long_lived; /* The call is a stream or a waiting request (call_expect_wait). */
+    /* The credential's expiry as of its last recheck, in Unix milliseconds. It is 0 before the
+     * first recheck. */
+    int64_t recheck_at_ms;
     /* The credential as the client sent it, kept in the call's arena if it may have to be checked
      * again. */
     struct span said;
@@ -188,6 +193,9 @@ bool login_user_is_blocked(struct node *n, struct span user);
 /* True if the credential that opened this stream is no longer valid, but the stream has not been
  * ended yet. No data may be sent on such a stream; treat it as if its send queue were full. */
 bool login_stream_must_pause(struct call *call, struct span user);
+/* Ends the streams and waiting requests that have lost their credential. Must be called on every
+ * tick, with all open calls. */
+void login_recheck_streams_if_due(struct node *n, struct call *const *calls, size_t count);
 /* Finds the user of an HTTP request that is refused before authentication, for the audit log. It
  * never waits, so it does not check a password or an OIDC token. */
 void login_identify_refused_caller(struct call *call);

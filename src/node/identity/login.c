@@ -391,7 +391,7 @@ static bool mesh_cert_is_valid(struct call *call)
     if (from->mesh_changed && call->node->subsystems.hooks->mesh_authenticate_certificate(
                                   call->node, buf_all(&from->certificate), NULL) > 0)
         from->mesh_changed = false;
-    return !from->mesh_changed;
+    return !from->mesh_changed && !login_mesh_cert_has_ended(call);
 }
 
 void login_on_mesh_ca_changed(struct node *n)
@@ -850,7 +850,6 @@ void login_tick(struct node *n)
 {
     struct logins *l = &n->state.identity->logins;
     int64_t now_ms = loop_now_ms(n->loop);
-    login_recheck_streams_if_due(n);
     token_cache_remove_expired(&l->simple, now_ms);
     token_cache_remove_expired(&l->seen, now_ms);
     token_cache_remove_expired(&l->passwords, now_ms);

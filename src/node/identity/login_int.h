@@ -19,7 +19,8 @@
 #include "node/identity/token.h"
 #include "node/identity/user_age.h"
 
-/* Interval at which the credentials of all open streams are rechecked even if nothing changes. */
+/* Interval at which the credentials of all open streams are rechecked even if the store has not
+ * changed. This notices, for example, a new certificate revocation list. */
 enum { LOGIN_RECHECK_MS = 10000 };
 
 /* The node's authentication state. */
@@ -47,6 +48,8 @@ struct logins {
     int64_t looked_ms;   /* When the credentials of all open streams were last rechecked. */
     int64_t look_us; /* Earliest time at which the credentials of open streams may be rechecked. */
     bool look;       /* the credentials of open streams must be rechecked */
+    /* A stream has lost its credential since the last recheck, which is what ends streams. */
+    bool streams_to_end;
     /* While open streams are being rechecked, the user who was deleted or got a new password. */
     struct span changed;
     /* The auth revision at which authentication was last disabled. It can be too high after a
@@ -123,7 +126,8 @@ enum err login_check_forwarded_author(struct node *n, const struct request *r);
  * keys. Returns true if any call resumed, since it may have proposed a write. */
 bool login_resume_waiting_calls(struct node *n);
 void login_tick(struct node *n);
-void login_recheck_streams_if_due(struct node *n);
+/* True if the mesh certificate of the call's connection has expired or was revoked. */
+bool login_mesh_cert_has_ended(const struct call *call);
 /* False if the user was deleted, or got a new password, after the credential was verified. */
 bool login_user_is_unchanged(const struct call *call, struct span user);
 
@@ -144,6 +148,10 @@ void client_tokens_delete_expired(struct node *n); /* on the leader, deletes exp
 /* Returns the ID of the service account key that the Vault token t depends on, or an empty span if
  * no such key remains. The result is valid for this event loop iteration. */
 struct span credential_get_account_key_id(struct node *n, const struct bearer_token *t);
+/* Returns the time at which the Vault token stored at `key` stops working. That is the earliest
+ * expiry of the token, of its ancestors, and of the credential with which the first ancestor was
+ * obtained. Returns 0 if none of them expires. */
+int64_t client_token_expiry_ms(struct node *n, struct span key);
 /* False if the recorded credential is a client certificate that this member no longer accepts. */
 bool credential_is_trusted(struct node *n, const struct bearer_origin *o);
 

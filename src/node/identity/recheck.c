@@ -11,16 +11,16 @@ enum { RECHECK_TIME_DIVISOR = 20 };
 
 /* etcd's API is exempt: in etcd, watches and lock waits outlive their token, and its clients treat
  * a canceled watch as final. */
-static bool signed_token_has_expired(struct call *call)
+static int64_t signed_token_expiry_ms(struct call *call)
 {
     if (call->method && call->method->api == GRPC_ETCD && call->asked)
-        return false;
+        return 0;
     /* The token is parsed only once, because every subscription of a stream is rechecked. This
      * caller has no service account key, so the field for a key's expiry is free. */
     int64_t *end_ms = &call->caller.verified.expires_ms;
     if (!*end_ms)
         *end_ms = login_token_expiry_ms(call->node, call->caller.said);
-    return *end_ms && *end_ms <= loop_wall_ms(call->node->loop);
+    return *end_ms;
 }
 
 /* True if a stream's password or simple token is no longer valid. Disabling authentication revokes
@@ -32,33 +32,60 @@ static bool password_login_is_revoked(const struct call *call, struct span user)
            (call->caller.revision && call->caller.revision < l->disabled_revision);
 }
 
-static bool mesh_cert_is_revoked(const struct call *call)
+bool login_mesh_cert_has_ended(const struct call *call)
 {
-    return call->from && call->from->mesh_revoked;
+    return call->from && call->from->mesh &&
+           call->from->mesh_expiry_ms <= loop_wall_ms(call->node->loop);
+}
+
+static int64_t token_expiry_ms(struct call *call, struct span user)
+{
+    struct node *n = call->node;
+    struct span token = call->caller.said, unused;
+    uint64_t index;
+    if (span_starts(token, SPAN(BEARER_PREFIX)))
+        return client_token_authenticate(n, token, &unused, &index) == ERR_OK
+                   ? client_token_expiry_ms(n, client_token_to_store_key(n, token, &index))
+                   : BEARER_ENDED;
+    if (account_token_has_key_prefix(token))
+        return account_key_expiry_ms(call);
+    if (token_parse_simple(token, &unused, &index))
+        return password_login_is_revoked(call, user) ? BEARER_ENDED : 0;
+    if (!user.len)
+        return 0;
+    return login_user_is_unchanged(call, user) ? signed_token_expiry_ms(call) : BEARER_ENDED;
+}
+
+/* Returns the time at which the call's credential stops being valid for an open stream, in Unix
+ * milliseconds. Returns BEARER_ENDED if it was revoked, and 0 if it never expires. */
+static int64_t stream_credential_expiry_ms(struct call *call, struct span user)
+{
+    struct node *n = call->node;
+    const struct caller *c = &call->caller;
+    if (c->ticket)
+        return password_login_is_revoked(call, SPAN_NONE) ? BEARER_ENDED
+                                                          : url_ticket_expiry_ms(call);
+    if (oidc_key_is_withdrawn(n, c->signing_key))
+        return BEARER_ENDED;
+    if (c->basic)
+        return password_login_is_revoked(call, user) ? BEARER_ENDED : 0;
+    return bearer_sooner(token_revoked_from_ms(n, c->said), token_expiry_ms(call, user));
 }
 
 bool login_credential_is_revoked(struct call *call, struct span user)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
-    struct span part;
-    uint64_t index;
-    c->lost |= mesh_cert_is_revoked(call);
+    c->lost |= login_mesh_cert_has_ended(call);
     if (c->lost || !(c->said.len || c->ticket) || !auth_enabled(n->machine.auth))
         return c->lost;
-    if (c->ticket)
-        c->lost = url_ticket_is_revoked(call) || password_login_is_revoked(call, SPAN_NONE);
-    else if (oidc_key_is_withdrawn(n, c->signing_key) ||
-             (!c->basic && token_is_revoked(n, c->said)))
-        c->lost = true;
-    else if (!c->basic && span_starts(c->said, SPAN(BEARER_PREFIX)))
-        c->lost = client_token_authenticate(n, c->said, &part, &index) != ERR_OK;
-    else if (!c->basic && account_token_has_key_prefix(c->said))
-        c->lost = !account_key_is_still_valid(call);
-    else if (c->basic || token_parse_simple(c->said, &part, &index))
-        c->lost = password_login_is_revoked(call, user);
-    else
-        c->lost = user.len && (!login_user_is_unchanged(call, user) || signed_token_has_expired(call));
+    int64_t expiry_ms = stream_credential_expiry_ms(call, user);
+    c->lost = bearer_has_ended(expiry_ms, loop_wall_ms(n->loop));
+    /* Without a user, the expiry of a signed token has not been considered. */
+    if (user.len || c->lost)
+        c->recheck_at_ms = expiry_ms ? expiry_ms : INT64_MAX;
+    if (c->lost && c->long_lived)
+        n->state.identity->logins.streams_to_end = true;
     return c->lost;
 }
 
@@ -69,16 +96,32 @@ void login_recheck_before_first_message(struct call *call)
         c->err = ERR_AUTH_TOKEN;
 }
 
-/* True if this key-value change can invalidate a credential. Creating a key cannot, unless the key
- * records a logout or is a Vault policy: a token with a "deny" rule is valid only in Vault's
- * API. */
-static bool may_revoke(const struct node *n, const struct kv_version *v)
+/* True if a Vault token was renewed for less than its remaining lifetime. */
+static bool shortens_vault_token(const struct kv_change *change)
 {
+    struct bearer_token before, after;
+    return change->prev && bearer_token_read(kv_value(change->prev), &before) == ERR_OK &&
+           bearer_token_read(kv_value(change->now), &after) == ERR_OK &&
+           bearer_sooner(before.expires_ms, after.expires_ms) != before.expires_ms;
+}
+
+/* True if this change can invalidate a credential, or make it expire sooner. A Vault policy can,
+ * because a token with a "deny" rule is valid only in Vault's API. */
+static bool may_revoke(const struct node *n, const struct kv_change *change)
+{
+    const struct kv_version *v = change->now;
     struct span key = kv_key(v);
-    bool fresh = !v->tombstone && kv_is_creation(v);
-    return (!fresh && span_starts(key, SPAN(ACCOUNT_ROOT))) ||
-           span_starts(key, keys_prefix(KEYS_POLICY)) ||
-           (v->tombstone && span_starts(key, SPAN(BEARER_TOKENS))) || revocation_is_in_effect(n, v);
+    if (!span_starts(key, KEYS_RESERVED))
+        return false;
+    if (span_starts(key, SPAN(ACCOUNT_ROOT)))
+        return v->tombstone || !kv_is_creation(v);
+    if (span_starts(key, SPAN(BEARER_TOKENS)))
+        return v->tombstone || shortens_vault_token(change);
+    if (span_starts(key, SPAN(BEARER_MOUNTS)))
+        return v->tombstone;
+    return span_starts(key, SPAN(BEARER_MOUNT_MARKERS)) ||
+           span_starts(key, SPAN(BEARER_ACCOUNT_MARKERS)) ||
+           span_starts(key, keys_prefix(KEYS_POLICY)) || revocation_is_in_effect(n, v);
 }
 
 /* Rechecks the credentials of all streams. The cost grows with the number of streams and any
@@ -93,13 +136,22 @@ static void recheck_streams(struct node *n)
     if (l->look)
         return;
     subsystems_recheck_permissions(n);
+    l->streams_to_end = false;
     l->looked_ms = loop_now_ms(n->loop);
     l->look_us = start_us + (loop_clock_us() - start_us) * RECHECK_TIME_DIVISOR;
 }
 
+static bool may_have_expired(const struct call *call)
+{
+    const struct caller *c = &call->caller;
+    return (c->said.len || c->ticket) && c->recheck_at_ms <= loop_wall_ms(call->node->loop);
+}
+
 inline bool login_stream_must_pause(struct call *call, struct span user)
 {
-    return (call->node->state.identity->logins.look || mesh_cert_is_revoked(call)) &&
+    const struct node *n = call->node;
+    return (n->state.identity->logins.look || login_mesh_cert_has_ended(call) ||
+            (auth_enabled(n->machine.auth) && may_have_expired(call))) &&
            (login_credential_is_revoked(call, user) || login_user_is_blocked(call->node, user));
 }
 
@@ -107,18 +159,25 @@ void login_on_keys_changed(struct node *n, const struct kv_change *changes, size
 {
     bool look = false;
     for (size_t i = 0; i < count && !look; i++)
-        look = may_revoke(n, changes[i].now);
+        look = may_revoke(n, &changes[i]);
     if (!look)
         return;
     n->state.identity->logins.generation++; /* invalidates the connections' cached credentials */
     recheck_streams(n);
 }
 
-void login_recheck_streams_if_due(struct node *n)
+void login_recheck_streams_if_due(struct node *n, struct call *const *calls, size_t count)
 {
     const struct logins *l = &n->state.identity->logins;
-    /* Keys and tokens expire without any write, so streams are also rechecked periodically. */
-    if (l->look || loop_now_ms(n->loop) - l->looked_ms >= LOGIN_RECHECK_MS) {
+    bool due =
+        l->look || l->streams_to_end || loop_now_ms(n->loop) - l->looked_ms >= LOGIN_RECHECK_MS;
+    for (size_t i = 0; !due && auth_enabled(n->machine.auth) && i < count; i++) {
+        const struct caller *c = &calls[i]->caller;
+        due = c->long_lived && (c->who || c->was_authenticated) && !c->lost &&
+              may_have_expired(calls[i]) &&
+              login_credential_is_revoked(calls[i], principal_name(c->who));
+    }
+    if (due) {
         recheck_streams(n);
         arena_reset(&n->apply);
     }

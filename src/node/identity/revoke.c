@@ -53,11 +53,18 @@ static int64_t time_of(const struct kv_version *v, bool from)
     return number_read(from ? rest : first, &ms) ? ms : 0;
 }
 
+int64_t token_revoked_from_ms(struct node *n, struct span token)
+{
+    uint8_t hash[TOKEN_HASH];
+    if (!revocations_count(n))
+        return 0;
+    revoke_compute_token_hash(token, hash);
+    return token_revocation_time_ms(n, hash);
+}
+
 bool token_is_revoked(struct node *n, struct span token)
 {
-    const struct kv_version *v =
-        revocations_count(n) > 0 ? kv_get(n->machine.kv, key_of(n, token), 0) : NULL;
-    return v && time_of(v, true) <= loop_wall_ms(n->loop);
+    return bearer_has_ended(token_revoked_from_ms(n, token), loop_wall_ms(n->loop));
 }
 
 int64_t token_revocation_time_ms(struct node *n, const uint8_t hash[TOKEN_HASH])

@@ -31,6 +31,8 @@ void revoke_compute_token_hash(struct span token, uint8_t hash[TOKEN_HASH]);
 /* Returns the revocation time of the token with this hash, in Unix milliseconds, or 0 if none is
  * scheduled. */
 int64_t token_revocation_time_ms(struct node *n, const uint8_t hash[TOKEN_HASH]);
+/* Like token_revocation_time_ms, but takes the token itself. */
+int64_t token_revoked_from_ms(struct node *n, struct span token);
 /* Revokes the call's verified token now. expires_ms is when the token would have expired by itself
  * (Unix milliseconds). The call either gets a reply or is ended with an error, unless this returns
  * ERR_REVOKED_FULL. */

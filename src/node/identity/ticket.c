@@ -83,35 +83,38 @@ static bool decode(struct arena *arena, struct span text, struct span *out)
     return good;
 }
 
-/* True if the credential recorded in the ticket is still valid. A session's idle timeout is checked
- * only when a stream is being opened, because a session with an open stream is not idle. */
-static bool origin_is_valid(struct call *call, struct span user, struct span text, bool opening)
+/* Returns when the credential recorded in the ticket expires: 0 if never, BEARER_ENDED if it is
+ * invalid. A session's idle timeout is checked only when a stream is being opened, because a session with an open stream is not idle. */
+static int64_t origin_expiry_ms(struct call *call, struct span user, struct span text, bool opening)
 {
     struct node *n = call->node;
     struct bearer_token t = { .user = user };
     struct span bytes;
     uint64_t signing_key;
     if (!decode(&n->turn, text, &bytes) || !bearer_origin_read(&bytes, &t.origin))
-        return false;
+        return BEARER_ENDED;
     if (span_u64(&bytes, &signing_key) && oidc_key_is_withdrawn(n, signing_key))
-        return false;
+        return BEARER_ENDED;
+    struct span id = t.origin.id;
     if (t.origin.kind == BEARER_ORIGIN_TOKEN)
-        return client_token_load_if_valid(n, t.origin.id, &t) == ERR_OK;
+        return client_token_load_if_valid(n, id, &t) == ERR_OK ? client_token_expiry_ms(n, id)
+                                                               : BEARER_ENDED;
     int64_t end_ms = credential_expiry_ms(n, &t);
-    if ((end_ms && end_ms <= loop_wall_ms(n->loop)) || !credential_is_trusted(n, &t.origin))
-        return false;
+    if (bearer_has_ended(end_ms, loop_wall_ms(n->loop)) || !credential_is_trusted(n, &t.origin))
+        return BEARER_ENDED;
     /* Record the auth revision, as a login with a password or session token does. A stream opened
      * with this ticket then ends when authentication is disabled, just like a stream opened with
      * the original credential. */
     if (opening &&
         (t.origin.kind == BEARER_ORIGIN_SESSION || t.origin.kind == BEARER_ORIGIN_PASSWORD))
         call->caller.revision = auth_revision(n->machine.auth);
-    return !opening || t.origin.kind != BEARER_ORIGIN_SESSION ||
-           token_cache_find(&n->state.identity->logins.simple, t.origin.id.data,
-                            loop_now_ms(n->loop));
+    bool idle = opening && t.origin.kind == BEARER_ORIGIN_SESSION &&
+                !token_cache_find(&n->state.identity->logins.simple, id.data, loop_now_ms(n->loop));
+    return idle ? BEARER_ENDED : end_ms;
 }
 
-/* Verifies a ticket and returns its user, or an empty span if the ticket is invalid.
+/* Verifies a ticket and sets *user. Returns when its stream must end: 0 if never, BEARER_ENDED if
+ * the ticket is invalid.
  *
  * Expiry is normally checked only when a stream is opened. If an open stream were ended, the
  * client's reconnection would be refused. OpenFeature's web provider would then stay STALE and, if
@@ -119,23 +122,24 @@ static bool origin_is_valid(struct call *call, struct span user, struct span tex
  *
  * The exception is a ticket that does not name its credential (ORIGIN). Its stream does end when it
  * expires, because the stream could otherwise outlast the credential indefinitely. */
-static struct span verify_ticket(struct call *call, struct span ticket, struct span environment,
-                                 bool opening)
+static int64_t verify_ticket(struct call *call, struct span ticket, struct span environment,
+                             bool opening, struct span *user)
 {
     struct node *n = call->node;
     const uint8_t *last = ticket.len ? memrchr(ticket.data, '.', ticket.len) : NULL;
     struct span text = span_of(ticket.data, last ? (size_t)(last - ticket.data) : 0);
-    struct span rest = text, shown, user;
+    struct span rest = text, shown;
     uint8_t mac[MAC];
     int64_t end_s;
-    bool good = last && decode(&n->turn, span_from(ticket, text.len + 1), &shown) &&
-                shown.len == MAC && sign(n, environment, text, mac) &&
-                CRYPTO_memcmp(mac, shown.data, MAC) == 0 &&
-                number_read(span_cut(&rest, '.'), &end_s) &&
-                decode(&n->turn, span_cut(&rest, '.'), &user) && user.len <= PRINCIPAL_MAX &&
-                ((!opening && rest.len) || end_s > loop_wall_ms(n->loop) / 1000) &&
-                (!rest.len || origin_is_valid(call, user, rest, opening));
-    return good ? user : SPAN_NONE;
+    bool good =
+        last && decode(&n->turn, span_from(ticket, text.len + 1), &shown) && shown.len == MAC &&
+        sign(n, environment, text, mac) && CRYPTO_memcmp(mac, shown.data, MAC) == 0 &&
+        number_read(span_cut(&rest, '.'), &end_s) && decode(&n->turn, span_cut(&rest, '.'), user) &&
+        user->len && user->len <= PRINCIPAL_MAX &&
+        ((!opening && rest.len) || end_s > loop_wall_ms(n->loop) / 1000);
+    if (!good)
+        return BEARER_ENDED;
+    return rest.len ? origin_expiry_ms(call, *user, rest, opening) : end_s * 1000;
 }
 
 static bool find_ticket(struct node *n, struct span query, struct span *ticket,
@@ -147,24 +151,24 @@ static bool find_ticket(struct node *n, struct span query, struct span *ticket,
            http_query(query, "environment", &n->turn, environment, &found) == ERR_OK;
 }
 
-bool url_ticket_is_revoked(struct call *call)
+int64_t url_ticket_expiry_ms(struct call *call)
 {
-    struct span ticket, environment;
-    return !find_ticket(call->node, call->http.query, &ticket, &environment) ||
-           !verify_ticket(call, ticket, environment, false).len;
+    struct span ticket, environment, user;
+    if (!find_ticket(call->node, call->http.query, &ticket, &environment))
+        return BEARER_ENDED;
+    return verify_ticket(call, ticket, environment, false, &user);
 }
 
 bool url_ticket_authenticate_flag_stream_request(struct call *call, const struct http_request *head)
 {
-    struct span ticket, environment;
+    struct span ticket, environment, user = SPAN_NONE;
     if (call->method || !span_is(head->path, EVENTS_PATH) ||
         !find_ticket(call->node, head->query, &ticket, &environment))
         return false;
-    struct span user = verify_ticket(call, ticket, environment, true);
-    if (user.len)
+    call->caller.ticket = verify_ticket(call, ticket, environment, true, &user) != BEARER_ENDED;
+    if (call->caller.ticket)
         call->caller.who = principal_new(&call->node->alloc, user);
     else
         call->caller.err = ERR_AUTH_TOKEN;
-    call->caller.ticket = user.len > 0;
-    return user.len > 0;
+    return call->caller.ticket;
 }

@@ -19,5 +19,6 @@ struct http_request;
 /* True if the request carries a valid ticket; call->caller.who is then the ticket's user. */
 bool url_ticket_authenticate_flag_stream_request(struct call *call,
                                                  const struct http_request *head);
-/* True if the URL ticket that opened this stream was revoked, or its credential has ended. */
-bool url_ticket_is_revoked(struct call *call);
+/* Returns when the stream that a ticket opened must end, in Unix milliseconds: 0 if never,
+ * BEARER_ENDED if the ticket or its credential is no longer valid. */
+int64_t url_ticket_expiry_ms(struct call *call);
